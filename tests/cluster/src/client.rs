@@ -1,0 +1,119 @@
+//! A client of one member, which reconnects by itself and repeats nothing.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use api::etcdserverpb::auth_client::AuthClient;
+use api::etcdserverpb::cluster_client::ClusterClient;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::lease_client::LeaseClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use api::etcdserverpb::watch_client::WatchClient;
+use api::etcdserverpb::{
+    AuthenticateRequest, LeaseKeepAliveRequest, Member, MemberListRequest, PutRequest, RangeRequest,
+    StatusRequest, StatusResponse,
+};
+use api::v3lockpb::lock_client::LockClient;
+use tonic::codegen::{InterceptedService, tokio_stream};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+/// Longer than a member waits for a proposal, so that its own error is heard.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What the clients of all services are made over.
+pub type Connection = InterceptedService<Channel, Token>;
+
+/// Says who calls, after a login.
+#[derive(Clone, Debug, Default)]
+pub struct Token(Option<AsciiMetadataValue>);
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.0 {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        Ok(request)
+    }
+}
+
+/// One connection, made at the first call and shared by clones. A call without an answer fails after 20 s.
+#[derive(Clone, Debug)]
+pub struct Client {
+    channel: Channel,
+    token: Token,
+}
+
+macro_rules! services {
+    ($($name:ident: $client:ident),*) => {$(
+        /// The service of this name.
+        pub fn $name(&self) -> $client<Connection> {
+            $client::with_interceptor(self.channel.clone(), self.token.clone()).max_decoding_message_size(usize::MAX)
+        }
+    )*};
+}
+
+impl Client {
+    pub(crate) fn new(address: SocketAddr) -> Self {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address makes a URL");
+        Self { channel: endpoint.timeout(CALL_TIMEOUT).connect_lazy(), token: Token::default() }
+    }
+
+    services!(kv: KvClient, watch: WatchClient, lease: LeaseClient, lock: LockClient);
+    services!(cluster: ClusterClient, maintenance: MaintenanceClient, auth: AuthClient);
+
+    /// A client on the same connection that calls as this user.
+    pub async fn login(&self, name: &str, password: &str) -> anyhow::Result<Self> {
+        let request = AuthenticateRequest { name: name.into(), password: password.into() };
+        let token = AuthClient::new(self.channel.clone()).authenticate(request).await?.into_inner().token;
+        Ok(Self { channel: self.channel.clone(), token: Token(Some(token.parse()?)) })
+    }
+
+    /// A client on the same connection that calls with the token of another.
+    #[must_use]
+    pub fn as_user_of(&self, other: &Self) -> Self {
+        Self { channel: self.channel.clone(), token: other.token.clone() }
+    }
+
+    /// Puts a key and returns the revision.
+    pub async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
+        let request =
+            PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
+        Ok(self.kv().put(request).await?.into_inner().header.unwrap_or_default().revision)
+    }
+
+    /// The value of a key, by a linearizable read.
+    pub async fn get(&self, key: &str) -> Result<Option<String>, Status> {
+        self.value(RangeRequest { key: key.to_owned().into(), ..Default::default() }).await
+    }
+
+    /// The value that this member has, by a serializable read.
+    pub async fn get_local(&self, key: &str) -> Result<Option<String>, Status> {
+        self.value(RangeRequest { key: key.to_owned().into(), serializable: true, ..Default::default() })
+            .await
+    }
+
+    async fn value(&self, request: RangeRequest) -> Result<Option<String>, Status> {
+        let found = self.kv().range(request).await?.into_inner().kvs;
+        Ok(found.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
+    }
+
+    /// Keeps a lease alive once. Returns its TTL, which is not above 0 if the lease is gone.
+    pub async fn keep_alive(&self, id: i64) -> Result<i64, Status> {
+        let request = tokio_stream::once(LeaseKeepAliveRequest { id });
+        let answer = self.lease().lease_keep_alive(request).await?.into_inner().message().await?;
+        answer.map(|answer| answer.ttl).ok_or_else(|| Status::unavailable("the stream ended"))
+    }
+
+    /// What the member says of itself.
+    pub async fn status(&self) -> Result<StatusResponse, Status> {
+        Ok(self.maintenance().status(StatusRequest {}).await?.into_inner())
+    }
+
+    /// The members of the cluster, by a linearizable read.
+    pub async fn members(&self) -> Result<Vec<Member>, Status> {
+        Ok(self.cluster().member_list(MemberListRequest { linearizable: true }).await?.into_inner().members)
+    }
+}

@@ -1,0 +1,210 @@
+//! The members together: who leads, and whether they hold the same.
+
+use std::fs;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use api::etcdserverpb::{HashKvRequest, MoveLeaderRequest};
+use tempfile::TempDir;
+use tls::testing::Authority;
+use tokio::time::timeout;
+
+use crate::reaper::Reaper;
+use crate::{Member, Network, Plan, eventually};
+
+const LOG_LINES_SHOWN: usize = 30;
+
+/// A member that has not answered by then is passed over in this round of the search for a leader.
+const GLANCE: Duration = Duration::from_secs(2);
+
+/// What the members share.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) plan: Plan,
+    pub(crate) reaper: Reaper,
+    pub(crate) network: Network,
+    pub(crate) dir: TempDir,
+}
+
+/// All members that there ever were, as a slice.
+#[derive(Debug)]
+pub struct Cluster {
+    members: Vec<Member>,
+    site: Arc<Site>,
+}
+
+impl Cluster {
+    pub(crate) fn prepare(mut plan: Plan) -> anyhow::Result<Self> {
+        let keep = std::env::var_os("GRAVEN_KEEP").is_some();
+        let dir = tempfile::Builder::new().prefix("graven-cluster-").disable_cleanup(keep).tempdir()?;
+        if plan.peer_tls {
+            plan.flags.splice(..0, certify(dir.path())?);
+        }
+        let site = Arc::new(Site { plan, reaper: Reaper::start()?, network: Network::default(), dir });
+        let mut cluster = Self { members: Vec::new(), site: site.clone() };
+        for program in &site.plan.programs {
+            cluster.prepare_member(program)?;
+        }
+        let flag = format!("--initial-cluster={}", cluster.initial_cluster(0..cluster.len()));
+        cluster.iter_mut().for_each(|member| member.set_flag(&flag));
+        Ok(cluster)
+    }
+
+    /// One more member, not started, unknown to the others and without `--initial-cluster`. Returns its number.
+    pub fn prepare_member(&mut self, program: &Path) -> anyhow::Result<usize> {
+        self.members.push(Member::new(self.site.clone(), self.len(), program)?);
+        Ok(self.len() - 1)
+    }
+
+    /// The value of `--initial-cluster` that names these members.
+    pub fn initial_cluster(&self, members: impl IntoIterator<Item = usize>) -> String {
+        let named = members.into_iter().map(|n| format!("{}={}", self[n].name(), self[n].peer_url()));
+        named.collect::<Vec<_>>().join(",")
+    }
+
+    /// Starts every member that does not run, and waits until all are ready.
+    pub async fn start(&mut self) -> anyhow::Result<()> {
+        self.iter_mut().filter(|member| !member.is_running()).try_for_each(Member::start)?;
+        for member in self.iter() {
+            member.ready().await?;
+        }
+        Ok(())
+    }
+
+    /// The cluster's private folder; tests may put files there.
+    pub fn dir(&self) -> &Path {
+        self.site.dir.path()
+    }
+
+    /// The links between the members.
+    ///
+    /// # Panics
+    /// Without [`Plan::proxied`].
+    pub fn network(&self) -> &Network {
+        assert!(self.site.plan.proxied, "this cluster has no proxies");
+        &self.site.network
+    }
+
+    /// The members that run and are not paused.
+    pub fn up(&self) -> Vec<usize> {
+        (0..self.len()).filter(|n| self[*n].is_up()).collect()
+    }
+
+    /// Waits for a member that leads and is confirmed by a quorum.
+    pub async fn leader(&self) -> anyhow::Result<usize> {
+        eventually("a member leads", async || {
+            for n in self.up() {
+                if let Ok(Ok(true)) = timeout(GLANCE, leads(&self[n])).await {
+                    return Ok(n);
+                }
+            }
+            bail!("none of {:?} does", self.up())
+        })
+        .await
+    }
+
+    /// The first member that is up and does not lead.
+    pub async fn follower(&self) -> anyhow::Result<usize> {
+        let leader = self.leader().await?;
+        self.up().into_iter().find(|n| *n != leader).context("only the leader is up")
+    }
+
+    /// Hands the leadership to a member.
+    pub async fn move_leader(&self, to: usize) -> anyhow::Result<()> {
+        let request = MoveLeaderRequest { target_id: self[to].id().await? };
+        eventually(&format!("m{to} takes the lead"), async || {
+            self[self.leader().await?].client().maintenance().move_leader(request).await?;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Puts a key at the leader until that is acknowledged. Returns the revision.
+    pub async fn put(&self, key: &str, value: &str) -> anyhow::Result<i64> {
+        eventually("a put", async || Ok(self[self.leader().await?].client().put(key, value).await?)).await
+    }
+
+    /// Waits until all members that are up have the same revision, and the voters the same hash. Returns the revision.
+    pub async fn converged(&self) -> anyhow::Result<i64> {
+        let clients: Vec<_> = self.up().into_iter().map(|n| self[n].client()).collect();
+        eventually("the members hold the same", async || {
+            let (mut revisions, mut hashes) = (Vec::new(), Vec::new());
+            for client in &clients {
+                let status = client.status().await?;
+                revisions.push(status.header.unwrap_or_default().revision);
+                if !status.is_learner {
+                    let hash =
+                        client.maintenance().hash_kv(HashKvRequest { revision: 0 }).await?.into_inner();
+                    hashes.push((hash.compact_revision, hash.hash));
+                }
+            }
+            ensure!(revisions.iter().all(|own| *own == revisions[0]), "their revisions are {revisions:?}");
+            ensure!(
+                hashes.iter().all(|own| *own == hashes[0]),
+                "their compactions and hashes are {hashes:?}"
+            );
+            revisions.first().copied().context("no member is up")
+        })
+        .await
+    }
+
+    /// Ends the cluster without printing its logs.
+    pub fn close(mut self) {
+        self.members.clear();
+    }
+}
+
+async fn leads(member: &Member) -> anyhow::Result<bool> {
+    let client = member.client();
+    let status = client.status().await?;
+    Ok(status.leader == status.header.unwrap_or_default().member_id && client.members().await.is_ok())
+}
+
+/// Writes certificates, and returns the flags that name them.
+fn certify(dir: &Path) -> anyhow::Result<[String; 4]> {
+    let authority = Authority::new();
+    fs::write(dir.join("ca.crt"), authority.pem())?;
+    authority.identity("peer").write(dir, "peer");
+    let dir = dir.display();
+    Ok([
+        format!("--peer-trusted-ca-file={dir}/ca.crt"),
+        format!("--peer-cert-file={dir}/peer.crt"),
+        format!("--peer-key-file={dir}/peer.key"),
+        "--peer-client-cert-auth=true".to_owned(),
+    ])
+}
+
+impl Deref for Cluster {
+    type Target = [Member];
+
+    fn deref(&self) -> &[Member] {
+        &self.members
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut [Member] {
+        &mut self.members
+    }
+}
+
+impl Drop for Cluster {
+    #[expect(clippy::print_stderr, reason = "the test harness shows it if the test fails")]
+    fn drop(&mut self) {
+        for member in &self.members {
+            let log = member.log();
+            let lines: Vec<_> = log.lines().collect();
+            let ended = member.exit_status().map(|status| format!(", ended by itself: {status}"));
+            eprintln!(
+                "--- {} in {}{}",
+                member.program.display(),
+                member.dir().display(),
+                ended.unwrap_or_default()
+            );
+            eprintln!("{}", lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n"));
+        }
+    }
+}

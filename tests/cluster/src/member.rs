@@ -1,0 +1,242 @@
+//! One member: a program, its flags, its ports, its folder, and the process if there is one.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use anyhow::{Context, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::cluster::Site;
+use crate::{Client, Port, eventually};
+
+/// A member of a [`Cluster`](crate::Cluster), running or not.
+#[derive(Debug)]
+pub struct Member {
+    /// What the next start runs.
+    pub program: PathBuf,
+    /// Variables that the next start adds to the environment.
+    pub environment: Vec<(String, String)>,
+    number: usize,
+    flags: Vec<String>,
+    peer_url: String,
+    client_port: Port,
+    _peer_port: Port,
+    child: Mutex<Option<Child>>,
+    paused: bool,
+    site: Arc<Site>,
+}
+
+impl Member {
+    pub(crate) fn new(site: Arc<Site>, number: usize, program: &Path) -> anyhow::Result<Self> {
+        let (client_port, peer_port) = (Port::reserve()?, Port::reserve()?);
+        let scheme = if site.plan.peer_tls { "https" } else { "http" };
+        let listening = peer_port.address();
+        let advertised = if site.plan.proxied { site.network.proxy(number, listening)? } else { listening };
+        let mut member = Self {
+            program: program.to_owned(),
+            environment: Vec::new(),
+            number,
+            flags: Vec::new(),
+            peer_url: format!("{scheme}://{advertised}"),
+            client_port,
+            _peer_port: peer_port,
+            child: Mutex::default(),
+            paused: false,
+            site: site.clone(),
+        };
+        member.flags = vec![
+            format!("--name={}", member.name()),
+            format!("--data-dir={}", member.data_dir().display()),
+            format!("--listen-client-urls={}", member.client_url()),
+            format!("--advertise-client-urls={}", member.client_url()),
+            format!("--listen-peer-urls={scheme}://{listening}"),
+            format!("--initial-advertise-peer-urls={}", member.peer_url),
+        ];
+        site.plan.flags.iter().for_each(|flag| member.set_flag(flag));
+        fs::create_dir(member.dir())?;
+        Ok(member)
+    }
+
+    /// `m0`, `m1` and so on.
+    pub fn name(&self) -> String {
+        format!("m{}", self.number)
+    }
+
+    /// HOST:PORT for clients.
+    pub fn endpoint(&self) -> String {
+        self.client_port.address().to_string()
+    }
+
+    /// The URL for clients.
+    pub fn client_url(&self) -> String {
+        format!("http://{}", self.endpoint())
+    }
+
+    /// The URL for peers.
+    pub fn peer_url(&self) -> String {
+        self.peer_url.clone()
+    }
+
+    /// The folder that holds its data directory.
+    pub fn dir(&self) -> PathBuf {
+        self.site.dir.path().join(self.name())
+    }
+
+    /// The data directory, which the first start makes.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir().join("data")
+    }
+
+    /// A client with a connection of its own.
+    pub fn client(&self) -> Client {
+        Client::new(self.client_port.address())
+    }
+
+    /// Its id. It must be running.
+    pub async fn id(&self) -> anyhow::Result<u64> {
+        let client = self.client();
+        let status = eventually("a member tells its id", async || Ok(client.status().await?)).await?;
+        Ok(status.header.unwrap_or_default().member_id)
+    }
+
+    /// Sets or replaces `--name=value` for the next start.
+    pub fn set_flag(&mut self, flag: &str) {
+        self.unset_flag(flag);
+        self.flags.push(flag.to_owned());
+    }
+
+    /// Leaves `--name` out at the next start.
+    pub fn unset_flag(&mut self, flag: &str) {
+        self.flags.retain(|own| own.split('=').next() != flag.split('=').next());
+    }
+
+    /// Starts the process without waiting for it: it may need others to get [`ready`](Self::ready).
+    pub fn start(&mut self) -> anyhow::Result<()> {
+        ensure!(!self.is_running(), "{} still runs", self.name());
+        let log = File::options().create(true).append(true).open(self.log_path())?;
+        let mut command = Command::new(&self.program);
+        // A member would take the tests' own variables for settings.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("GRAVEN_"))
+        {
+            command.env_remove(name);
+        }
+        command.args(&self.flags).envs(self.environment.clone());
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let child = self.site.reaper.spawn(&mut command);
+        let child = child.with_context(|| format!("{} does not start", self.program.display()))?;
+        self.site.network.register(self.number, child.id());
+        *self.child() = Some(child);
+        self.paused = false;
+        Ok(())
+    }
+
+    /// Waits until it answers clients and knows a leader. Fails at once if the process ends.
+    pub async fn ready(&self) -> anyhow::Result<()> {
+        let client = self.client();
+        eventually(&format!("{} is ready", self.name()), async || {
+            ensure!(!self.is_running() || client.status().await?.leader != 0, "it knows no leader");
+            Ok(())
+        })
+        .await?;
+        ensure!(self.is_running(), "{} does not run: {:?}", self.name(), self.exit_status());
+        Ok(())
+    }
+
+    /// `kill -9`, if it runs.
+    pub fn kill(&mut self) -> anyhow::Result<()> {
+        if let Some(mut child) = self.child().take() {
+            child.kill()?;
+            child.wait()?;
+        }
+        Ok(())
+    }
+
+    /// SIGTERM, and waits for the end.
+    pub async fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
+        self.resume()?;
+        self.signal(Signal::TERM)?;
+        let status = self.ended().await?;
+        *self.child() = None;
+        Ok(status)
+    }
+
+    /// Waits until it ends by itself.
+    pub async fn ended(&self) -> anyhow::Result<ExitStatus> {
+        eventually(&format!("{} ends", self.name()), async || self.exit_status().context("it has not")).await
+    }
+
+    /// SIGSTOP.
+    pub fn pause(&mut self) -> anyhow::Result<()> {
+        self.paused = true;
+        self.signal(Signal::STOP)
+    }
+
+    /// SIGCONT.
+    pub fn resume(&mut self) -> anyhow::Result<()> {
+        self.paused = false;
+        self.signal(Signal::CONT)
+    }
+
+    /// Kills it and removes its data directory.
+    pub fn wipe(&mut self) -> anyhow::Result<()> {
+        self.kill()?;
+        if self.data_dir().exists() {
+            fs::remove_dir_all(self.data_dir())?;
+        }
+        Ok(())
+    }
+
+    /// The process, while there is one.
+    pub fn pid(&self) -> Option<u32> {
+        self.child().as_mut().and_then(|child| matches!(child.try_wait(), Ok(None)).then(|| child.id()))
+    }
+
+    /// Whether there is a process, paused or not.
+    pub fn is_running(&self) -> bool {
+        self.pid().is_some()
+    }
+
+    /// Whether it runs and is not paused.
+    pub fn is_up(&self) -> bool {
+        self.is_running() && !self.paused
+    }
+
+    /// How it ended, if it did so without being killed or terminated.
+    pub fn exit_status(&self) -> Option<ExitStatus> {
+        self.child().as_mut()?.try_wait().ok()?
+    }
+
+    /// What all its starts have logged.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
+    }
+
+    /// Waits until its log has `text`.
+    pub async fn says(&self, text: &str) -> anyhow::Result<()> {
+        let what = format!("{} says {text:?}", self.name());
+        eventually(&what, async || self.log().contains(text).then_some(()).context("it has not")).await
+    }
+
+    fn log_path(&self) -> PathBuf {
+        self.dir().with_extension("log")
+    }
+
+    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed())) else {
+            bail!("{} does not run: {:?}", self.name(), self.exit_status());
+        };
+        Ok(kill_process(pid, signal)?)
+    }
+
+    fn child(&self) -> MutexGuard<'_, Option<Child>> {
+        self.child.lock().expect("nobody panics with the process in hand")
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        _ = self.kill();
+    }
+}

@@ -1,0 +1,183 @@
+//! A TCP proxy in front of each peer port, which holds bytes back while their direction is cut.
+//!
+//! That is what lost packets look like above TCP: no error, no data, and old messages arriving late after the repair.
+//! The proxy does not read what it carries, so it works under TLS. Who has called is looked up in `/proc`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
+use std::{fs, thread};
+
+/// The links between members, which are named by their numbers. Clients are never cut off.
+#[derive(Debug, Default)]
+pub struct Network(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    mended: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// From whom to whom.
+    cuts: BTreeSet<(usize, usize)>,
+    pids: BTreeMap<usize, u32>,
+    listeners: BTreeMap<usize, TcpListener>,
+    links: Vec<Weak<Link>>,
+}
+
+/// One connection through a proxy.
+#[derive(Debug)]
+struct Link {
+    /// Found out at the first cut; `None` if it is no member, or has hung up.
+    caller: OnceLock<Option<usize>>,
+    callee: usize,
+    accepted: TcpStream,
+    onward: TcpStream,
+}
+
+#[derive(Clone, Copy)]
+enum Direction {
+    Request,
+    Answer,
+}
+
+impl Network {
+    /// Nothing gets from one member to another; the other direction stays.
+    pub fn cut(&self, from: usize, to: usize) {
+        self.0.state().cuts.insert((from, to));
+    }
+
+    /// Cuts both directions between these members and all others.
+    pub fn isolate(&self, members: &[usize]) {
+        let State { cuts, listeners, .. } = &mut *self.0.state();
+        for other in listeners.keys().filter(|other| !members.contains(other)) {
+            cuts.extend(members.iter().flat_map(|member| [(*member, *other), (*other, *member)]));
+        }
+    }
+
+    /// Ends one cut.
+    pub fn mend(&self, from: usize, to: usize) {
+        self.0.state().cuts.remove(&(from, to));
+        self.0.mended.notify_all();
+    }
+
+    /// Ends all cuts. What was held back arrives now.
+    pub fn heal(&self) {
+        self.0.state().cuts.clear();
+        self.0.mended.notify_all();
+    }
+
+    /// Breaks every connection between members. What was held back is lost.
+    pub fn reset(&self) {
+        self.0.state().links.drain(..).filter_map(|link| link.upgrade()).for_each(|link| link.close());
+    }
+
+    pub(crate) fn register(&self, member: usize, pid: u32) {
+        self.0.state().pids.insert(member, pid);
+    }
+
+    /// Opens a proxy for a member that listens at `target`, and returns its address.
+    pub(crate) fn proxy(&self, callee: usize, target: SocketAddr) -> io::Result<SocketAddr> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = listener.local_addr()?;
+        self.0.state().listeners.insert(callee, listener.try_clone()?);
+        let shared = self.0.clone();
+        thread::spawn(move || {
+            while let Ok((accepted, _)) = listener.accept() {
+                if let Ok(onward) = TcpStream::connect(target) {
+                    shared.open(Link { caller: OnceLock::new(), callee, accepted, onward });
+                }
+            }
+        });
+        Ok(address)
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        for listener in std::mem::take(&mut self.0.state().listeners).into_values() {
+            // This wakes the thread that accepts; the standard library offers it for streams only.
+            _ = TcpStream::from(std::os::fd::OwnedFd::from(listener)).shutdown(Shutdown::Both);
+        }
+        self.reset();
+        self.heal();
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("nobody panics with the links in hand")
+    }
+
+    fn open(self: &Arc<Self>, link: Link) {
+        let link = Arc::new(link);
+        self.state().links.push(Arc::downgrade(&link));
+        for direction in [Direction::Request, Direction::Answer] {
+            let (shared, link) = (self.clone(), link.clone());
+            thread::spawn(move || {
+                if shared.carry(&link, direction).is_err() {
+                    link.close();
+                }
+            });
+        }
+    }
+
+    fn carry(&self, link: &Link, direction: Direction) -> io::Result<()> {
+        let (mut from, mut to) = match direction {
+            Direction::Request => (&link.accepted, &link.onward),
+            Direction::Answer => (&link.onward, &link.accepted),
+        };
+        to.set_nodelay(true)?;
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            let length = from.read(&mut buffer)?;
+            drop(self.mended.wait_while(self.state(), |state| state.holds(link, direction)));
+            if length == 0 {
+                return to.shutdown(Shutdown::Write);
+            }
+            to.write_all(&buffer[..length])?;
+        }
+    }
+}
+
+impl State {
+    fn holds(&self, link: &Link, direction: Direction) -> bool {
+        self.cuts.iter().any(|&(from, to)| {
+            let (caller, callee) = match direction {
+                Direction::Request => (from, to),
+                Direction::Answer => (to, from),
+            };
+            callee == link.callee
+                && link.caller.get_or_init(|| self.caller_of(&link.accepted)).is_none_or(|own| own == caller)
+        })
+    }
+
+    /// The member whose process has the other end of a connection.
+    fn caller_of(&self, accepted: &TcpStream) -> Option<usize> {
+        let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
+        let (theirs, ours) = (accepted.peer_addr().ok()?.port(), accepted.local_addr().ok()?.port());
+        let ends = format!("{host:08X}:{theirs:04X} {host:08X}:{ours:04X}");
+        // The table can miss a row if other connections come and go while it is read.
+        let socket = (0..3).find_map(|_| {
+            let table = fs::read_to_string("/proc/net/tcp").ok()?;
+            let inode = table.lines().find(|row| row.contains(&ends))?.split_whitespace().nth(9)?;
+            Some(format!("socket:[{inode}]"))
+        })?;
+        self.pids.iter().find_map(|(member, pid)| {
+            let mut files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+            files
+                .any(|file| fs::read_link(file.path()).is_ok_and(|to| to.as_os_str() == &*socket))
+                .then_some(*member)
+        })
+    }
+}
+
+impl Link {
+    fn close(&self) {
+        _ = self.accepted.shutdown(Shutdown::Both);
+        _ = self.onward.shutdown(Shutdown::Both);
+    }
+}

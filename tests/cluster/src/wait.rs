@@ -1,0 +1,35 @@
+//! Waiting for a condition.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// What takes longer than this has failed. Generous: the machine may be busy.
+pub const PATIENCE: Duration = Duration::from_secs(90);
+
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+
+/// Repeats `attempt` until it succeeds. After [`PATIENCE`] the error names `what` and the last failure.
+pub async fn eventually<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    within(PATIENCE, what, attempt).await
+}
+
+/// [`eventually`] with another limit.
+pub async fn within<T>(
+    limit: Duration,
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let deadline = Instant::now() + limit;
+    let mut last = anyhow!("no answer");
+    while Instant::now() < deadline {
+        match timeout_at(deadline, attempt()).await {
+            Ok(Ok(result)) => return Ok(result),
+            Ok(Err(error)) => last = error,
+            Err(_) => break,
+        }
+        sleep(BETWEEN_ATTEMPTS).await;
+    }
+    Err(last.context(format!("not within {limit:?}: {what}")))
+}

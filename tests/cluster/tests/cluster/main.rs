@@ -1,0 +1,3 @@
+//! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
+
+mod outages;

@@ -1,0 +1,45 @@
+//! A cluster goes on without a minority, and comes back whole.
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Member, Plan, eventually};
+
+#[tokio::test]
+async fn what_was_acknowledged_survives_the_leader_and_then_all_members() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    cluster.put("first", "1").await?;
+    let leader = cluster.leader().await?;
+    cluster[leader].kill()?;
+    cluster.put("second", "2").await?;
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    cluster.start().await?;
+    for client in cluster.iter().map(Member::client) {
+        for (key, value) in [("first", "1"), ("second", "2")] {
+            assert_eq!(
+                eventually("a read", async || Ok(client.get(key).await?)).await?.as_deref(),
+                Some(value)
+            );
+        }
+    }
+    cluster.converged().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_leader_that_is_cut_off_steps_down_and_catches_up_later() -> Result<()> {
+    let cluster = Plan::of(3).proxied().peer_tls().start().await?;
+    cluster.put("key", "old").await?;
+    cluster.converged().await?;
+    let leader = cluster.leader().await?;
+    let client = cluster[leader].client();
+    cluster.network().isolate(&[leader]);
+    eventually("it steps down", async || {
+        ensure!(client.status().await?.leader == 0);
+        Ok(())
+    })
+    .await?;
+    cluster.put("key", "new").await?;
+    assert_eq!(client.get_local("key").await?.as_deref(), Some("old"));
+    cluster.network().heal();
+    assert_eq!(eventually("a read", async || Ok(client.get("key").await?)).await?.as_deref(), Some("new"));
+    Ok(())
+}
