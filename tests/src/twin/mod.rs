@@ -14,6 +14,7 @@
 //! The hash of the keys ([`HashKV`](api::etcdserverpb::HashKvRequest)) is compared at each compaction and at the end.
 
 mod compare;
+mod draw;
 mod endpoint;
 mod generator;
 mod lie;
@@ -24,6 +25,7 @@ mod watching;
 mod work;
 
 pub use compare::difference;
+pub use draw::draw;
 pub use lie::Lie;
 pub use request::{Answer, Request};
 pub use run::{Options, Report, run};
