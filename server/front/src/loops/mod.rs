@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use tokio::sync::mpsc;
+
 use crate::counters::Counters;
 use crate::grpc::{CallId, Frame, Services, Status};
 
@@ -66,14 +68,16 @@ impl Prepared {
         counters: Arc<Counters>,
     ) -> io::Result<Loops> {
         let options = Arc::new(options);
-        let mut loops = Loops { inboxes: self.inboxes.clone(), threads: Vec::new() };
-        let mut listeners = Some(listeners);
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut loops = Loops { inboxes: self.inboxes.clone(), threads: Vec::new(), listeners: sender };
+        loops.listen(listeners);
+        let mut listeners = Some(receiver);
         for index in 0..self.inboxes.len() {
             let plan = worker::Plan {
                 id: LoopId(index as u16),
                 inboxes: self.inboxes.clone(),
                 options: options.clone(),
-                listeners: listeners.take().unwrap_or_default(),
+                listeners: listeners.take(),
                 services: services.clone(),
                 counters: counters.clone(),
             };
@@ -87,6 +91,7 @@ impl Prepared {
 pub struct Loops {
     inboxes: Arc<[Arc<Inbox>]>,
     threads: Vec<JoinHandle<()>>,
+    listeners: mpsc::UnboundedSender<Listener>,
 }
 
 impl Loops {
@@ -99,6 +104,14 @@ impl Loops {
     /// One loop per core this process may use.
     pub fn cores() -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    /// Accepts on these too. Until now their connections have waited in the kernel.
+    pub fn listen(&self, listeners: Vec<Listener>) {
+        for listener in listeners {
+            // A loop that has ended accepts nothing.
+            let _ = self.listeners.send(listener);
+        }
     }
 
     /// Accepts no more, tells clients to go away, lets calls in progress end, and after `grace` ends those that did

@@ -7,7 +7,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, LocalOptions};
-use tokio::task::spawn_local;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
 use super::event_loop::EventLoop;
@@ -24,7 +25,8 @@ pub(crate) struct Plan {
     pub(crate) id: LoopId,
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) options: Arc<Options>,
-    pub(crate) listeners: Vec<Listener>,
+    /// For the loop that accepts.
+    pub(crate) listeners: Option<UnboundedReceiver<Listener>>,
     pub(crate) services: Arc<dyn Services>,
     pub(crate) counters: Arc<Counters>,
 }
@@ -60,10 +62,16 @@ async fn run(plan: Plan, inbox: Arc<Inbox>) {
     let event_loop =
         Rc::new(EventLoop::new(plan.id, inbox.clone(), plan.services.clone(), plan.options, plan.counters));
     plan.services.on_loop_start(plan.id);
-    let mut accepting = Vec::new();
-    for listener in plan.listeners {
-        accepting.push(spawn_local(accept(event_loop.clone(), plan.inboxes.clone(), listener)));
-    }
+    let accepting = plan.listeners.map(|mut listeners| {
+        let (event_loop, inboxes) = (event_loop.clone(), plan.inboxes.clone());
+        spawn_local(async move {
+            // They end with this task.
+            let mut tasks = JoinSet::new();
+            while let Some(listener) = listeners.recv().await {
+                tasks.spawn_local(accept(event_loop.clone(), inboxes.clone(), listener));
+            }
+        })
+    });
     loop {
         event_loop.deliver();
         for arrival in event_loop.take_arrivals() {
@@ -78,7 +86,7 @@ async fn run(plan: Plan, inbox: Arc<Inbox>) {
         match event_loop.stop_by() {
             None => inbox.rung().await,
             Some(deadline) => {
-                accepting.drain(..).for_each(|task| task.abort());
+                accepting.iter().for_each(|task| task.abort());
                 let hard = deadline + LAST_WORDS;
                 if event_loop.open_connections() == 0 || Instant::now() >= hard {
                     return;
