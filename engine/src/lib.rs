@@ -22,9 +22,9 @@ pub use mmap::Map;
 pub use mvcc::{
     Applied, Change, ChangeKind, Changes, Checkpoint, CheckpointDone, CompactError, Contents, Defragment,
     End, EtcdRecord, EtcdRecords, Extents, ExtentsDone, Finished, HashKv, HashProgress, HashWalk, Head,
-    HeldView, History, Inspection, Item, KeyRange, MAX_PUT_BYTES, MetaPage, Opened, Options, Pressure, Range,
-    ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoredChange, SystemBucket, View, Write,
-    Writing, Written, applied, audit, check, inspect,
+    HeldView, History, Inspection, Item, KeyRange, MAX_PUT_BYTES, MetaPage, Observed, Observer, Opened,
+    Options, Pressure, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoredChange,
+    SystemBucket, View, Write, Writing, Written, applied, audit, check, inspect,
 };
 pub use upkeep::{
     AutoDefragment, CheckpointPolicy, Defragmented, Defragmenting, Given, Keeper, Load, Pace, Taken, Timed,

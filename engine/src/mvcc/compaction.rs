@@ -15,7 +15,7 @@
 
 use super::contents::{decode_head, inconsistent};
 use super::planted::{Fault, planted};
-use super::{Revision, Store};
+use super::{Observed, Revision, Store};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::schema;
@@ -74,6 +74,7 @@ impl Store {
         // It begins anew when the scan has ended.
         self.state.sweep = Revision::END;
         self.state.compact = revision;
+        self.tell(Observed::Compaction(revision));
         self.warm.scan.begin_anew();
         self.warm.sweep.begin_anew();
         Ok(())

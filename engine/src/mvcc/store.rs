@@ -10,7 +10,7 @@ use super::planted::{Fault, planted};
 use super::read_ahead::WarmTo;
 use super::state::State;
 use super::view::{Reader, View};
-use super::{Applied, Change, Revision, SystemBucket, Write, records};
+use super::{Applied, Change, Observed, Observer, Revision, SystemBucket, Write, records};
 use crate::btree::{self, Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
@@ -131,6 +131,7 @@ pub struct Store {
     pub(crate) changes: Vec<Change>,
     /// A write that changed something was dropped unfinished: the tree holds half a request.
     pub(crate) abandoned: bool,
+    pub(super) observer: Option<Observer>,
 }
 
 impl Store {
@@ -169,6 +170,7 @@ impl Store {
             scratch: Vec::new(),
             changes: Vec::new(),
             abandoned: false,
+            observer: None,
         })
     }
 
@@ -187,6 +189,9 @@ impl Store {
         self.forget_warmth_of(&replaced);
         let own = std::mem::replace(&mut self.reader, replaced.reader);
         self.reader.publish(own.view());
+        if let Some(observer) = replaced.observer {
+            self.observe(observer);
+        }
     }
 
     /// The current revision, published or not; 1 in a new store.
@@ -221,11 +226,13 @@ impl Store {
     /// Sets a key of a system bucket.
     pub fn system_put(&mut self, bucket: SystemBucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.state.users |= bucket.is_about_users();
+        self.tell(Observed::System(bucket, key, Some(value)));
         self.tree.put(bucket.bucket(), key, value, Weight::Live)
     }
 
     /// Removes a key of a system bucket; whether it was there.
     pub fn system_delete(&mut self, bucket: SystemBucket, key: &[u8]) -> Result<bool, Error> {
+        self.tell(Observed::System(bucket, key, None));
         self.tree.delete(bucket.bucket(), key)
     }
 
@@ -238,6 +245,7 @@ impl Store {
     pub fn set_applied(&mut self, applied: Applied) {
         debug_assert!(applied >= self.state.applied, "the applied index never goes back");
         self.state.applied = applied;
+        self.tell(Observed::Entry(applied));
     }
 
     /// How far the log has been applied.

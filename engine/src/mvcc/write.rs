@@ -9,7 +9,7 @@ use super::long_keys::is_long;
 use super::planted::{Fault, planted};
 use super::record::{self, Links};
 use super::store::Store;
-use super::{Head, Revision};
+use super::{Head, Observed, Revision};
 use crate::btree::{Descent, Weight};
 use crate::error::Error;
 use crate::limits;
@@ -230,7 +230,9 @@ impl<'s> Write<'s> {
         let prefix = 1 + super::varint::length(key.len() as u64);
         let key = if key.is_empty() { Bytes::new() } else { record.slice(prefix..prefix + key.len()) };
         let prev = existing(&stored);
-        self.changes.push(Change { revision, kind, key, record, lease: head.lease, prev });
+        let change = Change { revision, kind, key, record, lease: head.lease, prev };
+        store.tell(Observed::Change(&change));
+        self.changes.push(change);
         self.half = false;
         Ok(())
     }
