@@ -1,7 +1,6 @@
 //! History as etcd stores it: given out, and taken in from elsewhere.
 
 use super::contents::inconsistent;
-use super::long_keys::is_long;
 use super::record::{KeyValue, key_of};
 use super::records::Records;
 use super::write::existing;
@@ -99,14 +98,8 @@ impl Store {
 impl Write<'_> {
     /// The deletion of a key which may be gone for good: compaction drops what was before a tombstone it keeps.
     fn take_deletion(&mut self, revision: Revision, key: &[u8]) -> Result<(), Error> {
-        let labeled;
-        let entry = if is_long(key) {
-            labeled = self.label(key)?;
-            &labeled
-        } else {
-            key
-        };
-        let (stored, descent) = self.stored(entry)?;
+        let entry = self.entry(key)?;
+        let (stored, descent) = self.stored(&entry)?;
         self.begin_change()?;
         if let Some(prev) = existing(&stored) {
             self.detach(key, &prev)?;

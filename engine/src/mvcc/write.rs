@@ -1,5 +1,7 @@
 //! One applied request: its changes share a main revision and are seen by nobody else until published.
 
+use std::borrow::Cow;
+
 use bytes::{Bytes, BytesMut};
 
 use super::contents::{Contents, decode_head};
@@ -113,14 +115,8 @@ impl<'s> Write<'s> {
             let (found, limit) = ((key.len() + value.len()) as u64, MAX_PUT_BYTES as u64);
             return Err(Error::Limit { what: "length of key and value", found, limit });
         }
-        let labeled;
-        let entry = if is_long(key) {
-            labeled = self.label(key)?;
-            &labeled
-        } else {
-            key
-        };
-        let (stored, descent) = self.stored(entry)?;
+        let entry = self.entry(key)?;
+        let (stored, descent) = self.stored(&entry)?;
         let prev = existing(&stored);
         let head = next(prev, self.next_revision());
         self.begin_change()?;
@@ -183,6 +179,11 @@ impl<'s> Write<'s> {
         self.store.tree.check()?;
         self.half = true;
         Ok(())
+    }
+
+    /// What the bucket `keys` has a key under, or is to have it under.
+    pub(super) fn entry<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
+        Ok(if is_long(key) { Cow::Owned(self.label(key)?) } else { Cow::Borrowed(key) })
     }
 
     /// What an entry of the bucket `keys` has, and where that is.
