@@ -1,0 +1,98 @@
+//! Linearizability of reads, writes and txns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::store::Store;
+use super::{Verdict, require};
+use crate::history::{Answer, Call, EMPTY, History, LOCK, Op, Outcome};
+
+/// Every answer fits the log and the clock.
+pub(super) fn answers(history: &History, store: &Store<'_>) -> Verdict {
+    for call in &history.calls {
+        match &call.outcome {
+            Outcome::Answered(answer) => fits(call, answer, store)?,
+            Outcome::Compacted => {
+                let is_old = |revision| revision != 0 && history.may_be_compacted(revision, call.ended);
+                let is_right =
+                    matches!(call.request.then[..], [Op::Get { revision, .. }] if is_old(revision));
+                require!(is_right, Consistent, "nobody had compacted what {call:?} reads");
+            }
+            Outcome::Refused | Outcome::Unknown => {}
+        }
+    }
+    Ok(())
+}
+
+fn fits(call: &Call, answer: &Answer, store: &Store<'_>) -> Verdict {
+    let wrote = call.written().is_some();
+    let met = answer.revision - i64::from(wrote);
+    let (expected, changes) = store.execute(&call.request, met);
+    let logged = store.changes(answer.revision);
+    require!(
+        answer.revision <= store.newest(),
+        Durable,
+        "the log ends at {}, before {call:?}",
+        store.newest()
+    );
+    require!(!wrote || changes == logged, Durable, "the log has {logged:?} instead of {call:?}");
+    require!(*answer == expected, Consistent, "m{} should have answered {expected:?}: {call:?}", call.member);
+    let outdated = store.heard_of(met + 1);
+    let is_fresh = call.request.serializable || call.began <= outdated;
+    require!(is_fresh, RealTime, "revision {} was known at {outdated:?}, before {call:?}", met + 1);
+    Ok(())
+}
+
+/// Every revision has an author of its own.
+pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
+    let mut claimed = BTreeSet::new();
+    for answer in history.calls.iter().filter_map(Call::written) {
+        require!(claimed.insert(answer.revision), Once, "two writes were given revision {}", answer.revision);
+    }
+    let may_write = |call: &&Call| {
+        call.request.then.iter().chain(&call.request.otherwise).any(|op| !matches!(op, Op::Get { .. }))
+    };
+    let open: Vec<_> = history
+        .calls
+        .iter()
+        .filter(|call| matches!(call.outcome, Outcome::Unknown))
+        .filter(may_write)
+        .collect();
+    let mut matching = Matching::default();
+    for revision in (EMPTY + 1..=store.newest()).filter(|revision| !claimed.contains(revision)) {
+        let changes = store.changes(revision);
+        require!(!changes.is_empty(), Once, "revision {revision} changes nothing");
+        let queues = matches!(changes, [only] if !only.deletes && only.kv.key.starts_with(LOCK.as_bytes()));
+        if queues || store.lease_ended_by(revision).is_some() {
+            continue;
+        }
+        let heard = store.heard_of(revision);
+        let could =
+            |call: &Call| call.began <= heard && store.execute(&call.request, revision - 1).1 == changes;
+        matching.candidates.insert(revision, (0..open.len()).filter(|n| could(open[*n])).collect());
+        let has_author = matching.assign(revision, &mut BTreeSet::new());
+        require!(has_author, Once, "no request is left that could have made {changes:?}");
+    }
+    Ok(())
+}
+
+/// Gives revisions to calls without an answer. Values tell puts apart, but several deletions can have the same effect.
+#[derive(Default)]
+struct Matching {
+    candidates: BTreeMap<i64, Vec<usize>>,
+    made: BTreeMap<usize, i64>,
+}
+
+impl Matching {
+    /// Finds a free call, or frees one by giving its revision to another.
+    fn assign(&mut self, revision: i64, tried: &mut BTreeSet<usize>) -> bool {
+        for call in self.candidates[&revision].clone() {
+            if tried.insert(call)
+                && self.made.get(&call).copied().is_none_or(|other| self.assign(other, tried))
+            {
+                self.made.insert(call, revision);
+                return true;
+            }
+        }
+        false
+    }
+}

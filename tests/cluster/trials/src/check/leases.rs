@@ -1,0 +1,48 @@
+//! Leases, and the locks that stand on them.
+//!
+//! A TTL is counted from when the renewal was sent to when the end was heard of, so a slow machine can only make a
+//! lease look longer than it was.
+
+use std::collections::BTreeMap;
+
+use super::store::Store;
+use super::{Verdict, require};
+use crate::history::{EMPTY, History, LOCK, Moment, Span};
+
+pub(super) fn lives(history: &History, store: &Store<'_>) -> Verdict {
+    let mut ends = BTreeMap::new();
+    for revision in EMPTY + 1..=store.newest() {
+        // Unlocking takes the key and leaves the lease.
+        for change in
+            store.changes(revision).iter().filter(|change| !change.kv.key.starts_with(LOCK.as_bytes()))
+        {
+            require!(
+                !ends.contains_key(&change.kv.lease),
+                LeaseStaysDead,
+                "{change:?} has a lease that had ended"
+            );
+        }
+        if let Some(lease) = store.lease_ended_by(revision) {
+            ends.entry(lease).or_insert(store.heard_of(revision));
+        }
+    }
+    for lease in &history.leases {
+        let Some(gone) = ends.get(&lease.id).copied().into_iter().chain(lease.missed).min() else { continue };
+        require!(lease.renewed <= gone, LeaseStaysDead, "{lease:?} was gone at {gone:?}");
+        let due = (lease.renewed + lease.ttl).min(lease.released.unwrap_or(Moment::MAX));
+        require!(due <= gone, LeaseLasts, "{lease:?} was gone at {gone:?}");
+    }
+    let left = store.range(&Span::ALL, store.newest()).find(|kv| kv.lease != 0);
+    require!(left.is_none(), LeaseEnds, "{left:?} has outlived its lease");
+    Ok(())
+}
+
+/// With `lives` this is mutual exclusion: the holder's key goes only when it lets go or its TTL is over.
+pub(super) fn locks(history: &History, store: &Store<'_>) -> Verdict {
+    for (key, revision) in &history.holds {
+        let oldest = store.range(&Span::Prefix(LOCK), *revision).min_by_key(|kv| kv.create_revision);
+        let is_owner = oldest.is_some_and(|oldest| oldest.key == key);
+        require!(is_owner, Exclusive, "{key:?} got the lock at revision {revision}, when {oldest:?} had it");
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! The store as the log describes it, at every revision, and what a request would do to it.
+
+use std::collections::BTreeMap;
+
+use api::mvccpb::KeyValue;
+use bytes::Bytes;
+
+use crate::history::{Answer, Change, EMPTY, History, Moment, Op, Outcome, Request, Span};
+
+pub(super) struct Store<'h> {
+    log: &'h [Vec<Change>],
+    keys: BTreeMap<Bytes, Vec<&'h Change>>,
+    /// By revision: when a client first heard of it or of a later one.
+    heard: BTreeMap<i64, Moment>,
+}
+
+impl<'h> Store<'h> {
+    pub(super) fn new(history: &'h History) -> Self {
+        let mut keys = BTreeMap::<_, Vec<_>>::new();
+        for change in history.log.iter().flatten() {
+            keys.entry(change.kv.key.clone()).or_default().push(change);
+        }
+        let answers = history.calls.iter().filter_map(|call| match &call.outcome {
+            Outcome::Answered(answer) => Some((call.ended, answer.revision)),
+            _ => None,
+        });
+        let notices = history.watches.iter().flat_map(|watch| &watch.notices);
+        let mut news: Vec<_> = answers.chain(notices.map(|(at, notice)| (*at, notice.next() - 1))).collect();
+        news.sort_unstable();
+        let mut heard = BTreeMap::new();
+        for (at, revision) in news {
+            if heard.last_key_value().is_none_or(|(newest, _)| revision > *newest) {
+                heard.insert(revision, at);
+            }
+        }
+        Self { log: &history.log, keys, heard }
+    }
+
+    pub(super) fn newest(&self) -> i64 {
+        EMPTY + self.log.len() as i64
+    }
+
+    /// Nothing, for a revision outside the log.
+    pub(super) fn changes(&self, revision: i64) -> &'h [Change] {
+        usize::try_from(revision - EMPTY - 1).ok().and_then(|at| self.log.get(at)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The moment by which a revision is known to have existed.
+    pub(super) fn heard_of(&self, revision: i64) -> Moment {
+        self.heard.range(revision..).next().map_or(Moment::MAX, |(_, at)| *at)
+    }
+
+    pub(super) fn get(&self, key: &[u8], revision: i64) -> Option<&'h KeyValue> {
+        as_of(self.keys.get(key)?, revision)
+    }
+
+    pub(super) fn range(&self, span: &Span, revision: i64) -> impl Iterator<Item = &'h KeyValue> {
+        let keys = self.keys.range(span.start()..).take_while(|(key, _)| span.contains(key));
+        keys.filter_map(move |(_, changes)| as_of(changes, revision))
+    }
+
+    /// What a request answers and changes if it meets the store at revision `at`.
+    pub(super) fn execute(&self, request: &Request, at: i64) -> (Answer, Vec<Change>) {
+        let modified = |key: &Bytes| self.get(key, at).map_or(0, |kv| kv.mod_revision);
+        let succeeded = request.guard.as_ref().is_none_or(|(key, wanted)| modified(key) == *wanted);
+        let mut changes = Vec::new();
+        let found = request.branch(succeeded).iter().map(|op| self.operate(op, at, &mut changes)).collect();
+        (Answer { revision: at + i64::from(!changes.is_empty()), succeeded, found }, changes)
+    }
+
+    fn operate(&self, op: &Op, at: i64, changes: &mut Vec<Change>) -> Vec<KeyValue> {
+        match op {
+            Op::Get { span, revision, limit } => {
+                let all = self.range(span, if *revision == 0 { at } else { *revision });
+                all.take(if *limit == 0 { usize::MAX } else { *limit }).cloned().collect()
+            }
+            Op::Put { key, value, lease } => {
+                let old = self.get(key, at);
+                changes.push(Change::put(KeyValue {
+                    key: key.clone(),
+                    value: value.clone(),
+                    lease: *lease,
+                    create_revision: old.map_or(at + 1, |old| old.create_revision),
+                    mod_revision: at + 1,
+                    version: old.map_or(1, |old| old.version + 1),
+                }));
+                old.into_iter().cloned().collect()
+            }
+            Op::Delete(span) => {
+                changes.extend(self.range(span, at).map(|old| Change::delete(old.key.clone(), at + 1)));
+                self.range(span, at).cloned().collect()
+            }
+        }
+    }
+
+    /// The lease whose keys a revision deletes, all of them, and nothing else.
+    pub(super) fn lease_ended_by(&self, revision: i64) -> Option<i64> {
+        let changes = self.changes(revision);
+        let first = changes.first().filter(|first| first.deletes)?;
+        let lease = self.get(&first.kv.key, revision - 1).filter(|kv| kv.lease != 0)?.lease;
+        let keys = self.range(&Span::ALL, revision - 1).filter(|kv| kv.lease == lease);
+        keys.map(|kv| Change::delete(kv.key.clone(), revision)).eq(changes.iter().cloned()).then_some(lease)
+    }
+}
+
+fn as_of<'h>(changes: &[&'h Change], revision: i64) -> Option<&'h KeyValue> {
+    let last = changes[..changes.partition_point(|change| change.kv.mod_revision <= revision)].last()?;
+    (!last.deletes).then_some(&last.kv)
+}

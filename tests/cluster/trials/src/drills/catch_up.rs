@@ -1,0 +1,52 @@
+//! A follower was down while much was written: the time from its start until it has the last key.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use cluster_tests::{PATIENCE, within};
+use tests::Dice;
+
+use crate::program::{Members, Program, conclude};
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// A cluster of each in turn, with default settings
+    #[arg(required = true)]
+    programs: Vec<Program>,
+    /// What is written meanwhile
+    #[arg(long, default_value_t = 1024)]
+    mib: usize,
+    /// Of each value
+    #[arg(long, default_value_t = 16_000, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    value_bytes: u32,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let mut first = None;
+    for program in &options.programs {
+        let took = measure(options, program, dice).await?;
+        let ratio = took.div_duration_f64(*first.get_or_insert(took));
+        println!("{}: {} MiB in {took:.2?}, {ratio:.2} times the first", program.path.display(), options.mib);
+    }
+    Ok(())
+}
+
+async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyhow::Result<Duration> {
+    let mut cluster =
+        Members::of(program).plan()?.flags(&["--quota-backend-bytes=8589934592"]).start().await?;
+    let follower = cluster.follower().await?;
+    cluster[follower].terminate().await?;
+    super::fill(&cluster, dice, options.mib, options.value_bytes as usize).await?;
+    cluster.put("last", "").await?;
+    let began = Instant::now();
+    cluster[follower].start()?;
+    let client = cluster[follower].client();
+    within(5 * PATIENCE, "the follower catches up", async || {
+        ensure!(client.get_local("last").await?.is_some(), "it lacks the last key");
+        Ok(())
+    })
+    .await?;
+    let took = began.elapsed();
+    cluster.converged().await?;
+    conclude(cluster).map(|()| took)
+}

@@ -1,0 +1,85 @@
+//! A member is killed, its database or its log is damaged, and it is started again. Nobody helps it.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::ensure;
+use api::etcdserverpb::RangeRequest;
+use cluster_tests::{Cluster, Role, eventually};
+use tests::Dice;
+
+use crate::program::{Members, Program, conclude};
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Graven
+    program: Program,
+    /// Size of the store
+    #[arg(long, default_value_t = 1024)]
+    mib: usize,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let flags = ["--quota-backend-bytes=8589934592", "--checkpoint-bytes=4194304"];
+    let mut cluster = Members::of(&options.program).plan()?.flags(&flags).start().await?;
+    super::fill(&cluster, dice, options.mib, 16_000).await?;
+    let learner = cluster.join(&options.program.path, Role::Learner).await?;
+    for kind in ["db", "wal"] {
+        for role in ["leader", "follower", "learner"] {
+            cluster.converged().await?;
+            let victim = match role {
+                "leader" => cluster.leader().await?,
+                "follower" => cluster.follower().await?,
+                _ => learner,
+            };
+            cluster[victim].kill()?;
+            files(&cluster[victim].data_dir().join("member").join(kind))?
+                .iter()
+                .try_for_each(|file| spoil(file))?;
+            let revision = cluster.put(kind, role).await?;
+            let began = Instant::now();
+            recover(&mut cluster, victim, revision).await?;
+            println!("{kind} of the {role}: serves {} MiB again after {:.1?}", options.mib, began.elapsed());
+        }
+    }
+    // A learner tells no hash.
+    cluster.promote(learner).await?;
+    cluster.converged().await?;
+    conclude(cluster)
+}
+
+fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    if path.is_file() {
+        return Ok(vec![path.to_owned()]);
+    }
+    fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Overwrites some bytes of each page but the first.
+fn spoil(path: &Path) -> anyhow::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    for page in 1..file.metadata()?.len() / 4096 {
+        file.write_all_at(b"damage", page * 4096 + 40)?;
+    }
+    Ok(())
+}
+
+async fn recover(cluster: &mut Cluster, victim: usize, revision: i64) -> anyhow::Result<()> {
+    cluster[victim].start()?;
+    let client = cluster[victim].client();
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        serializable: true,
+        count_only: true,
+        ..Default::default()
+    };
+    eventually("the member serves again", async || {
+        ensure!(cluster[victim].is_running(), "it has ended");
+        Ok(client.kv().range(all.clone()).await.map(drop)?)
+    })
+    .await
+}

@@ -1,0 +1,31 @@
+//! A leader sleeps through the TTL of all leases, and wakes up believing that it leads and that they have run out.
+
+use std::time::Duration;
+
+use tests::Dice;
+
+use crate::program::{Members, conclude};
+use crate::traffic::{TTL, Traffic};
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    members: Members,
+    /// How often
+    #[arg(long, default_value_t = 10)]
+    pauses: usize,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let mut cluster = options.members.start().await?;
+    let traffic = Traffic::start(&cluster, dice, 100);
+    for _ in 0..options.pauses {
+        traffic.flows().await?;
+        let leader = cluster.leader().await?;
+        cluster[leader].pause()?;
+        tokio::time::sleep(Duration::from_secs((TTL + dice.between(1, 3)).unsigned_abs())).await;
+        cluster[leader].resume()?;
+    }
+    traffic.judge(&cluster).await?;
+    conclude(cluster)
+}

@@ -1,0 +1,262 @@
+//! Faults that overlap: each begins while the one before it is still there, so the quorum comes and goes.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::ValueEnum;
+use cluster_tests::Cluster;
+use tests::Dice;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::disks::Disks;
+use crate::program::{Members, conclude};
+use crate::traffic::Traffic;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    members: Members,
+    /// Faults in a run. Every kind comes once before any comes again
+    #[arg(long, default_value_t = 10)]
+    faults: usize,
+    /// Calls offered a second
+    #[arg(long, default_value_t = 500)]
+    rate: u32,
+    /// Kinds to leave out
+    #[arg(long, value_delimiter = ',')]
+    without: Vec<Kind>,
+    /// Members get a tmpfs each, which may run full. Run under `unshare --map-root-user --mount`
+    #[arg(long)]
+    full_disks: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Kind {
+    /// kill -9
+    Kill,
+    /// SIGTERM
+    Terminate,
+    /// SIGSTOP
+    Pause,
+    /// A member is cut off from all others
+    Partition,
+    /// A member is cut off from one other
+    Bridge,
+    /// Nothing gets to a member, or nothing from it
+    OneWay,
+    /// Members are killed and started in quick succession, then all at once
+    Storm,
+    /// A member dies, and a new one takes its place
+    Replace,
+    /// A member starts on an empty disk under its old name, and is replaced later
+    Wipe,
+    /// A member's disk has no space left
+    FullDisk,
+}
+
+/// A fault that has begun. A member is the victim of one at a time.
+struct Fault {
+    kind: Kind,
+    victim: usize,
+    cuts: Vec<(usize, usize)>,
+}
+
+struct Run<'r> {
+    options: &'r Options,
+    dice: &'r mut Dice,
+    began: Instant,
+    traffic: Traffic,
+    disks: Disks,
+    cluster: Cluster,
+    /// Who belongs to the cluster now.
+    voters: Vec<usize>,
+    /// Oldest first.
+    faults: Vec<Fault>,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let kinds = schedule(options, dice)?;
+    let mut cluster = options.members.prepare()?;
+    let mut disks = Disks::default();
+    if options.full_disks {
+        cluster.iter().try_for_each(|member| disks.mount(member))?;
+    }
+    cluster.start().await?;
+    let (traffic, voters) = (Traffic::start(&cluster, dice, options.rate), cluster.up());
+    let mut run =
+        Run { options, dice, began: Instant::now(), traffic, disks, cluster, voters, faults: Vec::new() };
+    run.traffic.flows().await?;
+    for kind in kinds {
+        if kind.loses_member() && run.faults.iter().any(|fault| fault.kind.loses_member()) {
+            run.end_all().await?;
+        }
+        run.begin(kind).await?;
+        run.wait(200, 1500).await;
+        if run.faults.len() > run.voters.len() / 2 {
+            run.end_one().await?;
+        }
+        run.wait(1500, 4000).await;
+    }
+    run.end_all().await?;
+    for voter in &run.voters {
+        run.cluster[*voter].ready().await?;
+    }
+    run.traffic.judge(&run.cluster).await?;
+    drop(run.disks);
+    conclude(run.cluster)
+}
+
+fn schedule(options: &Options, dice: &mut Dice) -> anyhow::Result<Vec<Kind>> {
+    let mut kinds = Kind::value_variants().to_vec();
+    kinds.retain(|kind| !options.without.contains(kind) && (options.full_disks || *kind != Kind::FullDisk));
+    ensure!(!kinds.is_empty(), "--without leaves no kind of fault");
+    let shuffled = std::iter::repeat_with(|| {
+        kinds.sort_by_cached_key(|_| dice.any());
+        kinds.clone()
+    });
+    Ok(shuffled.flatten().take(options.faults).collect())
+}
+
+impl Kind {
+    fn loses_member(self) -> bool {
+        matches!(self, Self::Replace | Self::Wipe)
+    }
+}
+
+impl Run<'_> {
+    async fn wait(&mut self, least_ms: i64, most_ms: i64) {
+        sleep(Duration::from_millis(self.dice.between(least_ms, most_ms).unsigned_abs())).await;
+    }
+
+    /// The members that are nobody's victim. They must be running.
+    fn spared(&self) -> anyhow::Result<Vec<usize>> {
+        let mut spared = self.voters.clone();
+        spared.retain(|n| self.faults.iter().all(|fault| fault.victim != *n));
+        for n in &spared {
+            ensure!(self.cluster[*n].is_running(), "m{n} has ended by itself");
+        }
+        Ok(spared)
+    }
+
+    async fn begin(&mut self, kind: Kind) -> anyhow::Result<()> {
+        let leader =
+            timeout(Duration::from_millis(500), self.cluster.leader()).await.ok().and_then(Result::ok);
+        let spared = self.spared()?;
+        let (any, at_leader) = (*self.dice.pick(&spared), self.dice.once_in(2));
+        let victim = leader.filter(|leader| at_leader && spared.contains(leader)).unwrap_or(any);
+        let role = if leader == Some(victim) { ", the leader" } else { "" };
+        println!("{:>8.1?} {kind:?} of m{victim}{role}", self.began.elapsed());
+        let cuts = self.cuts(kind, victim);
+        match kind {
+            Kind::Kill | Kind::Replace => self.cluster[victim].kill()?,
+            Kind::Terminate => _ = self.cluster[victim].terminate().await?,
+            Kind::Pause => self.cluster[victim].pause()?,
+            Kind::Partition | Kind::Bridge | Kind::OneWay => {
+                cuts.iter().for_each(|(from, to)| self.cluster.network().cut(*from, *to));
+            }
+            Kind::Storm => self.storm(&spared).await?,
+            Kind::Wipe => self.wipe(victim)?,
+            Kind::FullDisk => self.disks.fill(&self.cluster[victim]).await?,
+        }
+        self.faults.push(Fault { kind, victim, cuts });
+        Ok(())
+    }
+
+    fn cuts(&mut self, kind: Kind, victim: usize) -> Vec<(usize, usize)> {
+        let others: Vec<_> = self.voters.iter().copied().filter(|n| *n != victim).collect();
+        let both_ways = |other: &usize| [(victim, *other), (*other, victim)];
+        match kind {
+            Kind::Partition => others.iter().flat_map(both_ways).collect(),
+            Kind::Bridge => both_ways(self.dice.pick(&others)).into(),
+            Kind::OneWay => {
+                let way = self.dice.below(2);
+                others.iter().map(|other| both_ways(other)[way]).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    async fn storm(&mut self, members: &[usize]) -> anyhow::Result<()> {
+        for _ in 0..6 {
+            self.spared()?;
+            let member = &mut self.cluster[*self.dice.pick(members)];
+            member.kill()?;
+            member.start()?;
+            self.wait(0, 400).await;
+        }
+        members.iter().try_for_each(|n| self.cluster[*n].kill())?;
+        members.iter().try_for_each(|n| self.cluster[*n].start())
+    }
+
+    fn wipe(&mut self, victim: usize) -> anyhow::Result<()> {
+        let member = &mut self.cluster[victim];
+        member.wipe()?;
+        // An etcd would vote as if it had never acknowledged anything.
+        if self.options.members.program_of(member).is_graven() {
+            member.start()?;
+        }
+        Ok(())
+    }
+
+    /// The oldest; but a member can be replaced only when all others are well.
+    async fn end_one(&mut self) -> anyhow::Result<()> {
+        if self.faults[0].kind.loses_member() { self.end_all().await } else { self.end_first().await }
+    }
+
+    async fn end_all(&mut self) -> anyhow::Result<()> {
+        self.faults.sort_by_key(|fault| fault.kind.loses_member());
+        while !self.faults.is_empty() {
+            self.end_first().await?;
+        }
+        Ok(())
+    }
+
+    async fn end_first(&mut self) -> anyhow::Result<()> {
+        let Fault { kind, victim, cuts } = self.faults.remove(0);
+        println!("{:>8.1?} {kind:?} of m{victim} ends", self.began.elapsed());
+        match kind {
+            Kind::Kill | Kind::Terminate => self.cluster[victim].start()?,
+            Kind::Pause => self.cluster[victim].resume()?,
+            Kind::Partition | Kind::Bridge | Kind::OneWay => {
+                let network = self.cluster.network();
+                if self.dice.once_in(2) {
+                    network.reset();
+                }
+                let own = cuts.iter().filter(|cut| self.faults.iter().all(|other| !other.cuts.contains(cut)));
+                own.for_each(|(from, to)| network.mend(*from, *to));
+            }
+            Kind::Storm => {}
+            Kind::Replace | Kind::Wipe => self.replace(victim).await?,
+            Kind::FullDisk => {
+                self.disks.free(&self.cluster[victim])?;
+                // A member may end for want of space, and may be about to.
+                self.wait(1000, 1000).await;
+                if !self.cluster[victim].is_running() {
+                    println!("m{victim} has ended on its full disk, and is started again");
+                    self.cluster[victim].start()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace(&mut self, old: usize) -> anyhow::Result<()> {
+        self.traffic.exclude(old);
+        // A wiped member is still there while the others choose their leader.
+        self.cluster.leader().await?;
+        self.cluster[old].wipe()?;
+        self.cluster.remove(old).await?;
+        let members = &self.options.members;
+        let new = members.program_of(&self.cluster[old]).add_to(&mut self.cluster, &members.programs).await?;
+        if self.options.full_disks {
+            self.disks.mount(&self.cluster[new])?;
+        }
+        self.cluster[new].start()?;
+        self.cluster[new].ready().await?;
+        self.cluster.promote(new).await?;
+        self.traffic.include(&self.cluster, new);
+        self.voters.retain(|voter| *voter != old);
+        self.voters.push(new);
+        Ok(())
+    }
+}

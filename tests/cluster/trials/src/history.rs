@@ -1,0 +1,249 @@
+//! What the clients of one run asked and heard: plain data, written by `traffic` and judged by `check`.
+
+use std::time::Duration;
+
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use bytes::Bytes;
+
+/// Time since the run began, on the one clock that all clients share.
+pub(crate) type Moment = Duration;
+
+/// The revision of an empty store.
+pub(crate) const EMPTY: i64 = 1;
+
+/// The name of the lock. Keys below it are written by the lock service, not by calls of the history.
+pub(crate) const LOCK: &str = "/lock";
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The changes of each revision after [`EMPTY`], as one watcher was told. It is a claim to be checked.
+    pub(crate) log: Vec<Vec<Change>>,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) watches: Vec<Watch>,
+    pub(crate) leases: Vec<Lease>,
+    /// The key and the revision with which the lock service said that somebody has the lock.
+    pub(crate) holds: Vec<(Bytes, i64)>,
+    /// When compaction was asked for, and up to which revision.
+    pub(crate) compactions: Vec<(Moment, i64)>,
+    pub(crate) hashes: Vec<Hash>,
+    /// All that each member had at the end, after the last lease had run out.
+    pub(crate) contents: Vec<(usize, Vec<KeyValue>)>,
+}
+
+impl History {
+    /// Whether the state at `revision` may have been forgotten by then.
+    pub(crate) fn may_be_compacted(&self, revision: i64, by: Moment) -> bool {
+        self.compactions.iter().any(|(asked, up_to)| *asked <= by && revision < *up_to)
+    }
+}
+
+/// A key as a revision left it. One that was deleted has only its name and `mod_revision`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Change {
+    pub(crate) kv: KeyValue,
+    pub(crate) deletes: bool,
+    pub(crate) previous: Option<KeyValue>,
+}
+
+impl Change {
+    pub(crate) fn put(kv: KeyValue) -> Self {
+        Self { kv, deletes: false, previous: None }
+    }
+
+    pub(crate) fn delete(key: Bytes, mod_revision: i64) -> Self {
+        Self { kv: KeyValue { key, mod_revision, ..KeyValue::default() }, deletes: true, previous: None }
+    }
+}
+
+impl From<Event> for Change {
+    fn from(event: Event) -> Self {
+        let deletes = event.r#type() == EventType::Delete;
+        Self { kv: event.kv.unwrap_or_default(), deletes, previous: event.prev_kv }
+    }
+}
+
+/// One key, or all that begin alike.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Span {
+    Key(Bytes),
+    Prefix(&'static str),
+}
+
+impl Span {
+    pub(crate) const ALL: Self = Self::Prefix("/");
+
+    pub(crate) fn start(&self) -> Bytes {
+        match self {
+            Self::Key(key) => key.clone(),
+            Self::Prefix(prefix) => Bytes::from(*prefix),
+        }
+    }
+
+    /// As `range_end`. All keys are ASCII.
+    pub(crate) fn end(&self) -> Bytes {
+        match self {
+            Self::Key(_) => Bytes::new(),
+            Self::Prefix(prefix) => [prefix.as_bytes(), b"\xff"].concat().into(),
+        }
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(own) => own == key,
+            Self::Prefix(prefix) => key.starts_with(prefix.as_bytes()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Op {
+    /// A `revision` of 0 is the newest, a `limit` of 0 none.
+    Get {
+        span: Span,
+        revision: i64,
+        limit: usize,
+    },
+    Put {
+        key: Bytes,
+        value: Bytes,
+        lease: i64,
+    },
+    Delete(Span),
+}
+
+impl Op {
+    pub(crate) fn get(span: Span) -> Self {
+        Self::Get { span, revision: 0, limit: 0 }
+    }
+}
+
+/// A txn, or a single operation. No operation touches what one before it in its branch has written.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Request {
+    /// A key, and the `mod_revision` that it must have for `then` to be chosen.
+    pub(crate) guard: Option<(Bytes, i64)>,
+    pub(crate) then: Vec<Op>,
+    pub(crate) otherwise: Vec<Op>,
+    /// A read that may be stale.
+    pub(crate) serializable: bool,
+}
+
+impl Request {
+    pub(crate) fn branch(&self, succeeded: bool) -> &[Op] {
+        if succeeded { &self.then } else { &self.otherwise }
+    }
+}
+
+impl From<Op> for Request {
+    fn from(op: Op) -> Self {
+        Self { then: vec![op], ..Self::default() }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Answer {
+    pub(crate) revision: i64,
+    pub(crate) succeeded: bool,
+    /// For each operation what it read, replaced or deleted.
+    pub(crate) found: Vec<Vec<KeyValue>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Answered(Answer),
+    /// An error which says that nothing was done.
+    Refused,
+    /// The revision to read at is said to be compacted.
+    Compacted,
+    /// It may have been carried out, or may yet be.
+    Unknown,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Call {
+    pub(crate) member: usize,
+    pub(crate) began: Moment,
+    pub(crate) ended: Moment,
+    pub(crate) request: Request,
+    pub(crate) outcome: Outcome,
+}
+
+impl Call {
+    /// The answer, if it says that the call made its revision.
+    pub(crate) fn written(&self) -> Option<&Answer> {
+        let Outcome::Answered(answer) = &self.outcome else { return None };
+        let mut ops = self.request.branch(answer.succeeded).iter().zip(&answer.found);
+        let wrote = ops.any(|(op, found)| match op {
+            Op::Get { .. } => false,
+            Op::Put { .. } => true,
+            Op::Delete(_) => !found.is_empty(),
+        });
+        wrote.then_some(answer)
+    }
+}
+
+/// What a watcher asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct Interest {
+    pub(crate) span: Span,
+    pub(crate) with_previous: bool,
+    pub(crate) without_deletes: bool,
+}
+
+impl Interest {
+    pub(crate) fn covers(&self, change: &Change) -> bool {
+        self.span.contains(&change.kv.key) && !(self.without_deletes && change.deletes)
+    }
+}
+
+/// One watcher on one stream.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    pub(crate) member: usize,
+    pub(crate) interest: Interest,
+    pub(crate) start: i64,
+    pub(crate) notices: Vec<(Moment, Notice)>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Notice {
+    Changes(Vec<Change>),
+    /// Everything up to this revision has been sent.
+    Progress(i64),
+    /// The watcher is canceled, for history begins at this revision.
+    Compacted(i64),
+}
+
+impl Notice {
+    /// The revision to resume at.
+    pub(crate) fn next(&self) -> i64 {
+        match self {
+            Self::Changes(changes) => changes.last().map_or(0, |change| change.kv.mod_revision + 1),
+            Self::Progress(revision) => revision + 1,
+            Self::Compacted(revision) => *revision,
+        }
+    }
+}
+
+/// A lease that was granted. Its keys are written once each, and go with it.
+#[derive(Debug, Default)]
+pub(crate) struct Lease {
+    pub(crate) id: i64,
+    pub(crate) ttl: Duration,
+    /// When the last grant or keep-alive that succeeded was sent.
+    pub(crate) renewed: Moment,
+    /// When its owner first asked for it or its keys to go.
+    pub(crate) released: Option<Moment>,
+    /// When its owner first heard that it is gone.
+    pub(crate) missed: Option<Moment>,
+}
+
+/// An answer to HashKV.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hash {
+    pub(crate) member: usize,
+    pub(crate) compacted: i64,
+    pub(crate) revision: i64,
+    pub(crate) hash: u32,
+}

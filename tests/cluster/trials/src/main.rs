@@ -1,0 +1,73 @@
+//! Seeded trials of clusters of real processes: `docs/CLUSTER-TESTS.md`.
+
+#![expect(clippy::print_stdout, reason = "a program's report")]
+
+mod check;
+mod disks;
+mod drills;
+mod faults;
+mod history;
+mod migration;
+mod mixed;
+mod program;
+mod traffic;
+
+use clap::{Parser, Subcommand};
+use tests::Dice;
+
+/// Runs clusters of Graven, of etcd or of both on loopback, and checks what their clients see.
+#[derive(Parser)]
+struct Arguments {
+    /// Decides faults and requests, but not their timing. By default from the clock
+    #[arg(long, global = true)]
+    seed: Option<u64>,
+    /// Repeats the trial with the following seeds
+    #[arg(long, global = true, default_value_t = 1)]
+    runs: u64,
+    #[command(subcommand)]
+    trial: Trial,
+}
+
+#[derive(Subcommand)]
+enum Trial {
+    /// Overlapping faults under checked traffic
+    Faults(faults::Options),
+    /// Random requests to members of different programs, which must stay equal
+    Mixed(mixed::Options),
+    /// From one program to another and back, member by member, under checked traffic
+    Migration(migration::Options),
+    /// Kills the leader again and again, and measures the gap for writes
+    Failover(drills::failover::Options),
+    /// Stops the leader for longer than a TTL, under checked traffic
+    Pause(drills::pause::Options),
+    /// Damages files of leader, follower and learner, which must repair themselves
+    Damage(drills::damage::Options),
+    /// Measures how long a follower takes to catch up
+    CatchUp(drills::catch_up::Options),
+}
+
+impl Trial {
+    async fn run(&self, dice: &mut Dice) -> anyhow::Result<()> {
+        match self {
+            Self::Faults(options) => faults::run(options, dice).await,
+            Self::Mixed(options) => mixed::run(options, dice).await,
+            Self::Migration(options) => migration::run(options, dice).await,
+            Self::Failover(options) => drills::failover::run(options).await,
+            Self::Pause(options) => drills::pause::run(options, dice).await,
+            Self::Damage(options) => drills::damage::run(options, dice).await,
+            Self::CatchUp(options) => drills::catch_up::run(options, dice).await,
+        }
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> anyhow::Result<()> {
+    let Arguments { seed, runs, trial } = Arguments::parse();
+    let first = seed.unwrap_or_else(|| Dice::seed("GRAVEN_CLUSTER_SEED"));
+    for seed in (0..runs).map(|run| first.wrapping_add(run)) {
+        println!("seed {seed}");
+        let result = tokio::task::LocalSet::new().run_until(trial.run(&mut Dice::new(seed))).await;
+        result.map_err(|error| error.context(format!("failed with --seed {seed}")))?;
+    }
+    Ok(())
+}

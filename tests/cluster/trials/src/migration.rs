@@ -1,0 +1,46 @@
+//! A cluster of etcd becomes one of Graven and one of etcd again, while its clients go on.
+
+use anyhow::bail;
+use tests::Dice;
+
+use crate::program::{Members, Program, conclude};
+use crate::traffic::Traffic;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// What the cluster runs at the beginning and at the end
+    from: Program,
+    /// What it runs in between
+    to: Program,
+    /// Calls offered a second
+    #[arg(long, default_value_t = 500)]
+    rate: u32,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let mut cluster = Members::of(&options.from).start().await?;
+    let traffic = Traffic::start(&cluster, dice, options.rate);
+    let programs = [options.to.clone(), options.from.clone()];
+    for program in &programs {
+        for old in cluster.up() {
+            traffic.flows().await?;
+            let new = program.add_to(&mut cluster, &programs).await?;
+            println!("m{new} ({}) replaces m{old}", program.path.display());
+            cluster[new].start()?;
+            cluster[new].ready().await?;
+            cluster.promote(new).await?;
+            traffic.include(&cluster, new);
+            traffic.exclude(old);
+            if dice.once_in(2) {
+                cluster.move_leader(new).await?;
+            }
+            cluster.remove(old).await?;
+            cluster[old].ended().await?;
+            cluster[old].wipe()?;
+        }
+    }
+    if let Some(error) = traffic.judge(&cluster).await?.unusual {
+        bail!("a rolling restart of etcd does not give this error: {error}");
+    }
+    conclude(cluster)
+}

@@ -1,0 +1,126 @@
+//! Members of different programs apply the same log, and must come to the same state.
+//!
+//! Each round has another leader. Several clients send the twin run's requests to any member, while rights change and an
+//! alarm comes and goes, so that requests are refused when they are applied. In some rounds a member is down, and needs
+//! a snapshot afterwards. Then all members are compared, before and after a compaction.
+
+mod requests;
+mod state;
+mod users;
+
+use anyhow::ensure;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest};
+use cluster_tests::{Client, Cluster, eventually};
+use futures_util::future::join_all;
+use tests::Dice;
+use tonic::Code;
+
+use crate::program::{Members, conclude};
+
+const CLIENTS: usize = 10;
+
+/// For whom the trial raises alarms. Those that a check for corruption raises are for others, and stay.
+const NOBODY: u64 = 5;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    members: Members,
+    /// Requests in all
+    #[arg(long, default_value_t = 100_000)]
+    requests: usize,
+    /// Requests between two compactions
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u16).range(100..))]
+    round: u16,
+}
+
+struct Run<'r> {
+    cluster: Cluster,
+    dice: &'r mut Dice,
+    revision: i64,
+    compacted: i64,
+    sent: usize,
+    accepted: usize,
+}
+
+pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+    let cluster = options.members.start().await?;
+    users::create(&cluster[0].client()).await?;
+    let mut run = Run { cluster, dice, revision: 1, compacted: -1, sent: 0, accepted: 0 };
+    let rounds = options.requests.div_ceil(options.round.into());
+    for round in 0..rounds {
+        run.round(round, options.round.into())
+            .await
+            .map_err(|error| error.context(format!("in round {round}")))?;
+    }
+    let Run { sent, accepted, revision, .. } = run;
+    println!("{sent} requests, {accepted} accepted, {revision} revisions; equal at {rounds} compactions");
+    ensure!(accepted >= sent / 10, "too few requests were accepted to show anything");
+    conclude(run.cluster)
+}
+
+impl Run<'_> {
+    async fn round(&mut self, round: usize, requests: usize) -> anyhow::Result<()> {
+        let size = self.cluster.len();
+        let leader = round % size;
+        self.cluster.move_leader(leader).await?;
+        let absent =
+            (round / size).is_multiple_of(2).then(|| (leader + 1 + self.dice.below(size - 1)) % size);
+        absent.iter().try_for_each(|n| self.cluster[*n].kill())?;
+        let with_auth = round % 2 == 1;
+        let anybody = self.cluster[leader].client();
+        let logins = if with_auth { users::enable(&anybody).await? } else { vec![anybody] };
+        let root = &logins[0];
+        let members: Vec<_> = self.cluster.up().into_iter().map(|n| self.cluster[n].client()).collect();
+        let callers: Vec<_> =
+            members.iter().flat_map(|member| logins.iter().map(|login| member.as_user_of(login))).collect();
+
+        let kind = *self.dice.pick(&[AlarmType::Nospace, AlarmType::Corrupt]);
+        let tenth = requests / 10;
+        self.send(&callers, root, requests - 3 * tenth).await;
+        tokio::join!(self.send(&callers, root, tenth), alarm(root, AlarmAction::Activate, kind)).1?;
+        // Its snapshot has the alarm, and the rights that the entries after it depend on.
+        if let Some(n) = absent {
+            self.cluster[n].start()?;
+            users::reachable(&self.cluster[n].client()).await?;
+        }
+        tokio::join!(self.send(&callers, root, 2 * tenth), alarm(root, AlarmAction::Deactivate, kind)).1?;
+
+        if with_auth {
+            users::disable(root).await?;
+        }
+        self.revision = state::compare(&self.cluster).await?;
+        self.compact(leader).await?;
+        state::compare(&self.cluster).await.map(drop)
+    }
+
+    async fn send(&mut self, callers: &[Client], root: &Client, requests: usize) {
+        let each = requests.div_ceil(CLIENTS);
+        let clients = (0..CLIENTS).map(|_| {
+            let drawn = tests::twin::draw(self.dice.any(), self.revision, self.compacted);
+            requests::send(drawn, each, callers, root, Dice::new(self.dice.any()))
+        });
+        self.accepted += join_all(clients).await.iter().sum::<usize>();
+        self.sent += each * CLIENTS;
+    }
+
+    async fn compact(&mut self, member: usize) -> anyhow::Result<()> {
+        self.compacted = (self.revision - self.dice.between(1, 30)).max(self.compacted).max(1);
+        let request = CompactionRequest { revision: self.compacted, physical: true };
+        eventually("a compaction", async || match self.cluster[member].client().kv().compact(request).await {
+            Err(status) if status.code() != Code::OutOfRange => Err(status.into()),
+            _ => Ok(()),
+        })
+        .await
+    }
+}
+
+async fn alarm(root: &Client, action: AlarmAction, kind: AlarmType) -> anyhow::Result<()> {
+    let request = AlarmRequest { action: action.into(), member_id: NOBODY, alarm: kind.into() };
+    eventually("an alarm changes", async || {
+        users::as_root(root).await?.maintenance().alarm(request).await?;
+        Ok(())
+    })
+    .await
+}

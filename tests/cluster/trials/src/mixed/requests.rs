@@ -1,0 +1,46 @@
+//! One client of a mixed cluster. Its answers are not judged: the twin run does that.
+
+use cluster_tests::Client;
+use tests::Dice;
+use tests::twin::Request;
+
+use super::users;
+
+/// Sends `count` requests, each as any of the `callers`, or as `root` to change rights. Returns how many were accepted.
+pub(super) async fn send(
+    drawn: impl Iterator<Item = Request>,
+    count: usize,
+    callers: &[Client],
+    root: &Client,
+    mut dice: Dice,
+) -> usize {
+    let (mut sent, mut accepted) = (0, 0);
+    for request in drawn {
+        if sent == count {
+            break;
+        }
+        let client = dice.pick(callers);
+        let is_accepted = match request {
+            _ if dice.once_in(40) => users::change(root, &mut dice).await,
+            Request::Range(range) => client.kv().range(range).await.is_ok(),
+            Request::Put(put) => client.kv().put(put).await.is_ok(),
+            Request::DeleteRange(delete) => client.kv().delete_range(delete).await.is_ok(),
+            Request::Txn(txn) => client.kv().txn(txn).await.is_ok(),
+            // etcd 3.5 forgets this lease whenever it starts, and then differs from its own kind.
+            Request::LeaseGrant(grant) if grant.id == i64::MAX => continue,
+            Request::LeaseGrant(mut grant) => {
+                if dice.once_in(3) {
+                    grant.ttl = 1;
+                }
+                client.lease().lease_grant(grant).await.is_ok()
+            }
+            Request::LeaseRevoke(revoke) => client.lease().lease_revoke(revoke).await.is_ok(),
+            Request::LeaseTimeToLive(ask) => client.lease().lease_time_to_live(ask).await.is_ok(),
+            Request::LeaseKeepAlive(id) => client.keep_alive(id).await.is_ok(),
+            _ => continue,
+        };
+        sent += 1;
+        accepted += usize::from(is_accepted);
+    }
+    accepted
+}

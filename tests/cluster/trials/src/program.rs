@@ -1,0 +1,124 @@
+//! The programs on trial, and how each spells the settings that the trials want.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::str::FromStr;
+
+use anyhow::{Context, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role};
+
+/// Graven, or an etcd from 3.5 on.
+#[derive(Clone, Debug)]
+pub(crate) struct Program {
+    pub(crate) path: PathBuf,
+    /// `None` for Graven.
+    etcd_version: Option<String>,
+}
+
+impl FromStr for Program {
+    type Err = anyhow::Error;
+
+    fn from_str(path: &str) -> anyhow::Result<Self> {
+        let said = Command::new(path).arg("--version").output()?.stdout;
+        let said = String::from_utf8_lossy(&said).to_lowercase();
+        let version = said.lines().find_map(|line| line.strip_prefix("etcd version: "));
+        let etcd_version = match said.contains("graven") {
+            true => None,
+            false => Some(version.context("it is neither Graven nor etcd")?.to_owned()),
+        };
+        Ok(Self { path: path.into(), etcd_version })
+    }
+}
+
+impl Program {
+    pub(crate) fn is_graven(&self) -> bool {
+        self.etcd_version.is_none()
+    }
+
+    /// A short log, so that whoever was away needs a snapshot, and frequent checks for corruption. Beside an etcd,
+    /// Graven reports that one's version.
+    fn tune(&self, member: &mut Member, all: &[Program]) {
+        let is_old = self.etcd_version.as_ref().is_some_and(|version| version.starts_with("3.5."));
+        let prefix = if is_old { "--experimental-" } else { "--" };
+        for setting in ["snapshot-catchup-entries=100", "corrupt-check-time=3s", "compact-hash-check-time=3s"]
+        {
+            member.set_flag(&format!("{prefix}{setting}"));
+        }
+        let checks: &[_] = match is_old {
+            true => &["--experimental-initial-corrupt-check", "--experimental-compact-hash-check-enabled"],
+            false => &["--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true"],
+        };
+        checks
+            .iter()
+            .chain(&["--snapshot-count=200", "--bcrypt-cost=4"])
+            .for_each(|flag| member.set_flag(flag));
+        if self.is_graven() {
+            tests::BUSY.chunks(2).for_each(|flag| member.set_flag(&flag.join("=")));
+            if let Some(version) = all.iter().filter_map(|other| other.etcd_version.as_ref()).min() {
+                member.set_flag(&format!("--reported-version={version}"));
+            }
+        }
+    }
+
+    /// Adds a learner of this program to a cluster of `all`, without starting it.
+    pub(crate) async fn add_to(&self, cluster: &mut Cluster, all: &[Program]) -> anyhow::Result<usize> {
+        let new = cluster.add(&self.path, Role::Learner).await?;
+        self.tune(&mut cluster[new], all);
+        Ok(new)
+    }
+}
+
+/// The members that a trial begins with.
+#[derive(clap::Args)]
+pub(crate) struct Members {
+    /// The program of each member. A single one stands for three
+    #[arg(required = true)]
+    pub(crate) programs: Vec<Program>,
+    /// Mutual TLS between peers
+    #[arg(long)]
+    pub(crate) peer_tls: bool,
+}
+
+impl Members {
+    pub(crate) fn of(program: &Program) -> Self {
+        Self { programs: vec![program.clone()], peer_tls: false }
+    }
+
+    /// With the programs' default settings.
+    pub(crate) fn plan(&self) -> anyhow::Result<Plan> {
+        ensure!(self.programs.len() != 2, "two members cannot spare one: name one program, or three or more");
+        let programs = self.programs.iter().cycle().take(self.programs.len().max(3));
+        let plan = Plan::mix(&programs.map(|program| program.path.as_path()).collect::<Vec<_>>());
+        Ok(if self.peer_tls { plan.peer_tls() } else { plan })
+    }
+
+    /// With the settings for trials, behind proxies, and not started.
+    pub(crate) fn prepare(&self) -> anyhow::Result<Cluster> {
+        let mut cluster = self.plan()?.proxied().prepare()?;
+        cluster.iter_mut().for_each(|member| self.program_of(member).tune(member, &self.programs));
+        Ok(cluster)
+    }
+
+    pub(crate) async fn start(&self) -> anyhow::Result<Cluster> {
+        let mut cluster = self.prepare()?;
+        cluster.start().await?;
+        Ok(cluster)
+    }
+
+    pub(crate) fn program_of(&self, member: &Member) -> &Program {
+        self.programs
+            .iter()
+            .find(|program| program.path == member.program)
+            .expect("members run these programs")
+    }
+}
+
+/// Ends a trial that has passed, unless a member has ended by itself or Graven has panicked.
+pub(crate) fn conclude(cluster: Cluster) -> anyhow::Result<()> {
+    for member in cluster.iter() {
+        ensure!(member.exit_status().is_none(), "{} has ended by itself", member.name());
+        ensure!(!member.log().contains("panicked at"), "{} has panicked", member.name());
+    }
+    cluster.close();
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! What errors mean, and how many there were of each.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt;
+
+use tonic::{Code, Status};
+
+use crate::history::Outcome;
+
+/// What etcd's clients hear while its members restart, besides broken connections.
+const OUTAGES: [&str; 9] = [
+    "etcdserver: request timed out",
+    "etcdserver: leader changed",
+    "etcdserver: no leader",
+    "etcdserver: server stopped",
+    "etcdserver: request cancelled",
+    "raft proposal dropped",
+    "raft: stopped",
+    "context canceled",
+    "the stream ended",
+];
+const COMPACTED: &str = "required revision has been compacted";
+const NO_LEASE: &str = "requested lease not found";
+
+/// Whether a rolling restart of etcd gives this error as well.
+pub(crate) fn is_outage(status: &Status) -> bool {
+    status.source().is_some() || status.code() == Code::DeadlineExceeded || says(status, &OUTAGES)
+}
+
+/// What an error tells of the request's effect. A put that exceeds the quota fails and is carried out all the same.
+pub(super) fn outcome(status: &Status) -> Outcome {
+    if says(status, &[COMPACTED]) {
+        Outcome::Compacted
+    } else if says(status, &[NO_LEASE, "too many requests", "raft proposal dropped", "tcp connect error"]) {
+        Outcome::Refused
+    } else {
+        Outcome::Unknown
+    }
+}
+
+fn says(status: &Status, texts: &[&str]) -> bool {
+    texts.iter().any(|text| status.message().contains(text))
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Errors {
+    counts: BTreeMap<String, usize>,
+    /// The first that neither an outage nor the traffic itself explains.
+    pub(crate) unusual: Option<String>,
+}
+
+impl Errors {
+    pub(super) fn count(&mut self, member: usize, status: &Status) {
+        let text = match status.source() {
+            Some(_) => "connection failed".to_owned(),
+            None => format!("{:?}: {}", status.code(), status.message()),
+        };
+        if !is_outage(status) && !says(status, &[COMPACTED, NO_LEASE, "session is expired", "lost watcher"]) {
+            self.unusual.get_or_insert_with(|| format!("{text} (m{member})"));
+        }
+        *self.counts.entry(text).or_default() += 1;
+    }
+}
+
+impl fmt::Display for Errors {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.counts.iter().try_for_each(|(text, count)| write!(out, "\n{count:>8} {text}"))
+    }
+}

@@ -1,0 +1,100 @@
+//! Clients of leases and of the lock.
+
+use std::time::Duration;
+
+use api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use api::v3lockpb::{LockRequest, UnlockRequest};
+use tokio::time::sleep;
+
+use super::session::Session;
+use crate::history::{LOCK, Lease, Op, Request, Span};
+
+/// Seconds that leases are asked for. A member may grant more.
+pub(crate) const TTL: i64 = 4;
+
+/// Keeps a lease with some keys alive for a while, and then revokes it or lets it run out.
+pub(super) async fn leases(mut session: Session) {
+    while session.goes_on() {
+        let Some(mut lease) = grant(&mut session).await else { continue };
+        for n in 0..=session.dice.below(3) {
+            let put = session.put(&format!("/leased/{:x}/{n}", lease.id).into(), lease.id);
+            session.call(put).await;
+        }
+        for _ in 0..*session.dice.pick(&[0, 1, 3, 40]) {
+            if session.goes_on() {
+                // Now and then at about the last moment.
+                let tenths = if session.dice.once_in(20) { session.dice.between(7, 11) } else { 1 };
+                sleep(lease.ttl * tenths as u32 / 10).await;
+                renew(&mut session, &mut lease).await;
+            }
+        }
+        if session.dice.once_in(2) {
+            revoke(&mut session, &mut lease).await;
+            session.move_on();
+            renew(&mut session, &mut lease).await;
+        }
+        session.history().leases.push(lease);
+    }
+}
+
+/// Takes the lock, writes behind its key as a fence, and lets go.
+pub(super) async fn locks(mut session: Session) {
+    while session.goes_on() {
+        let Some(mut lease) = grant(&mut session).await else { continue };
+        let client = session.turn().await;
+        let asked = session.now();
+        if let Ok(held) =
+            session.hear(client.lock().lock(LockRequest { name: LOCK.into(), lease: lease.id })).await
+        {
+            let held = held.into_inner();
+            session.history().holds.push((held.key.clone(), held.header.unwrap_or_default().revision));
+            let own = session.call(Op::get(Span::Key(held.key.clone()))).await;
+            if let Some(own) = own.and_then(|own| own.found.concat().pop()) {
+                let put = session.put(&"/fenced".into(), 0);
+                session.call(Request { guard: Some((own.key, own.mod_revision)), ..put.into() }).await;
+            }
+            let client = session.turn().await;
+            lease.released = Some(session.now());
+            _ = session.hear(client.lock().unlock(UnlockRequest { key: held.key })).await;
+        } else {
+            // The service takes back the key of a call that fails.
+            lease.released = Some(asked);
+        }
+        revoke(&mut session, &mut lease).await;
+        session.history().leases.push(lease);
+    }
+}
+
+async fn grant(session: &mut Session) -> Option<Lease> {
+    let client = session.turn().await;
+    let renewed = session.now();
+    let granted = session
+        .hear(client.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }))
+        .await
+        .ok()?
+        .into_inner();
+    Some(Lease {
+        id: granted.id,
+        ttl: Duration::from_secs(granted.ttl.unsigned_abs()),
+        renewed,
+        ..Lease::default()
+    })
+}
+
+async fn renew(session: &mut Session, lease: &mut Lease) {
+    let client = session.turn().await;
+    let sent = session.now();
+    match session.hear(client.keep_alive(lease.id)).await {
+        Ok(1..) => lease.renewed = sent,
+        Ok(_) => _ = lease.missed.get_or_insert(session.now()),
+        Err(_) => {}
+    }
+}
+
+async fn revoke(session: &mut Session, lease: &mut Lease) {
+    let client = session.turn().await;
+    lease.released.get_or_insert(session.now());
+    if session.hear(client.lease().lease_revoke(LeaseRevokeRequest { id: lease.id })).await.is_ok() {
+        lease.missed.get_or_insert(session.now());
+    }
+}

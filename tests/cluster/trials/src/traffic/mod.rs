@@ -1,0 +1,163 @@
+//! Clients that keep a cluster busy and write down all that they ask and hear.
+
+mod errors;
+mod keys;
+mod leases;
+mod session;
+mod watches;
+mod wire;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use api::etcdserverpb::LeaseLeasesRequest;
+use cluster_tests::{Client, Cluster, PATIENCE, eventually};
+use tests::Dice;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::check;
+use crate::history::{History, Notice, Op, Outcome, Span};
+pub(crate) use errors::is_outage;
+pub(crate) use leases::TTL;
+use session::Session;
+
+/// Calls a second that one client of keys makes, at most.
+const CLIENT_RATE: u32 = 50;
+const LEASE_CLIENTS: usize = 8;
+const LOCK_CLIENTS: usize = 3;
+
+/// What all clients share. They run on one thread.
+struct Shared {
+    began: Instant,
+    members: RefCell<BTreeMap<usize, Client>>,
+    history: RefCell<History>,
+    errors: RefCell<errors::Errors>,
+    stopping: Cell<bool>,
+    /// The last revision, once there is one: watchers go on until they have it.
+    last: Cell<i64>,
+}
+
+/// Four kinds of clients at once, with watchers and compaction.
+pub(crate) struct Traffic {
+    shared: Rc<Shared>,
+    writers: JoinSet<()>,
+    watchers: JoinSet<()>,
+}
+
+impl Traffic {
+    /// Offers about `rate` calls a second to an empty cluster.
+    pub(crate) fn start(cluster: &Cluster, dice: &mut Dice, rate: u32) -> Self {
+        let shared = Rc::new(Shared {
+            began: Instant::now(),
+            members: RefCell::new(cluster.up().into_iter().map(|n| (n, cluster[n].client())).collect()),
+            history: RefCell::default(),
+            errors: RefCell::default(),
+            stopping: Cell::new(false),
+            last: Cell::new(i64::MAX),
+        });
+        let mut session = || Session::new(shared.clone(), Dice::new(dice.any()));
+        let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
+        for _ in 0..rate.div_ceil(2 * CLIENT_RATE) {
+            writers.spawn_local(keys::registers(session()));
+            writers.spawn_local(keys::kubernetes(session()));
+        }
+        for _ in 0..LEASE_CLIENTS {
+            writers.spawn_local(leases::leases(session()));
+        }
+        for _ in 0..LOCK_CLIENTS {
+            writers.spawn_local(leases::locks(session()));
+        }
+        writers.spawn_local(keys::compactions(session()));
+        watchers.spawn_local(watches::log(session()));
+        for _ in 0..3 {
+            watchers.spawn_local(watches::steady(session()));
+            watchers.spawn_local(watches::restless(session()));
+        }
+        Self { shared, writers, watchers }
+    }
+
+    /// Clients use this member from now on.
+    pub(crate) fn include(&self, cluster: &Cluster, member: usize) {
+        self.shared.members.borrow_mut().insert(member, cluster[member].client());
+    }
+
+    /// Clients send nothing new to this member.
+    pub(crate) fn exclude(&self, member: usize) {
+        self.shared.members.borrow_mut().remove(&member);
+    }
+
+    /// Waits until 100 more writes have been acknowledged.
+    pub(crate) async fn flows(&self) -> anyhow::Result<()> {
+        let before = self.shared.history.borrow().calls.len();
+        eventually("clients write", async || {
+            let written =
+                self.shared.history.borrow().calls[before..].iter().filter_map(|call| call.written()).count();
+            ensure!(written >= 100, "{written} writes; errors so far:{}", self.shared.errors.borrow());
+            Ok(())
+        })
+        .await
+    }
+
+    /// Ends the traffic on a cluster that is whole again, and judges it. Returns the errors that clients met.
+    pub(crate) async fn judge(mut self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
+        self.flows().await?;
+        self.shared.stopping.set(true);
+        let lasted = self.shared.began.elapsed();
+        std::mem::take(&mut self.writers).join_all().await;
+        self.shared.last.set(settle(cluster).await?);
+        timeout(PATIENCE, self.watchers.join_all())
+            .await
+            .context("a watcher never gets to the last revision")?;
+        let mut history = self.shared.history.take();
+        for n in cluster.up() {
+            let (client, all) = (cluster[n].client(), Op::get(Span::ALL).into());
+            let all =
+                eventually("a member lists its keys", async || Ok(wire::send(&client, &all).await?)).await?;
+            history.contents.push((n, all.found.concat()));
+        }
+        let errors = self.shared.errors.take();
+        println!("{}{errors}", summary(&history, lasted));
+        let violations: Vec<_> = check::violations(&history).iter().map(ToString::to_string).collect();
+        ensure!(violations.is_empty(), "{}", violations.join("\n"));
+        Ok(errors)
+    }
+}
+
+/// Waits until nothing changes any more. Returns the last revision.
+async fn settle(cluster: &Cluster) -> anyhow::Result<i64> {
+    for n in cluster.up() {
+        let client = cluster[n].client();
+        eventually(&format!("all leases run out on m{n}"), async || {
+            // A write that changes nothing, behind whatever this member has yet to forward.
+            wire::send(&client, &Op::Delete(Span::Key("nothing".into())).into()).await?;
+            let left = client.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases;
+            ensure!(left.is_empty(), "there are {left:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    cluster.converged().await
+}
+
+fn summary(history: &History, lasted: Duration) -> String {
+    let answered = history.calls.iter().filter(|call| matches!(call.outcome, Outcome::Answered(_))).count();
+    let events = history.watches.iter().flat_map(|watch| &watch.notices).map(|(_, notice)| match notice {
+        Notice::Changes(changes) => changes.len(),
+        Notice::Progress(_) | Notice::Compacted(_) => 0,
+    });
+    format!(
+        "{answered} of {} calls answered in {lasted:.0?} ({:.0} a second); {} revisions, {} events, {} leases, \
+         {} locks, {} hashes",
+        history.calls.len(),
+        answered as f64 / lasted.as_secs_f64(),
+        history.log.len(),
+        events.sum::<usize>(),
+        history.leases.len(),
+        history.holds.len(),
+        history.hashes.len(),
+    )
+}

@@ -1,0 +1,102 @@
+//! One client: it stays with a member for a while, turns to another after an error, and never repeats a request.
+
+use std::cell::RefMut;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_tests::Client;
+use tests::Dice;
+use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tonic::Status;
+
+use super::{CLIENT_RATE, Shared, errors, wire};
+use crate::history::{Answer, Call, EMPTY, History, Moment, Op, Outcome, Request};
+
+pub(super) const SHORT_WAIT: Duration = Duration::from_secs(1);
+
+/// Some calls wait for longer than a fault lasts: what a deposed leader answers at last matters most.
+const LONG_WAIT: Duration = Duration::from_secs(8);
+
+pub(super) struct Session {
+    pub(super) shared: Rc<Shared>,
+    pub(super) dice: Dice,
+    /// Whom it asked last.
+    pub(super) member: usize,
+    has_failed: bool,
+    pace: Interval,
+}
+
+impl Session {
+    pub(super) fn new(shared: Rc<Shared>, dice: Dice) -> Self {
+        let mut pace = interval(Duration::from_secs(1) / CLIENT_RATE);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { shared, dice, member: 0, has_failed: true, pace }
+    }
+
+    pub(super) fn goes_on(&self) -> bool {
+        !self.shared.stopping.get()
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.shared.began.elapsed()
+    }
+
+    pub(super) fn history(&self) -> RefMut<'_, History> {
+        self.shared.history.borrow_mut()
+    }
+
+    /// The newest revision in the log.
+    pub(super) fn logged(&self) -> i64 {
+        EMPTY + self.history().log.len() as i64
+    }
+
+    /// A put of a value that no other has.
+    pub(super) fn put(&mut self, key: &Bytes, lease: i64) -> Op {
+        let repeats = if self.dice.once_in(50) { 300 } else { 1 };
+        Op::Put { key: key.clone(), value: format!("{:016x}", self.dice.any()).repeat(repeats).into(), lease }
+    }
+
+    /// Chooses a member anew for the next call.
+    pub(super) fn move_on(&mut self) {
+        self.has_failed = true;
+    }
+
+    /// Waits until the next call is due, and says where it goes.
+    pub(super) async fn turn(&mut self) -> Client {
+        self.pace.tick().await;
+        let members = self.shared.members.borrow();
+        if std::mem::take(&mut self.has_failed)
+            || self.dice.once_in(200)
+            || !members.contains_key(&self.member)
+        {
+            self.member = **self.dice.pick(&Vec::from_iter(members.keys()));
+        }
+        members[&self.member].clone()
+    }
+
+    /// Waits for an answer, but not for ever.
+    pub(super) async fn hear<T>(
+        &mut self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let wait = if self.dice.once_in(5) { LONG_WAIT } else { SHORT_WAIT };
+        let heard = timeout(wait, call)
+            .await
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("the client gave up")));
+        heard.inspect_err(|status| {
+            self.shared.errors.borrow_mut().count(self.member, status);
+            self.move_on();
+        })
+    }
+
+    /// Sends a request and writes it down.
+    pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Answer> {
+        let (request, client) = (request.into(), self.turn().await);
+        let began = self.now();
+        let heard = self.hear(wire::send(&client, &request)).await;
+        let outcome = heard.as_ref().map_or_else(errors::outcome, |answer| Outcome::Answered(answer.clone()));
+        self.history().calls.push(Call { member: self.member, began, ended: self.now(), request, outcome });
+        heard.ok()
+    }
+}

@@ -1,0 +1,80 @@
+//! Requests of the history as RPCs, and their answers.
+
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::request_op::Request as Asked;
+use api::etcdserverpb::response_op::Response as Told;
+use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use api::mvccpb::KeyValue;
+use bytes::Bytes;
+use cluster_tests::Client;
+use tonic::Status;
+
+use crate::history::{Answer, Op, Request};
+
+pub(super) async fn send(client: &Client, request: &Request) -> Result<Answer, Status> {
+    let mut kv = client.kv();
+    Ok(decode(match encode(request) {
+        Asked::RequestRange(range) => Told::ResponseRange(kv.range(range).await?.into_inner()),
+        Asked::RequestPut(put) => Told::ResponsePut(kv.put(put).await?.into_inner()),
+        Asked::RequestDeleteRange(delete) => {
+            Told::ResponseDeleteRange(kv.delete_range(delete).await?.into_inner())
+        }
+        Asked::RequestTxn(txn) => Told::ResponseTxn(kv.txn(txn).await?.into_inner()),
+    }))
+}
+
+fn encode(request: &Request) -> Asked {
+    let one = |op: &Op| match op.clone() {
+        Op::Get { span, revision, limit } => Asked::RequestRange(RangeRequest {
+            key: span.start(),
+            range_end: span.end(),
+            revision,
+            limit: limit as i64,
+            serializable: request.serializable,
+            ..Default::default()
+        }),
+        Op::Put { key, value, lease } => {
+            Asked::RequestPut(PutRequest { key, value, lease, prev_kv: true, ..Default::default() })
+        }
+        Op::Delete(span) => Asked::RequestDeleteRange(DeleteRangeRequest {
+            key: span.start(),
+            range_end: span.end(),
+            prev_kv: true,
+        }),
+    };
+    if let (None, [only]) = (&request.guard, &request.then[..]) {
+        return one(only);
+    }
+    let branch = |ops: &[Op]| ops.iter().map(|op| RequestOp { request: Some(one(op)) }).collect();
+    let compare = request.guard.iter().map(|(key, revision)| Compare {
+        key: key.clone(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(*revision)),
+        ..Default::default()
+    });
+    Asked::RequestTxn(TxnRequest {
+        compare: compare.collect(),
+        success: branch(&request.then),
+        failure: branch(&request.otherwise),
+    })
+}
+
+fn decode(told: Told) -> Answer {
+    let (header, succeeded, found) = match told {
+        Told::ResponseRange(range) => (range.header, true, vec![detach(range.kvs)]),
+        Told::ResponsePut(put) => (put.header, true, vec![detach(put.prev_kv)]),
+        Told::ResponseDeleteRange(delete) => (delete.header, true, vec![detach(delete.prev_kvs)]),
+        Told::ResponseTxn(txn) => {
+            let found =
+                txn.responses.into_iter().filter_map(|op| op.response).flat_map(|op| decode(op).found);
+            (txn.header, txn.succeeded, found.collect())
+        }
+    };
+    Answer { revision: header.unwrap_or_default().revision, succeeded, found }
+}
+
+/// Copies, so that the history does not keep the receive buffer of every call.
+fn detach(kvs: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
+    let copy = Bytes::copy_from_slice;
+    kvs.into_iter().map(|kv| KeyValue { key: copy(&kv.key), value: copy(&kv.value), ..kv }).collect()
+}
