@@ -82,7 +82,8 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
         cluster.iter().try_for_each(|member| disks.mount(member))?;
     }
     cluster.start().await?;
-    let (traffic, voters) = (Traffic::start(&cluster, dice, options.rate), cluster.up());
+    let (traffic, voters) =
+        (Traffic::start(&cluster, &options.members.programs, dice, options.rate), cluster.up());
     let mut run =
         Run { options, dice, began: Instant::now(), traffic, disks, cluster, voters, faults: Vec::new() };
     run.traffic.flows().await?;

@@ -19,8 +19,8 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
     let mut cluster = Members::of(&options.from).start().await?;
-    let traffic = Traffic::start(&cluster, dice, options.rate);
     let programs = [options.to.clone(), options.from.clone()];
+    let traffic = Traffic::start(&cluster, &programs, dice, options.rate);
     for program in &programs {
         for old in cluster.up() {
             traffic.flows().await?;

@@ -35,10 +35,18 @@ impl Program {
         self.etcd_version.is_none()
     }
 
+    /// Whether it is an etcd of a release such as `3.5`.
+    pub(crate) fn is_etcd(&self, release: &str) -> bool {
+        self.etcd_version
+            .as_ref()
+            .and_then(|version| version.rsplit_once('.'))
+            .is_some_and(|(own, _)| own == release)
+    }
+
     /// A short log, so that whoever was away needs a snapshot, and frequent checks for corruption. Beside an etcd,
     /// Graven reports that one's version.
     fn tune(&self, member: &mut Member, all: &[Program]) {
-        let is_old = self.etcd_version.as_ref().is_some_and(|version| version.starts_with("3.5."));
+        let is_old = self.is_etcd("3.5");
         let prefix = if is_old { "--experimental-" } else { "--" };
         for setting in ["snapshot-catchup-entries=100", "corrupt-check-time=3s", "compact-hash-check-time=3s"]
         {

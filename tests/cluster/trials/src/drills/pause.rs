@@ -18,7 +18,7 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
     let mut cluster = options.members.start().await?;
-    let traffic = Traffic::start(&cluster, dice, 100);
+    let traffic = Traffic::start(&cluster, &options.members.programs, dice, 100);
     for _ in 0..options.pauses {
         traffic.flows().await?;
         let leader = cluster.leader().await?;

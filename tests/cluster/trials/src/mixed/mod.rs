@@ -37,6 +37,7 @@ pub(crate) struct Options {
 
 struct Run<'r> {
     cluster: Cluster,
+    has_old_etcd: bool,
     dice: &'r mut Dice,
     revision: i64,
     compacted: i64,
@@ -47,7 +48,8 @@ struct Run<'r> {
 pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
     let cluster = options.members.start().await?;
     users::create(&cluster[0].client()).await?;
-    let mut run = Run { cluster, dice, revision: 1, compacted: -1, sent: 0, accepted: 0 };
+    let has_old_etcd = options.members.programs.iter().any(|one| one.is_etcd("3.5") || one.is_etcd("3.6"));
+    let mut run = Run { cluster, has_old_etcd, dice, revision: 1, compacted: -1, sent: 0, accepted: 0 };
     let rounds = options.requests.div_ceil(options.round.into());
     for round in 0..rounds {
         run.round(round, options.round.into())
@@ -99,6 +101,7 @@ impl Run<'_> {
         let each = requests.div_ceil(CLIENTS);
         let clients = (0..CLIENTS).map(|_| {
             let drawn = tests::twin::draw(self.dice.any(), self.revision, self.compacted);
+            let drawn = drawn.filter_map(if self.has_old_etcd { requests::for_old_etcd } else { Some });
             requests::send(drawn, each, callers, root, Dice::new(self.dice.any()))
         });
         self.accepted += join_all(clients).await.iter().sum::<usize>();

@@ -1,10 +1,27 @@
 //! One client of a mixed cluster. Its answers are not judged: the twin run does that.
 
+use api::etcdserverpb::request_op::Request as Op;
 use cluster_tests::Client;
 use tests::Dice;
 use tests::twin::Request;
 
 use super::users;
+
+/// Leaves out what makes members of etcd 3.5 and 3.6 differ from each other.
+pub(super) fn for_old_etcd(mut request: Request) -> Option<Request> {
+    match &mut request {
+        // Only the member that was asked looks at these reads, so only that one refuses the txn if one fails.
+        Request::Txn(txn) => {
+            for branch in [&mut txn.success, &mut txn.failure] {
+                branch.retain(|op| !matches!(op.request, Some(Op::RequestRange(_))));
+            }
+        }
+        // This lease is forgotten at each start.
+        Request::LeaseGrant(grant) if grant.id == i64::MAX => return None,
+        _ => {}
+    }
+    Some(request)
+}
 
 /// Sends `count` requests, each as any of the `callers`, or as `root` to change rights. Returns how many were accepted.
 pub(super) async fn send(
@@ -26,8 +43,6 @@ pub(super) async fn send(
             Request::Put(put) => client.kv().put(put).await.is_ok(),
             Request::DeleteRange(delete) => client.kv().delete_range(delete).await.is_ok(),
             Request::Txn(txn) => client.kv().txn(txn).await.is_ok(),
-            // etcd 3.5 forgets this lease whenever it starts, and then differs from its own kind.
-            Request::LeaseGrant(grant) if grant.id == i64::MAX => continue,
             Request::LeaseGrant(mut grant) => {
                 if dice.once_in(3) {
                     grant.ttl = 1;

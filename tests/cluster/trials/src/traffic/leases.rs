@@ -15,7 +15,7 @@ pub(crate) const TTL: i64 = 4;
 /// Keeps a lease with some keys alive for a while, and then revokes it or lets it run out.
 pub(super) async fn leases(mut session: Session) {
     while session.goes_on() {
-        let Some(mut lease) = grant(&mut session).await else { continue };
+        let Some(mut lease) = grant(&mut session, TTL).await else { continue };
         for n in 0..=session.dice.below(3) {
             let put = session.put(&format!("/leased/{:x}/{n}", lease.id).into(), lease.id);
             session.call(put).await;
@@ -30,9 +30,29 @@ pub(super) async fn leases(mut session: Session) {
         }
         if session.dice.once_in(2) {
             revoke(&mut session, &mut lease).await;
-            session.move_on();
-            renew(&mut session, &mut lease).await;
+            // A leader of etcd's renews a lease until it has applied the revocation itself.
+            if !session.shared.has_etcd {
+                session.move_on();
+                renew(&mut session, &mut lease).await;
+            }
         }
+        session.history().leases.push(lease);
+    }
+}
+
+/// Renews a longer lease so late that the leader has recorded how little is left, which the next one must not go by.
+pub(super) async fn late(mut session: Session) {
+    while session.goes_on() {
+        let Some(mut lease) = grant(&mut session, 2 * TTL).await else { continue };
+        let put = session.put(&format!("/leased/{:x}", lease.id).into(), lease.id);
+        session.call(put).await;
+        while session.goes_on() && lease.missed.is_none() {
+            if session.now() > lease.renewed + lease.ttl * 8 / 10 {
+                renew(&mut session, &mut lease).await;
+            }
+            sleep(Duration::from_millis(session.dice.any() % 1000)).await;
+        }
+        revoke(&mut session, &mut lease).await;
         session.history().leases.push(lease);
     }
 }
@@ -40,7 +60,7 @@ pub(super) async fn leases(mut session: Session) {
 /// Takes the lock, writes behind its key as a fence, and lets go.
 pub(super) async fn locks(mut session: Session) {
     while session.goes_on() {
-        let Some(mut lease) = grant(&mut session).await else { continue };
+        let Some(mut lease) = grant(&mut session, TTL).await else { continue };
         let client = session.turn().await;
         let asked = session.now();
         if let Ok(held) =
@@ -65,14 +85,11 @@ pub(super) async fn locks(mut session: Session) {
     }
 }
 
-async fn grant(session: &mut Session) -> Option<Lease> {
+async fn grant(session: &mut Session, ttl: i64) -> Option<Lease> {
     let client = session.turn().await;
     let renewed = session.now();
-    let granted = session
-        .hear(client.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }))
-        .await
-        .ok()?
-        .into_inner();
+    let granted =
+        session.hear(client.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 })).await.ok()?.into_inner();
     Some(Lease {
         id: granted.id,
         ttl: Duration::from_secs(granted.ttl.unsigned_abs()),

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::check;
 use crate::history::{History, Notice, Op, Outcome, Span};
+use crate::program::Program;
 pub(crate) use errors::is_outage;
 pub(crate) use leases::TTL;
 use session::Session;
@@ -28,11 +29,13 @@ use session::Session;
 /// Calls a second that one client of keys makes, at most.
 const CLIENT_RATE: u32 = 50;
 const LEASE_CLIENTS: usize = 8;
+const LATE_CLIENTS: usize = 6;
 const LOCK_CLIENTS: usize = 3;
 
 /// What all clients share. They run on one thread.
 struct Shared {
     began: Instant,
+    has_etcd: bool,
     members: RefCell<BTreeMap<usize, Client>>,
     history: RefCell<History>,
     errors: RefCell<errors::Errors>,
@@ -49,10 +52,11 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Offers about `rate` calls a second to an empty cluster.
-    pub(crate) fn start(cluster: &Cluster, dice: &mut Dice, rate: u32) -> Self {
+    /// Offers about `rate` calls a second to an empty cluster of these programs.
+    pub(crate) fn start(cluster: &Cluster, programs: &[Program], dice: &mut Dice, rate: u32) -> Self {
         let shared = Rc::new(Shared {
             began: Instant::now(),
+            has_etcd: !programs.iter().all(Program::is_graven),
             members: RefCell::new(cluster.up().into_iter().map(|n| (n, cluster[n].client())).collect()),
             history: RefCell::default(),
             errors: RefCell::default(),
@@ -67,6 +71,9 @@ impl Traffic {
         }
         for _ in 0..LEASE_CLIENTS {
             writers.spawn_local(leases::leases(session()));
+        }
+        for _ in 0..LATE_CLIENTS {
+            writers.spawn_local(leases::late(session()));
         }
         for _ in 0..LOCK_CLIENTS {
             writers.spawn_local(leases::locks(session()));
