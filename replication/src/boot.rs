@@ -7,12 +7,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::Error;
 use crate::agreement::LogRange;
 use crate::config::{Bootstrap, Config, Identity, InitialMember};
+use crate::forced;
+use crate::marks::{Mark, Marks};
 use crate::membership::{Membership, MembershipChange, MembershipKind};
 use crate::node::Restored;
 use crate::ready::HardState;
 use crate::replay::Replay;
 use crate::state_machine::{Position, StateMachine};
-use crate::storage::{from_wal, to_wal};
+use crate::storage::{Storage, from_wal, hard_state_to_wal, to_wal};
 use crate::transport::{Entry, EntryKind};
 
 /// Of the entries that a new log begins with, so many go into one frame.
@@ -21,6 +23,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The log as found or made, before anything runs.
 pub struct Log {
     pub(crate) wal: wal::Wal,
+    marks: Marks,
     pub(crate) identity: Identity,
     before: Position,
     entries: Vec<Entry>,
@@ -41,25 +44,34 @@ pub struct Opening {
 
 impl Opening {
     /// Finds the log in `config.wal_dir`. If there is none, a new one is made as `config.bootstrap` says, but only if
-    /// the state has nothing applied: a state without its log has lost entries.
+    /// the state has nothing applied: a state without its log has lost entries, and can only recover.
     pub fn begin(config: &Config, io: Arc<dyn wal::Io>, applied: Position) -> Result<Opening, Error> {
         config.check()?;
         let config = config.clone();
         if exists(&config, &*io)? {
             let identity = identity_of(&wal::metadata(&config.wal_dir, Arc::clone(&io))?.0)?;
+            if Marks::read(&config, &io)?.has(Mark::Wiped) {
+                return Err(Error::Wiped { member: identity.member_id });
+            }
             return Ok(Opening { config, io, identity, applied, open: None });
         }
-        if applied.index > 0 {
+        let recovers = config.bootstrap == Bootstrap::Recover;
+        if applied.index > 0 && !recovers {
             return Err(Error::LogBehindState { applied: applied.index, last: 0 });
+        }
+        let mut marks = Marks::read(&config, &io)?;
+        if recovers {
+            marks.set(Mark::Recovering)?;
         }
         let identity = config.identity;
         let metadata = wal::Metadata(encode_identity(identity));
-        let start = wal::Start { index: 0, term: 0 };
+        let start = wal::Start { index: applied.index, term: applied.term };
         let wal = wal::Wal::create(&config.wal_dir, Arc::clone(&io), metadata, start, config.wal.clone())?;
         let mut log = Log {
             wal,
             identity,
-            before: Position::default(),
+            marks,
+            before: applied,
             entries: Vec::new(),
             hard_state: HardState::default(),
             replayed: 0,
@@ -101,8 +113,8 @@ impl Opening {
         if let Some(log) = open {
             return Ok(log);
         }
-        let (wal, recovered) = wal::Wal::open(&config.wal_dir, io, config.wal.clone())?;
-        Log::found(&config, identity, wal, recovered, applied)
+        let (wal, recovered) = wal::Wal::open(&config.wal_dir, Arc::clone(&io), config.wal.clone())?;
+        Log::found(&config, &io, identity, wal, recovered, applied)
     }
 
     /// Reads and verifies all of it, and applies to `state` what is known to be agreed while the rest is still being
@@ -117,9 +129,14 @@ impl Opening {
         let applied = state.applied();
         let mut replay = Replay::new(state);
         let show = &mut |passage| replay.follow(passage);
-        let (wal, recovered) =
-            wal::Wal::open_following(&config.wal_dir, io, config.wal.clone(), applied.index, show)?;
-        let log = Log::found(&config, identity, wal, recovered, applied)?;
+        let (wal, recovered) = wal::Wal::open_following(
+            &config.wal_dir,
+            Arc::clone(&io),
+            config.wal.clone(),
+            applied.index,
+            show,
+        )?;
+        let log = Log::found(&config, &io, identity, wal, recovered, applied)?;
         log.check_state(applied)?;
         let replayed = replay.finish(|index| log.term_at(index))?;
         Ok(Log { replayed, ..log })
@@ -134,6 +151,7 @@ impl Log {
 
     fn found(
         config: &Config,
+        io: &Arc<dyn wal::Io>,
         identity: Identity,
         wal: wal::Wal,
         recovered: wal::Recovered,
@@ -153,24 +171,46 @@ impl Log {
         let mut log = Log {
             wal,
             identity,
+            marks: Marks::read(config, io)?,
             before: Position { index: recovered.start.index, term: recovered.start.term },
             entries: recovered.entries.into_iter().map(from_wal).collect::<Result<_, Error>>()?,
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
         };
         // A crash right after the log was made.
-        if log.before.index == 0 && log.entries.is_empty() && hard_state.is_none() && applied.index == 0 {
+        if log.entries.is_empty() && hard_state.is_none() && applied == log.before {
             log.bootstrap(&config.bootstrap)?;
         }
+        if log.marks.has(Mark::Installing(applied)) && log.term_at(applied.index) != Some(applied.term) {
+            log.follow_installed(applied)?;
+        }
         Ok(log)
+    }
+
+    /// What a crash has left undone; see `turn/snapshots.rs`.
+    fn follow_installed(&mut self, at: Position) -> Result<(), Error> {
+        let HardState { term, vote, .. } = self.hard_state;
+        let (term, vote) = if term < at.term { (at.term, 0) } else { (term, vote) };
+        self.hard_state = HardState { term, vote, commit: at.index };
+        (self.before, self.entries) = (at, Vec::new());
+        let start = wal::Start { index: at.index, term: at.term };
+        Ok(self.wal.begin_anew(start, &[], hard_state_to_wal(self.hard_state))?)
+    }
+
+    /// A hard state tells the next start that the log is meant to be empty.
+    fn leave_empty(&mut self) -> Result<(), Error> {
+        self.hard_state = HardState { term: self.before.term, vote: 0, commit: self.before.index };
+        let hard_state = Some(hard_state_to_wal(self.hard_state));
+        Ok(self.wal.append(&wal::Batch { entries: &[], hard_state })?)
     }
 
     /// As etcd begins a cluster: the initial members are the first entries, at term 1, and committed.
     fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), Error> {
         let (members, requests) = match bootstrap {
+            _ if self.marks.has(Mark::Recovering) || self.before.index > 0 => return self.leave_empty(),
             Bootstrap::New(members) => (members, &[][..]),
             Bootstrap::Restored { members, requests } => (members, &requests[..]),
-            Bootstrap::Join => return Ok(()),
+            Bootstrap::Join | Bootstrap::Recover => return self.leave_empty(),
         };
         self.entries = bootstrap_entries(members);
         let first = self.entries.len() as u64 + 1;
@@ -183,7 +223,7 @@ impl Log {
         self.entries.extend((first..).zip(requests).map(proposal));
         self.hard_state = HardState { term: 1, vote: 0, commit: self.entries.len() as u64 };
         let entries: Vec<wal::Entry> = self.entries.iter().cloned().map(to_wal).collect();
-        let hard_state = crate::storage::hard_state_to_wal(self.hard_state);
+        let hard_state = hard_state_to_wal(self.hard_state);
         let mut left = &entries[..];
         while !left.is_empty() {
             let mut bytes = 0;
@@ -217,11 +257,24 @@ impl Log {
     }
 
     /// What the node starts from, given the state machine; and the log itself.
-    pub(crate) fn restore<S: StateMachine>(self, state: &S) -> Result<(Restored, wal::Wal), Error> {
-        let Log { wal, before, entries, hard_state, .. } = self;
+    pub(crate) fn restore<S: StateMachine>(
+        self,
+        config: &Config,
+        state: &S,
+    ) -> Result<(Restored, Storage, Marks), Error> {
+        let Log { wal, mut marks, identity, before, entries, hard_state, .. } = self;
         let membership = Membership::decode(&state.conf_state())?;
-        let applied = state.applied();
-        Ok((Restored { before, entries, hard_state, applied, membership }, wal))
+        let mut restored = Restored { before, entries, hard_state, applied: state.applied(), membership };
+        restored.check()?;
+        marks.end_installing()?;
+        let mut storage = Storage::new(wal, config.append_bytes());
+        if let Some(promotion) = &config.force_new_cluster {
+            if let Some(changes) = forced::leave_alone(identity.member_id, promotion, &mut restored)? {
+                storage.persist(changes)?;
+            }
+            marks.clear(|mark| mark == Mark::Recovering)?;
+        }
+        Ok((restored, storage, marks))
     }
 }
 

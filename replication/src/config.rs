@@ -47,6 +47,10 @@ pub enum Bootstrap {
     },
     /// An empty log that a leader will fill.
     Join,
+    /// In place of a log that was damaged, or that belonged to a damaged state. It begins where the state ends, which may be
+    /// empty. The member does not vote until it has all that it may have acknowledged, so the others must be a quorum
+    /// without it. See [`Status::is_recovering`](crate::Status::is_recovering).
+    Recover,
 }
 
 /// Bounds on what is kept and taken. Every one of them is checked before memory is used.
@@ -64,6 +68,8 @@ pub struct Limits {
     pub catch_up_entries: u64,
     /// Bytes of such entries; the older ones go first.
     pub catch_up_bytes: u64,
+    /// Bytes of entries that a leader keeps all the same for a follower that is catching up or gets a snapshot.
+    pub lag_bytes: u64,
     /// Committed entries applied in one turn, in bytes.
     pub committed_bytes_per_turn: u64,
 }
@@ -77,6 +83,7 @@ impl Default for Limits {
             pending_bytes: 256 << 20,
             catch_up_entries: 5000,
             catch_up_bytes: 64 << 20,
+            lag_bytes: 1 << 30,
             committed_bytes_per_turn: 4 << 20,
         }
     }
@@ -100,6 +107,11 @@ pub struct Config {
     pub tick: Duration,
     /// Ticks without a leader until a member campaigns.
     pub election_ticks: usize,
+    /// The first wait for a leader is shortened by all but two of these ticks.
+    pub advance_election: bool,
+    /// Commits the whole log and removes all other members. The bytes are the context of the change that makes this one a
+    /// voter, should it be none.
+    pub force_new_cluster: Option<Bytes>,
     /// See [`Limits`].
     pub limits: Limits,
     /// Different at every start of every member: election jitter and read contexts come from it.
@@ -124,6 +136,8 @@ impl Config {
             wal: wal::Options::default(),
             tick: Duration::from_millis(100),
             election_ticks: 10,
+            advance_election: false,
+            force_new_cluster: None,
             limits: Limits::default(),
             seed,
             fail_stop,
@@ -147,6 +161,11 @@ impl Config {
             return Err(Error::Config(why));
         }
         Ok(())
+    }
+
+    /// Ticks in so much time, rounded up.
+    pub(crate) fn ticks_in(&self, time: Duration) -> u64 {
+        time.as_millis().div_ceil(self.tick.as_millis().max(1)) as u64
     }
 
     /// Most bytes of entries in one append: half a segment.

@@ -13,11 +13,13 @@ use crate::Error;
 use crate::boot::{Log, Opening};
 use crate::config::{Config, FailStop};
 use crate::handover::{Gather as _, Seat};
+use crate::peers::Peers;
 use crate::proposer::Proposer;
 use crate::queue::{DriverSeat, Queue, Sitting, Stop, Worker as _};
-use crate::reads::{LocalReads, Reads};
+use crate::reads::Reads;
 use crate::state_machine::{Refused, StateMachine};
 use crate::status::Status;
+use crate::stepper::Stepper;
 use crate::transport::Transport;
 use crate::turn::{Next, Turns};
 
@@ -26,6 +28,7 @@ use crate::turn::{Next, Turns};
 pub struct Driver<S: StateMachine> {
     proposer: Proposer<S::Ticket>,
     reads: Reads,
+    peers: Peers<S::Received>,
     status: Status,
     queue: Arc<Queue<S::Ticket>>,
     thread: Option<JoinHandle<(S, Result<(), Error>)>>,
@@ -38,7 +41,7 @@ pub fn start<S: StateMachine>(
     config: Config,
     io: Arc<dyn wal::Io>,
     mut state: S,
-    transport: Box<dyn Transport>,
+    transport: Box<dyn Transport<S::View>>,
 ) -> Result<Driver<S>, Error> {
     let opening = Opening::begin(&config, io, state.applied())?;
     opening.expect(config.identity)?;
@@ -51,20 +54,10 @@ pub fn start_with<S: StateMachine>(
     config: Config,
     log: Log,
     state: S,
-    transport: Box<dyn Transport>,
+    transport: Box<dyn Transport<S::View>>,
 ) -> Result<Driver<S>, Error> {
-    let queue = Arc::new(Queue::new(config.limits.clone()));
-    let local_reads = Arc::new(LocalReads::default());
-    let status = Status::default();
-    let turns = Turns::new(
-        &config,
-        log,
-        state,
-        transport,
-        Arc::clone(&queue),
-        Arc::clone(&local_reads),
-        status.clone(),
-    )?;
+    let Stepper { turns, proposer, reads, peers, status } = Stepper::new(&config, log, state, transport)?;
+    let queue = Arc::clone(&turns.queue);
     queue.sit().worker.worker = Some(Box::new(turns));
     let looping = Loop::<S> {
         state: PhantomData,
@@ -77,13 +70,7 @@ pub fn start_with<S: StateMachine>(
         .name("replication".to_owned())
         .spawn(move || looping.run())
         .map_err(|error| Error::Config(format!("no thread for the driver: {error}")))?;
-    Ok(Driver {
-        proposer: Proposer::new(Arc::clone(&queue)),
-        reads: Reads::new(local_reads, Arc::clone(&queue)),
-        status,
-        queue,
-        thread: Some(thread),
-    })
+    Ok(Driver { proposer, reads, peers, status, queue, thread: Some(thread) })
 }
 
 impl<S: StateMachine> Driver<S> {
@@ -95,6 +82,11 @@ impl<S: StateMachine> Driver<S> {
     /// Gates linearizable reads.
     pub fn reads(&self) -> &Reads {
         &self.reads
+    }
+
+    /// Hands in what peers sent.
+    pub fn peers(&self) -> &Peers<S::Received> {
+        &self.peers
     }
 
     /// Tells how it stands.

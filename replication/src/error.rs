@@ -72,6 +72,29 @@ pub enum Error {
         /// What is wrong with it.
         why: String,
     },
+    /// The leader remembers this member with a log, and it has a new one.
+    #[error(
+        "member {member:x} has already been bootstrapped and has lost its data since: remove it from the cluster, \
+         empty its data directory, and add it as a new member"
+    )]
+    Wiped {
+        /// This member.
+        member: u64,
+    },
+    /// A new cluster is to be forced on a member that was removed, or has never received a state.
+    #[error(
+        "member {member:x} is no member according to its own data: force a new cluster on another member"
+    )]
+    NotMember {
+        /// This member.
+        member: u64,
+    },
+    /// The state machine did not take a state that the leader sent.
+    #[error("the leader's snapshot at index {index} could not be installed")]
+    NotInstalled {
+        /// Its index.
+        index: u64,
+    },
     /// The driver's thread ended without a result.
     #[error("the replication driver ended unexpectedly")]
     DriverEnded,

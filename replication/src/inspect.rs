@@ -4,7 +4,8 @@
 //! something else, one that means harm. Everything found here is dropped instead and told to the caller. The rules
 //! are checked against what this member knows at this moment, in `LogView`.
 
-use crate::membership::MembershipChange;
+use crate::membership::{Membership, MembershipChange};
+use crate::state_machine::Position;
 use crate::transport::{Entry, EntryKind, Message, MessageKind};
 
 /// Why a message was dropped.
@@ -47,6 +48,19 @@ pub enum Dropped {
     /// The log is damaged, and takes none until it has begun anew.
     #[error("the log is damaged")]
     LogDamaged,
+    /// Too much waits in memory to be stored or proposed.
+    #[error("too much is waiting in memory")]
+    NoMemory,
+    /// A snapshot's membership is unreadable, has no voter, or does not have this member.
+    #[error("bad membership")]
+    Membership,
+}
+
+impl Dropped {
+    /// Whether it happens among sound members, to messages that a change has overtaken.
+    pub(crate) fn is_usual(self) -> bool {
+        matches!(self, Dropped::NotLeader | Dropped::NotMember | Dropped::OutOfPlace)
+    }
 }
 
 /// What the rules need to know of the receiver.
@@ -63,31 +77,26 @@ pub(crate) struct LogView {
 
 /// Terms and indexes beyond this can't come about; it keeps arithmetic on them from overflowing.
 const ABSURD: u64 = 1 << 62;
+/// Longest context of a read or a campaign; etcd's have 8 and 16 bytes.
+const CONTEXT_BYTES: usize = 256;
 
 pub(crate) fn inspect(message: &Message, view: &LogView) -> Result<(), Dropped> {
-    if message.to != view.id || message.from == 0 || message.from == view.id {
-        return Err(Dropped::Address);
-    }
-    let numbers = [message.log_term, message.index, message.commit, message.commit_term, message.reject_hint];
-    if numbers.into_iter().any(|number| number > ABSURD) {
-        return Err(Dropped::Index);
-    }
-    let has_term =
-        !matches!(message.kind, MessageKind::Propose | MessageKind::ReadRequest | MessageKind::ReadResponse);
-    if has_term != (message.term != 0) || message.term > ABSURD {
-        return Err(Dropped::Term);
-    }
-    // Nobody asks for snapshots yet, and no member has a priority: with these fields raft can be led to contradictions.
-    if message.request_snapshot != 0 || message.priority != 0 {
-        return Err(Dropped::OutOfPlace);
-    }
-    let with_entries = matches!(message.kind, MessageKind::Append | MessageKind::Propose);
-    if !with_entries && !message.entries.is_empty() {
-        return Err(Dropped::Entries);
-    }
+    well_formed(message, view)?;
     match message.kind {
+        MessageKind::Append | MessageKind::Heartbeat if view.is_leader && message.term == view.term => {
+            Err(Dropped::Term)
+        }
         MessageKind::Append => appended(message),
-        MessageKind::Heartbeat if message.commit > view.last => Err(Dropped::CommitBeyondLog),
+        // Nobody else has led, so nobody knows better.
+        MessageKind::Heartbeat if message.commit > view.last && view.is_sole_voter && view.is_leader => {
+            Err(Dropped::Index)
+        }
+        MessageKind::Heartbeat if message.commit > view.last && message.term >= view.term => {
+            Err(Dropped::CommitBeyondLog)
+        }
+        MessageKind::AppendResponse | MessageKind::HeartbeatResponse if !view.sender_is_member => {
+            Err(Dropped::NotMember)
+        }
         MessageKind::AppendResponse => acknowledged(message, view),
         MessageKind::Propose => proposed(message, view),
         // A follower would pass it on with a term, on which raft ends the process.
@@ -106,14 +115,60 @@ pub(crate) fn inspect(message: &Message, view: &LogView) -> Result<(), Dropped> 
         {
             Err(Dropped::NotMember)
         }
-        MessageKind::ReadRequest if !view.is_leader => Err(Dropped::NotLeader),
-        MessageKind::ReadRequest | MessageKind::ReadResponse | MessageKind::TransferLeader
-            if !view.sender_is_member =>
-        {
+        MessageKind::ReadRequest if !view.is_leader || message.from == view.id => Err(Dropped::NotLeader),
+        MessageKind::ReadRequest | MessageKind::TransferLeader if !view.sender_is_member => {
             Err(Dropped::NotMember)
         }
         _ => Ok(()),
     }
+}
+
+fn well_formed(message: &Message, view: &LogView) -> Result<(), Dropped> {
+    // etcd passes these on under the name of who made them, and that one may lead by now.
+    let is_passed_on = matches!(message.kind, MessageKind::Propose | MessageKind::ReadRequest);
+    if message.to != view.id || message.from == 0 || (message.from == view.id && !is_passed_on) {
+        return Err(Dropped::Address);
+    }
+    let numbers = [message.log_term, message.index, message.commit, message.reject_hint];
+    if numbers.into_iter().any(|number| number > ABSURD) {
+        return Err(Dropped::Index);
+    }
+    if is_passed_on != (message.term == 0) || message.term > ABSURD {
+        return Err(Dropped::Term);
+    }
+    let entries_fit = match message.kind {
+        MessageKind::Append | MessageKind::Propose => true,
+        MessageKind::ReadRequest | MessageKind::ReadResponse => {
+            matches!(&message.entries[..], [only] if only.data.len() <= CONTEXT_BYTES)
+        }
+        _ => message.entries.is_empty(),
+    };
+    if entries_fit && message.context.len() <= CONTEXT_BYTES { Ok(()) } else { Err(Dropped::Entries) }
+}
+
+/// A state from the leader of `term` continues what is committed here, and has a place for this member.
+pub(crate) fn inspect_snapshot(
+    (from, term): (u64, u64),
+    at: Position,
+    membership: &Membership,
+    commit: Position,
+    view: &LogView,
+) -> Result<(), Dropped> {
+    if from == 0 || from == view.id {
+        return Err(Dropped::Address);
+    }
+    if at.index == 0 || at.index > ABSURD {
+        return Err(Dropped::Index);
+    }
+    let contradicts =
+        (at.index == commit.index && at != commit) || (at.index > commit.index && at.term < commit.term);
+    if at.term == 0 || at.term > term || term > ABSURD || contradicts {
+        return Err(Dropped::Term);
+    }
+    if membership.voters.is_empty() || !membership.members().contains(&view.id) {
+        return Err(Dropped::Membership);
+    }
+    Ok(())
 }
 
 /// The entries follow the place the message names, one by one, with terms that never fall and never pass the
@@ -143,9 +198,6 @@ fn acknowledged(message: &Message, view: &LogView) -> Result<(), Dropped> {
 }
 
 fn proposed(message: &Message, view: &LogView) -> Result<(), Dropped> {
-    if !view.is_leader {
-        return Err(Dropped::NotLeader);
-    }
     if !view.sender_is_member {
         return Err(Dropped::NotMember);
     }

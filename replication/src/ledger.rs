@@ -25,7 +25,14 @@ pub(crate) struct Flight<T> {
 pub(crate) struct Forwarded<T> {
     pub(crate) ticket: T,
     pub(crate) bytes: usize,
-    deadline: u64,
+    sent: Sent,
+}
+
+/// When something was passed on.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent {
+    pub(crate) tick: u64,
+    pub(crate) term: u64,
 }
 
 pub(crate) struct Ledger<T> {
@@ -44,15 +51,9 @@ impl<T> Ledger<T> {
         self.placed.push_back(Flight { next: first, count: callers.len(), callers, bytes });
     }
 
-    /// It is on its way to the leader, until this tick. Whoever waits under the same id is given up.
-    pub(crate) fn forwarded(
-        &mut self,
-        id: u64,
-        ticket: T,
-        bytes: usize,
-        deadline: u64,
-    ) -> Option<Forwarded<T>> {
-        self.forwarded.insert(id, Forwarded { ticket, bytes, deadline })
+    /// It is on its way to the leader. Whoever waits under the same id is given up.
+    pub(crate) fn forwarded(&mut self, id: u64, ticket: T, bytes: usize, sent: Sent) -> Option<Forwarded<T>> {
+        self.forwarded.insert(id, Forwarded { ticket, bytes, sent })
     }
 
     /// The entry at this place has been committed: who waits for it.
@@ -86,8 +87,11 @@ impl<T> Ledger<T> {
     }
 
     /// What was passed on so long ago that it may be lost.
-    pub(crate) fn expired(&mut self, tick: u64) -> Vec<Forwarded<T>> {
-        self.forwarded.extract_if(.., |_, sent| sent.deadline <= tick).map(|(_, sent)| sent).collect()
+    pub(crate) fn expired(&mut self, is_late: impl Fn(Sent) -> bool) -> Vec<Forwarded<T>> {
+        self.forwarded
+            .extract_if(.., |_, waiting| is_late(waiting.sent))
+            .map(|(_, waiting)| waiting)
+            .collect()
     }
 
     pub(crate) fn drain(&mut self) -> (VecDeque<Flight<T>>, Vec<Forwarded<T>>) {
@@ -158,13 +162,15 @@ mod tests {
         let mut ledger = Ledger::new();
         assert!(!ledger.awaits_ids());
         for (id, ticket) in [(77, "a"), (78, "b")] {
-            assert!(ledger.forwarded(id, ticket, 1, 30).is_none());
+            assert!(ledger.forwarded(id, ticket, 1, Sent { tick: 30, term: 1 }).is_none());
         }
         assert!(ledger.awaits_ids() && ledger.arrived_from_leader(76).is_none());
         assert_eq!(ledger.arrived_from_leader(77).unwrap().ticket, "a");
-        assert!(ledger.arrived_from_leader(77).is_none() && ledger.expired(29).is_empty());
-        assert_eq!(ledger.forwarded(78, "c", 1, 40).unwrap().ticket, "b");
-        assert_eq!(ledger.expired(40)[0].ticket, "c");
+        assert!(
+            ledger.arrived_from_leader(77).is_none() && ledger.expired(|sent| sent.tick <= 29).is_empty()
+        );
+        assert_eq!(ledger.forwarded(78, "c", 1, Sent { tick: 40, term: 1 }).unwrap().ticket, "b");
+        assert_eq!(ledger.expired(|sent| sent.tick <= 40)[0].ticket, "c");
         assert!(ledger.is_empty());
     }
 }

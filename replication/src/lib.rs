@@ -7,7 +7,7 @@
 //! soon as that is durable it is committed, and before that nobody sees anything of it.
 //!
 //! ```text
-//! Proposer, Reads, peers -> Queue -> Turns { Node -> Storage (wal) -> StateMachine } -> callers, Transport
+//! Proposer, Reads, Peers -> Queue -> Turns { Node -> Storage (wal) -> StateMachine } -> callers, Transport
 //!                                    \_ one thread, see Driver _/
 //! ```
 //!
@@ -22,6 +22,9 @@
 //! - State and log are compared at start. A log that ends before the state, begins after it, or has another entry
 //!   where the state says it was, is refused. What the log calls committed is applied while it is being read, in memory
 //!   only: a refusal after that leaves the stored state and the entries as they were.
+//! - A state from the leader replaces state and log together or not at all (`turn/snapshots.rs`).
+//! - A member that has lost what it promised does not vote before it has it back (`recovery.rs`); one whose log was
+//!   wiped is refused.
 //! - The first storage error is the last thing that happens: nothing is answered after it.
 //!
 //! # What the log holds
@@ -29,7 +32,8 @@
 //! Of [`EntryKind`]s, an entry is one proposal, as it was made, or one change of the membership. They are what etcd's
 //! members have in their logs, byte for byte, so that either can lead the other. Logs of the first format had many
 //! proposals in one entry, and changes in a form of their own (`former.rs`). Such entries are read and applied as long as
-//! a log has them, and never leave it: a peer that would need them is to get a snapshot instead.
+//! a log has them, and never leave it: a peer that would need them gets a snapshot instead. So does every peer that
+//! has nothing yet: the first entries may be ones that it does not understand, and a restored state is in no log.
 //!
 //! What this crate does not know: keys, requests, sockets, and of peers' protobuf more than a membership change. raft's own types appear in `node`,
 //! `ready`, `log` and `membership` (and `raft_logger`) only. The clock is read in `driver` only.
@@ -39,17 +43,22 @@ mod boot;
 mod config;
 mod driver;
 mod error;
+mod forced;
 mod former;
 mod handover;
 #[cfg(test)]
 #[path = "../../wal/tests/support/hooked.rs"]
 mod hooked;
 mod inspect;
+mod jitter;
 mod ledger;
 mod log;
+mod marks;
 mod membership;
 mod node;
+mod outbox;
 mod packed;
+mod peers;
 mod planted;
 mod proposer;
 mod queue;
@@ -57,12 +66,15 @@ mod raft_logger;
 mod read_rounds;
 mod reads;
 mod ready;
+mod recovery;
+mod relay;
 mod replay;
 #[cfg(test)]
 mod simulation;
 mod space;
 mod state_machine;
 mod status;
+mod stepper;
 mod storage;
 mod sync;
 mod transport;
@@ -77,9 +89,11 @@ pub use error::Error;
 pub use inspect::Dropped;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use node::{Node, NodeConfig, Placed, Restored};
+pub use peers::{Delivery, Peers};
 pub use proposer::{Proposer, Rejected, Room};
 pub use reads::{ReadGate, ReadWaiter, Reads};
 pub use ready::{HardState, Output, Persist, ReadOutcome};
 pub use state_machine::{Leadership, Maintenance, Position, Progress, Refused, Snapshot, StateMachine};
-pub use status::Status;
+pub use status::{PeerProgress, Status};
+pub use stepper::Stepper;
 pub use transport::{Entry, EntryKind, Message, MessageKind, NoPeers, Transport};

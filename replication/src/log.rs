@@ -22,7 +22,12 @@ pub(crate) struct MemoryLog {
     entries: VecDeque<RaftEntry>,
     /// The place before the first entry kept.
     before: Position,
-    bytes: u64,
+    /// For the place before the first entry and for each entry: the bytes of all entries ever kept up to there.
+    totals: VecDeque<u64>,
+    /// A snapshot that is sent now is at least this far.
+    pub(crate) applied: u64,
+    /// Peers that get no snapshot for the moment.
+    pub(crate) snapshots_paused: Vec<u64>,
     /// As at start; raft asks once.
     initial: RaftState,
 }
@@ -30,7 +35,19 @@ pub(crate) struct MemoryLog {
 impl MemoryLog {
     pub(crate) fn new(before: Position, hard_state: HardState, conf_state: ConfState) -> MemoryLog {
         let initial = RaftState { hard_state, conf_state };
-        MemoryLog { entries: VecDeque::new(), before, bytes: 0, initial }
+        MemoryLog {
+            entries: VecDeque::new(),
+            before,
+            totals: [0].into(),
+            applied: 0,
+            snapshots_paused: Vec::new(),
+            initial,
+        }
+    }
+
+    /// A snapshot replaces all entries.
+    pub(crate) fn begin_at(&mut self, before: Position) {
+        (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
     }
 
     pub(crate) fn first_kept(&self) -> u64 {
@@ -42,7 +59,13 @@ impl MemoryLog {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes_after(0)
+    }
+
+    /// Of the entries kept after an index.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let skipped = index.min(self.last()).saturating_sub(self.before.index);
+        self.totals[self.entries.len()] - self.totals[skipped as usize]
     }
 
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
@@ -64,10 +87,10 @@ impl MemoryLog {
                 self.last()
             );
             while self.last() >= entry.index {
-                let replaced = self.entries.pop_back().expect("the last index has an entry");
-                self.bytes -= size_of_entry(&replaced);
+                self.entries.pop_back();
+                self.totals.pop_back();
             }
-            self.bytes += size_of_entry(&entry);
+            self.totals.push_back(self.totals[self.entries.len()] + size_of_entry(&entry));
             self.entries.push_back(entry);
         }
     }
@@ -82,7 +105,7 @@ impl MemoryLog {
     pub(crate) fn release_to(&mut self, index: u64) {
         while self.before.index < index {
             let Some(entry) = self.entries.pop_front() else { break };
-            self.bytes -= size_of_entry(&entry);
+            self.totals.pop_front();
             self.before = Position { index: entry.index, term: entry.term };
         }
     }
@@ -91,11 +114,12 @@ impl MemoryLog {
     pub(crate) fn keep_applied(&mut self, applied: u64, entries: u64, bytes: u64) {
         let applied = applied.min(self.last());
         self.release_to(applied.saturating_sub(entries));
-        while self.bytes > bytes && self.before.index < applied {
+        while self.bytes() > bytes && self.before.index < applied {
             self.release_to(self.before.index + 1);
         }
         if self.entries.capacity() > 1024 && self.entries.len() < self.entries.capacity() / 8 {
             self.entries.shrink_to(self.entries.len() * 2);
+            self.totals.shrink_to(self.entries.capacity());
         }
     }
 }
@@ -116,7 +140,9 @@ impl Storage for MemoryLog {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<RaftEntry>> {
-        if low < self.first_kept() {
+        // raft asks so only for what it sends. A peer that has nothing gets a snapshot; see the crate.
+        let for_peer = context.can_async();
+        if low < self.first_kept() || (for_peer && low == 1) {
             return Err(StorageError::Compacted.into());
         }
         assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
@@ -130,8 +156,8 @@ impl Storage for MemoryLog {
             first || size <= limit
         });
         let read: Vec<RaftEntry> = within.cloned().collect();
-        // raft asks so only for what it sends, and entries of the first format are for this member only.
-        if context.can_async() && read.iter().any(|entry| entry.sync_log) {
+        // Entries of the first format are for this member only.
+        if for_peer && read.iter().any(|entry| entry.sync_log) {
             return Err(StorageError::Compacted.into());
         }
         Ok(read)
@@ -153,9 +179,14 @@ impl Storage for MemoryLog {
         Ok(self.last())
     }
 
-    /// A member that lags behind the entries kept waits until a snapshot can be sent to it.
-    fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        Err(StorageError::SnapshotTemporarilyUnavailable.into())
+    /// Only its index matters: the state itself never passes through raft.
+    fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        if self.applied == 0 || self.snapshots_paused.contains(&to) {
+            return Err(StorageError::SnapshotTemporarilyUnavailable.into());
+        }
+        let mut snapshot = Snapshot::default();
+        snapshot.mut_metadata().index = self.applied;
+        Ok(snapshot)
     }
 }
 

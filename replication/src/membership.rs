@@ -5,6 +5,8 @@ use prost::Message;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::Error;
+use crate::former;
+use crate::transport::{Entry, EntryKind};
 
 /// What happens to the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +71,15 @@ impl MembershipChange {
         let context = (!self.context.is_empty()).then(|| self.context.clone());
         let (id, node_id) = (Some(self.id), Some(self.member_id));
         ConfChange { id, change_type: Some(number), node_id, context }.encode_to_vec().into()
+    }
+
+    /// The change that an entry of either format holds, if it is one.
+    pub(crate) fn of(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
+        match entry.kind {
+            EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
+            EntryKind::FormerMembership => former::decode_change(&entry.data).map(Some),
+            EntryKind::Proposal | EntryKind::FormerProposals => Ok(None),
+        }
     }
 
     /// Reads the data of an entry, whoever wrote it.

@@ -5,26 +5,32 @@
 //! the same order give the same outputs: raft draws election timeouts from the thread's random numbers, so after
 //! every input they are replaced by one drawn from the configured seed.
 
+mod inbound;
+mod leading;
+mod outbound;
+
+use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
-use raft::{INVALID_ID, RawNode, ReadOnlyOption, StateRole};
+use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
+use self::leading::Follower;
 use crate::Error;
 use crate::agreement::LogRange;
-use crate::inspect::{Dropped, LogView, inspect};
-use crate::log::{MemoryLog, from_raft, shared_with_raft, to_raft};
+use crate::jitter::Jitter;
+use crate::log::{MemoryLog, to_raft};
 use crate::membership::{Membership, MembershipChange, to_raft_change};
+use crate::outbox::{MESSAGE_BYTES, Outbox};
 use crate::raft_logger;
 use crate::read_rounds::ReadRounds;
-use crate::ready::{HardState, Output, Persist, hard_state, message_from_raft, message_to_raft};
+use crate::ready::{HardState, hard_state};
+use crate::recovery::Recovery;
 use crate::state_machine::{Leadership, Position, Refused};
-use crate::transport::{Entry, EntryKind, Message, MessageKind};
+use crate::transport::{Entry, EntryKind};
 
-/// Entries of one append message, in bytes, as in etcd.
-const MESSAGE_BYTES: u64 = 1 << 20;
 /// Append messages on their way to one follower, as in etcd.
 const MESSAGES_IN_FLIGHT: usize = 512;
 
@@ -33,7 +39,7 @@ const MESSAGES_IN_FLIGHT: usize = 512;
 pub struct NodeConfig {
     /// This member; never 0.
     pub id: u64,
-    /// Ticks without a leader until it campaigns, at least 2; the real number is drawn from [e, 2e).
+    /// Ticks without a leader until it campaigns, at least 2; the real number is drawn from [e, 5e/3).
     pub election_ticks: usize,
     /// Different at every start of every member.
     pub seed: u64,
@@ -58,6 +64,28 @@ pub struct Restored {
     pub membership: Membership,
 }
 
+impl Restored {
+    /// Refuses a log with gaps, and one that does not continue the state.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        let Restored { before, ref entries, hard_state, applied, .. } = *self;
+        let last = entries.last().map_or(before.index, |entry| entry.index);
+        let range = LogRange { before, last, commit: hard_state.commit };
+        let term_in_log = |index: u64| match index.checked_sub(before.index + 1) {
+            None => before.term,
+            Some(place) => entries[place as usize].term,
+        };
+        let mut index = before.index;
+        for entry in entries {
+            index += 1;
+            if entry.index != index {
+                let why = format!("index {} where {index} was expected", entry.index);
+                return Err(Error::Malformed { what: "recovered log", why });
+            }
+        }
+        range.check_state(applied, term_in_log)
+    }
+}
+
 /// Where proposals went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placed {
@@ -78,6 +106,13 @@ pub struct Node {
     /// Whether, and in which term, this member led when the last output was made.
     led: Option<u64>,
     reads: ReadRounds,
+    outbox: Outbox,
+    ticks: u64,
+    /// Of this leader.
+    followers: BTreeMap<u64, Follower>,
+    /// Messages to the leader got lost, and nothing was heard from it since.
+    leader_unreachable: bool,
+    recovery: Option<Recovery>,
     /// To be proposed together.
     staged: Vec<RaftEntry>,
     /// Of their data.
@@ -87,22 +122,8 @@ pub struct Node {
 impl Node {
     /// Takes up where storage left off.
     pub fn new(config: &NodeConfig, restored: Restored) -> Result<Node, Error> {
+        restored.check()?;
         let Restored { before, entries, hard_state, applied, membership } = restored;
-        let last = entries.last().map_or(before.index, |entry| entry.index);
-        let range = LogRange { before, last, commit: hard_state.commit };
-        let term_in_log = |index: u64| match index.checked_sub(before.index + 1) {
-            None => before.term,
-            Some(place) => entries[place as usize].term,
-        };
-        let mut index = before.index;
-        for entry in &entries {
-            index += 1;
-            if entry.index != index {
-                let why = format!("index {} where {index} was expected", entry.index);
-                return Err(Error::Malformed { what: "recovered log", why });
-            }
-        }
-        range.check_state(applied, term_in_log)?;
         // What is in the state was committed, even if the log was not told in time.
         let hard_state = raft::eraftpb::HardState {
             term: hard_state.term,
@@ -112,20 +133,21 @@ impl Node {
         };
         let mut log = MemoryLog::new(before, hard_state, membership.to_raft());
         log.append(entries.into_iter().map(to_raft));
+        log.applied = applied.index;
 
         let raft_config = raft::Config {
             id: config.id,
             election_tick: config.election_ticks,
             heartbeat_tick: 1,
             applied: applied.index,
-            max_size_per_msg: MESSAGE_BYTES,
+            max_size_per_msg: MESSAGE_BYTES as u64,
             max_inflight_msgs: MESSAGES_IN_FLIGHT,
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
             skip_bcast_commit: false,
-            // What followers pass on comes one by one, and goes out to each member in one message.
-            batch_append: true,
+            // See `outbox.rs`.
+            batch_append: false,
             max_uncommitted_size: config.uncommitted_bytes,
             max_committed_size_per_ready: config.committed_bytes,
             ..raft::Config::default()
@@ -145,6 +167,11 @@ impl Node {
             leadership_told: false,
             led: None,
             reads,
+            outbox: Outbox::default(),
+            ticks: 0,
+            followers: BTreeMap::new(),
+            leader_unreachable: false,
+            recovery: None,
             staged: Vec::new(),
             staged_bytes: 0,
         };
@@ -154,9 +181,28 @@ impl Node {
 
     /// A heartbeat interval has passed.
     pub fn tick(&mut self) {
-        self.raw.tick();
+        self.ticks += 1;
+        // Whoever wins an election has its log durable, and a sole voter wins at once.
+        let is_durable = self.raw.raft.raft_log.persisted == self.last_index();
+        if let Some(recovery) = &mut self.recovery {
+            recovery.tick();
+        } else if is_durable || self.is_leader() || !self.is_sole_voter() {
+            self.raw.tick();
+        }
         self.after_input();
         self.reads.tick();
+        self.outbox.tick();
+        self.tick_followers();
+    }
+
+    /// As if all but two ticks of an election timeout had passed.
+    pub(crate) fn advance_election(&mut self) {
+        self.raw.raft.election_elapsed = self.raw.raft.election_timeout() - 2;
+    }
+
+    /// Whether what is proposed now has a leader to go to. Else it had better wait.
+    pub(crate) fn takes_proposals(&self) -> bool {
+        self.leadership.leader != 0 && !self.leader_unreachable && self.raw.raft.lead_transferee.is_none()
     }
 
     /// Whether campaigning at once can do no harm and no good is done by waiting: nobody else votes, and everything
@@ -164,7 +210,7 @@ impl Node {
     pub fn could_campaign_alone(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let settled = log.applied == log.committed && log.persisted == log.last_index();
-        settled && !self.is_leader() && self.is_sole_voter()
+        settled && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
     }
 
     /// Campaigns if `could_campaign_alone`.
@@ -183,6 +229,10 @@ impl Node {
         self.staged.push(to_raft(Entry { index: 0, term: 0, kind, data: proposal }));
     }
 
+    pub(crate) fn has_staged(&self) -> bool {
+        !self.staged.is_empty()
+    }
+
     /// Adds what was staged to the log, an entry each and one after the other, or passes it to the leader. All of it, or
     /// nothing.
     pub fn propose(&mut self) -> Result<Placed, Refused> {
@@ -199,9 +249,12 @@ impl Node {
 
     /// Adds a membership entry.
     pub fn propose_membership(&mut self, change: &MembershipChange) -> Result<Placed, Refused> {
+        self.propose_encoded_change(change.encode())
+    }
+
+    pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placed, Refused> {
         debug_assert!(self.may_change_membership());
-        let (kind, data) = (EntryKind::Membership, change.encode());
-        self.append(vec![to_raft(Entry { index: 0, term: 0, kind, data })])
+        self.append(vec![to_raft(Entry { index: 0, term: 0, kind: EntryKind::Membership, data })])
     }
 
     fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Placed, Refused> {
@@ -223,154 +276,15 @@ impl Node {
         if !self.is_leader() {
             return Ok(Placed::Forwarded);
         }
+        self.limit_flights();
         let index = self.raw.raft.raft_log.last_index() + 1 - count;
         Ok(Placed::Here(Position { index, term: self.raw.raft.term }))
-    }
-
-    /// A message of a peer. What does not stand up to inspection is dropped.
-    pub fn step(&mut self, message: Message) -> Result<(), Dropped> {
-        inspect(&message, &self.view_for(message.from))?;
-        match message.kind {
-            MessageKind::ReadRequest => self.reads.asked_by_peer(message.from, message.context),
-            MessageKind::ReadResponse => {
-                let index = if message.reject { Err(Refused::LeaderChanged) } else { Ok(message.index) };
-                self.reads.answered_by_leader(&message.context, index);
-            }
-            _ => {
-                let raft_message = message_to_raft(message).expect("raft has every other kind");
-                let stepped = self.raw.step(raft_message);
-                self.after_input();
-                stepped.map_err(|error| match error {
-                    raft::Error::StepPeerNotFound => Dropped::NotMember,
-                    _ => Dropped::OutOfPlace,
-                })?;
-            }
-        }
-        Ok(())
-    }
-
-    fn view_for(&self, sender: u64) -> LogView {
-        let raft = &self.raw.raft;
-        LogView {
-            id: self.id,
-            term: raft.term,
-            last: raft.raft_log.last_index(),
-            persisted: raft.raft_log.persisted,
-            is_leader: self.is_leader(),
-            sender_is_member: raft.prs().get(sender).is_some(),
-            is_sole_voter: self.is_sole_voter(),
-        }
     }
 
     /// Asks for the index from which on a linearizable read may be served. Answered in an output; a round has at most
     /// one answer, and none if leadership is never settled.
     pub fn read_round(&mut self, round: u64) {
-        self.reads.begin(round, self.leadership);
-    }
-
-    /// Asks the leader to hand over to this member.
-    pub fn transfer_leader(&mut self, to: u64) {
-        if to != INVALID_ID {
-            self.raw.transfer_leader(to);
-            self.after_input();
-        }
-    }
-
-    /// Messages to this member got lost.
-    pub fn unreachable(&mut self, member: u64) {
-        self.raw.report_unreachable(member);
-    }
-
-    /// Whether `ready` has something.
-    pub fn has_ready(&self) -> bool {
-        !self.leadership_told || self.reads.has_output() || self.reads_can_go() || self.raw.has_ready()
-    }
-
-    fn reads_can_go(&self) -> bool {
-        self.reads.has_held() && self.is_leader() && self.raw.raft.commit_to_current_term()
-    }
-
-    /// The next step of work, if there is any.
-    pub fn ready(&mut self) -> Option<Output> {
-        if self.reads_can_go() {
-            for context in self.reads.release_held() {
-                self.raw.read_index(context);
-            }
-        }
-        if !self.has_ready() {
-            return None;
-        }
-        let mut ready = self.raw.ready();
-        // What a leader sends needs not wait for its own disk. But only once it has told its own term to its disk:
-        // a message from before it led (a vote given) does.
-        let term = self.raw.raft.term;
-        let leads = self.is_leader().then_some(term);
-        let settled_leader = leads.is_some() && leads == self.led;
-        self.led = leads;
-        let mut send = self.outgoing(ready.take_messages());
-        let mut send_after = self.outgoing(ready.take_persisted_messages());
-        if !settled_leader {
-            send_after.splice(0..0, send.drain(..));
-        }
-
-        for state in ready.take_read_states() {
-            self.reads.answered_by_raft(&state.request_ctx, state.index);
-        }
-        let committed = ready.take_committed_entries();
-        let raft_entries = ready.take_entries();
-        let persist = Persist {
-            hard_state: ready.hs().map(hard_state),
-            can_wait: !ready.must_sync(),
-            entries: raft_entries.iter().map(shared_with_raft).collect(),
-        };
-        assert!(ready.snapshot().is_empty(), "no snapshot is ever stepped");
-        let number = ready.number();
-        self.raw.mut_store().append(raft_entries);
-        self.raw.advance_append_async(ready);
-
-        send.extend(self.reads.take_messages());
-        let leadership = (!self.leadership_told).then_some(self.leadership);
-        self.leadership_told = true;
-        Some(Output {
-            number,
-            leadership,
-            send,
-            persist,
-            send_after,
-            committed: committed.into_iter().map(from_raft).collect(),
-            reads: self.reads.take_outcomes(),
-        })
-    }
-
-    /// With `batch_append`, raft-rs 0.7 may add entries to an append message without any that was meant for another place.
-    /// They would be taken for what follows that place, and members have died of it. So it is named anew.
-    fn outgoing(&self, messages: Vec<RaftMessage>) -> Vec<Message> {
-        let named = |mut message: Message| {
-            let first = message.entries.first().filter(|_| message.kind == MessageKind::Append);
-            if let Some(before) = first.map(|entry| entry.index - 1).filter(|before| *before != message.index)
-            {
-                // What is lost here is sent again.
-                message.log_term = self.raw.raft.raft_log.term(before).ok()?;
-                message.index = before;
-            }
-            Some(message)
-        };
-        messages.into_iter().filter_map(message_from_raft).filter_map(named).collect()
-    }
-
-    /// So many entries from an index on, which an output wanted persisted, once more. They are kept until they are applied.
-    pub(crate) fn entries_again(&self, first: u64, count: usize) -> Vec<Entry> {
-        self.raw.store().range(first, count).map(shared_with_raft).collect()
-    }
-
-    /// Everything that outputs up to this number wanted persisted is durable.
-    pub fn persisted(&mut self, number: u64) {
-        self.raw.on_persist_ready(number);
-    }
-
-    /// The state machine has executed everything up to this index.
-    pub fn applied(&mut self, index: u64) {
-        self.raw.advance_apply_to(index);
+        self.reads.begin(round);
     }
 
     /// A committed change takes effect; the result is the membership from here on. A change that would leave no voter
@@ -383,15 +297,12 @@ impl Node {
                     tracing::error!(member_id = change.member_id, %error, "membership change has no effect")
                 }
             }
+            if self.is_leader() && !self.membership.voters.contains(&self.id) {
+                self.resign();
+            }
             self.after_input();
         }
         &self.membership
-    }
-
-    /// Lets applied entries go from memory until at most so many of them, and so many bytes, are kept.
-    pub fn keep_applied(&mut self, entries: u64, bytes: u64) {
-        let applied = self.raw.raft.raft_log.applied;
-        self.raw.mut_store().keep_applied(applied, entries, bytes);
     }
 
     /// Current membership.
@@ -463,12 +374,18 @@ impl Node {
     fn after_input(&mut self) {
         let raft = &mut self.raw.raft;
         let is_leader = raft.state == StateRole::Leader;
-        raft.set_randomized_election_timeout(self.jitter.timeout(raft.term, raft.state, raft.leader_id));
+        raft.set_randomized_election_timeout(self.jitter.timeout(
+            raft.term,
+            raft.state as u8,
+            raft.leader_id,
+        ));
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             self.leadership = leadership;
             self.leadership_told = false;
-            self.reads.leadership_changed();
+            self.leader_unreachable = false;
+            self.followers.clear();
+            self.reads.leadership_changed(leadership);
         }
     }
 }
@@ -482,35 +399,4 @@ impl std::fmt::Debug for Node {
             .field("last", &self.last_index())
             .finish_non_exhaustive()
     }
-}
-
-/// Draws election timeouts: a new one whenever term, role or leader are not what they were.
-struct Jitter {
-    seed: u64,
-    election_ticks: usize,
-    seen: (u64, StateRole, u64),
-    draws: u64,
-}
-
-impl Jitter {
-    fn new(seed: u64, election_ticks: usize) -> Jitter {
-        Jitter { seed, election_ticks, seen: (0, StateRole::Follower, INVALID_ID), draws: 0 }
-    }
-
-    fn timeout(&mut self, term: u64, role: StateRole, leader: u64) -> usize {
-        if self.seen != (term, role, leader) {
-            self.seen = (term, role, leader);
-            self.draws += 1;
-        }
-        let drawn = mix(self.seed ^ mix(self.draws)) % self.election_ticks as u64;
-        self.election_ticks + drawn as usize
-    }
-}
-
-/// The finalizer of splitmix64: neighboring inputs give unrelated outputs.
-fn mix(value: u64) -> u64 {
-    let mut mixed = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }

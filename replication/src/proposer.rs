@@ -9,7 +9,6 @@ use crate::handover::Wake;
 use crate::membership::MembershipChange;
 use crate::queue::{Admission, Queue};
 use crate::state_machine::Refused;
-use crate::transport::Message;
 
 /// Whether a proposal may be let in while the disk has no space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,16 +82,6 @@ impl<T> Proposer<T> {
     /// Asks the leader to hand over to this member. Whether it did shows in `Status`.
     pub fn transfer_leader(&self, to: u64) {
         self.queue.transfer_leader(to);
-    }
-
-    /// Messages of peers; each is validated before raft sees it.
-    pub fn deliver(&self, messages: Vec<Message>) {
-        self.queue.deliver(messages);
-    }
-
-    /// The transport could not reach this member: the leader probes it instead of streaming to it.
-    pub fn unreachable(&self, member: u64) {
-        self.queue.unreachable(member);
     }
 }
 

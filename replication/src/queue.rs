@@ -13,10 +13,10 @@ use crate::config::Limits;
 use crate::handover::{Gather, Handover, Seat, Wake};
 use crate::membership::MembershipChange;
 use crate::packed::{Caller, ENTRY_OVERHEAD, Packed};
+use crate::peers::{Inbox, Slot};
 use crate::proposer::Room;
 use crate::reads::ReadCall;
 use crate::state_machine::Refused;
-use crate::transport::Message;
 use crate::turn::Next;
 
 /// What the callers have handed in since the last turn.
@@ -24,8 +24,7 @@ pub(crate) struct Gathered<T> {
     pub(crate) proposals: VecDeque<Packed<T>>,
     pub(crate) changes: Vec<(MembershipChange, T)>,
     pub(crate) reads: Vec<ReadCall>,
-    pub(crate) messages: Vec<Message>,
-    pub(crate) unreachable: Vec<u64>,
+    pub(crate) inbox: Inbox,
     pub(crate) transfer_to: Option<u64>,
     pub(crate) stop: Option<Stop>,
     /// Emptied lists to be used again.
@@ -47,8 +46,7 @@ impl<T> Default for Gathered<T> {
             proposals: VecDeque::new(),
             changes: Vec::new(),
             reads: Vec::new(),
-            messages: Vec::new(),
-            unreachable: Vec::new(),
+            inbox: Inbox::default(),
             transfer_to: None,
             stop: None,
             spare_callers: Vec::new(),
@@ -61,8 +59,7 @@ impl<T> Gather for Gathered<T> {
         self.proposals.is_empty()
             && self.changes.is_empty()
             && self.reads.is_empty()
-            && self.messages.is_empty()
-            && self.unreachable.is_empty()
+            && self.inbox.is_empty()
             && self.transfer_to.is_none()
             && self.stop.is_none()
     }
@@ -76,8 +73,7 @@ impl<T> Gathered<T> {
             && one(&self.proposals[0])
             && self.changes.is_empty()
             && self.reads.is_empty()
-            && self.messages.is_empty()
-            && self.unreachable.is_empty()
+            && self.inbox.is_empty()
             && self.transfer_to.is_none()
             && self.stop.is_none();
         only.then(|| self.proposals[0].size())
@@ -170,8 +166,6 @@ pub(crate) struct Queue<T> {
 const FIRST_BYTES: usize = 1 << 10;
 /// A proposal from this size on is packed before the queue is locked, apart from those before it.
 const LARGE: usize = 16 << 10;
-/// Messages that may wait for the driver; peers repeat what is dropped beyond.
-const MESSAGES_WAITING: usize = 4096;
 
 impl<T> Queue<T> {
     pub(crate) fn new(limits: Limits) -> Queue<T> {
@@ -287,22 +281,6 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Messages of peers. What does not fit is dropped, as a network would.
-    pub(crate) fn deliver(&self, messages: Vec<Message>) {
-        let _ = self.leave(|gathered| {
-            let room = MESSAGES_WAITING.saturating_sub(gathered.messages.len());
-            gathered.messages.extend(messages.into_iter().take(room));
-        });
-    }
-
-    pub(crate) fn unreachable(&self, member: u64) {
-        let _ = self.leave(|gathered| {
-            if !gathered.unreachable.contains(&member) {
-                gathered.unreachable.push(member);
-            }
-        });
-    }
-
     pub(crate) fn transfer_leader(&self, to: u64) {
         let _ = self.leave(|gathered| gathered.transfer_to = Some(to));
     }
@@ -337,6 +315,12 @@ impl<T> Queue<T> {
     /// Who sits takes everything gathered; of the proposals only as many as a turn may have, or one that is larger.
     pub(crate) fn take(&self, seat: &mut DriverSeat<T>) {
         self.handover.take(seat, |taken, behind| taken.keep_back(behind, self.limits.batch_bytes));
+    }
+}
+
+impl<T: Send> Slot for Queue<T> {
+    fn fill(&self, insert: &mut dyn FnMut(&mut Inbox)) {
+        let _ = self.leave(|gathered| insert(&mut gathered.inbox));
     }
 }
 

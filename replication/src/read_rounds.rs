@@ -1,8 +1,9 @@
 //! Read rounds under way: who asked, and under which context.
 //!
 //! raft matches acknowledgments to rounds by bytes that the caller chooses, and releases stale reads if it ever sees
-//! the same bytes twice. So a context is (incarnation, member, counter), made here and used once, and only a leader
-//! hands contexts to raft. A follower asks the leader with a context of its own, which raft never sees.
+//! the same bytes twice. So a context is (incarnation, member, counter), made here and used once. A leader gives raft
+//! one context of its own for all who wait, never a follower's. A follower uses each context once too, for an etcd
+//! leader does hand it to its raft.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -11,10 +12,10 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::ready::ReadOutcome;
 use crate::state_machine::{Leadership, Refused};
-use crate::transport::{Message, MessageKind};
+use crate::transport::{Entry, EntryKind, Message, MessageKind};
 
-/// Questions of peers under way at a leader; what is beyond is dropped, and asked again by the peer.
-const FROM_PEERS: usize = 1024;
+/// Rounds under way at a leader, and questions in one; what is beyond is dropped, and asked again by the peer.
+const FROM_PEERS: usize = 256;
 /// Ticks after which a follower asks again, as often as etcd at its default heartbeat.
 const ASK_AGAIN: u64 = 5;
 
@@ -24,47 +25,47 @@ enum Asker {
     Peer { member: u64, context: Bytes },
 }
 
-/// A context to be given to raft.
-pub(crate) type Context = Vec<u8>;
+/// A round of a follower. The answer to any question from its first one on will do.
+struct Asked {
+    round: u64,
+    first: u64,
+}
 
+#[derive(Default)]
 pub(crate) struct ReadRounds {
     id: u64,
     incarnation: u64,
     counter: u64,
-    ticks: u64,
-    leader: u64,
-    /// At a leader that has not committed anything in its term yet: raft would drop the question.
+    leadership: Leadership,
+    /// At a leader, for the next round. None begins before something is committed in its term: raft would drop it.
     held: Vec<Asker>,
-    /// Given to raft.
-    in_raft: BTreeMap<u64, Asker>,
-    /// Asked of the leader: counter to (round, tick of asking).
-    at_leader: BTreeMap<u64, (u64, u64)>,
+    /// Given to raft, by counter.
+    in_raft: BTreeMap<u64, Vec<Asker>>,
+    at_leader: Vec<Asked>,
+    ticks_since_asking: u64,
     outcomes: Vec<ReadOutcome>,
     messages: Vec<Message>,
 }
 
+/// A question or an answer as etcd has it: the context is the data of the only entry.
+pub(crate) fn read_message(kind: MessageKind, from: u64, to: u64, context: Bytes) -> Message {
+    let entries = vec![Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: context }];
+    Message { from, to, entries, ..Message::empty(kind) }
+}
+
 impl ReadRounds {
     pub(crate) fn new(id: u64, incarnation: u64) -> ReadRounds {
-        ReadRounds {
-            id,
-            incarnation,
-            counter: 0,
-            ticks: 0,
-            leader: 0,
-            held: Vec::new(),
-            in_raft: BTreeMap::new(),
-            at_leader: BTreeMap::new(),
-            outcomes: Vec::new(),
-            messages: Vec::new(),
-        }
+        ReadRounds { id, incarnation, ..ReadRounds::default() }
     }
 
-    fn context(&self, counter: u64) -> Context {
+    /// With its counter.
+    pub(crate) fn fresh_context(&mut self) -> (u64, Bytes) {
+        self.counter += 1;
         let mut context = Vec::with_capacity(24);
         context.put_u64_le(self.incarnation);
         context.put_u64_le(self.id);
-        context.put_u64_le(counter);
-        context
+        context.put_u64_le(self.counter);
+        (self.counter, context.into())
     }
 
     /// The counter in a context, if this start of this member made it.
@@ -75,56 +76,36 @@ impl ReadRounds {
         ours.then(|| context.get_u64_le())
     }
 
-    fn next_counter(&mut self) -> u64 {
-        self.counter += 1;
-        self.counter
-    }
-
     /// Begins a round of this member.
-    pub(crate) fn begin(&mut self, round: u64, leadership: Leadership) {
-        if leadership.is_leader {
+    pub(crate) fn begin(&mut self, round: u64) {
+        if self.leadership.is_leader {
             self.held.push(Asker::Local(round));
-        } else if leadership.leader != 0 {
-            self.leader = leadership.leader;
-            self.ask_leader(round);
+        } else if self.leadership.leader != 0 {
+            let first = self.ask_leader();
+            self.at_leader.push(Asked { round, first });
         } else {
             self.outcomes.push(ReadOutcome { round, index: Err(Refused::NoLeader) });
         }
     }
 
-    fn ask_leader(&mut self, round: u64) {
-        let counter = self.next_counter();
-        self.at_leader.insert(counter, (round, self.ticks));
-        let context = Bytes::from(self.context(counter));
-        self.messages.push(Message {
-            to: self.leader,
-            from: self.id,
-            context,
-            ..Message::empty(MessageKind::ReadRequest)
-        });
+    fn ask_leader(&mut self) -> u64 {
+        let (counter, context) = self.fresh_context();
+        self.ticks_since_asking = 0;
+        self.messages.push(read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context));
+        counter
     }
 
     /// Asks again what has had no answer for a while, under a new context; the old one stays good.
     pub(crate) fn tick(&mut self) {
-        self.ticks += 1;
-        let now = self.ticks;
-        let overdue = |asked: u64| now.saturating_sub(asked) >= ASK_AGAIN;
-        let again: Vec<(u64, u64)> = self
-            .at_leader
-            .iter()
-            .filter(|(_, (_, asked))| overdue(*asked))
-            .map(|(c, (r, _))| (*c, *r))
-            .collect();
-        for (counter, round) in again {
-            self.at_leader.remove(&counter);
-            self.ask_leader(round);
+        self.ticks_since_asking += 1;
+        if self.ticks_since_asking >= ASK_AGAIN && !self.at_leader.is_empty() {
+            self.ask_leader();
         }
     }
 
-    pub(crate) fn asked_by_peer(&mut self, member: u64, context: Bytes) {
-        let under_way = self.held.len() + self.in_raft.len();
-        if under_way < FROM_PEERS && context.len() == 24 {
-            self.held.push(Asker::Peer { member, context });
+    pub(crate) fn asked_by_peer(&mut self, member: u64, context: &[u8]) {
+        if self.held.len().max(self.in_raft.len()) < FROM_PEERS {
+            self.held.push(Asker::Peer { member, context: Bytes::copy_from_slice(context) });
         }
     }
 
@@ -132,48 +113,42 @@ impl ReadRounds {
         !self.held.is_empty()
     }
 
-    /// Contexts for raft, one for each question held so far.
-    pub(crate) fn release_held(&mut self) -> Vec<Context> {
-        let held = mem::take(&mut self.held);
-        let give = |asker| {
-            let counter = self.next_counter();
-            self.in_raft.insert(counter, asker);
-            self.context(counter)
-        };
-        held.into_iter().map(give).collect()
+    /// The context of one round for all questions held so far.
+    pub(crate) fn release_held(&mut self) -> Vec<u8> {
+        let (counter, context) = self.fresh_context();
+        self.in_raft.insert(counter, mem::take(&mut self.held));
+        context.into()
     }
 
     pub(crate) fn answered_by_raft(&mut self, context: &[u8], index: u64) {
-        let asker = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
-        match asker {
-            Some(Asker::Local(round)) => self.outcomes.push(ReadOutcome { round, index: Ok(index) }),
-            Some(Asker::Peer { member, context }) => self.messages.push(Message {
-                to: member,
-                from: self.id,
-                index,
-                context,
-                ..Message::empty(MessageKind::ReadResponse)
-            }),
-            None => {}
+        let askers = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
+        for asker in askers.into_iter().flatten() {
+            match asker {
+                Asker::Local(round) => self.outcomes.push(ReadOutcome { round, index: Ok(index) }),
+                Asker::Peer { member, context } => self.messages.push(Message {
+                    index,
+                    term: self.leadership.term,
+                    ..read_message(MessageKind::ReadResponse, self.id, member, context)
+                }),
+            }
         }
     }
 
-    pub(crate) fn answered_by_leader(&mut self, context: &[u8], index: Result<u64, Refused>) {
-        let asked = self.counter_of(context).and_then(|counter| self.at_leader.remove(&counter));
-        if let Some((round, _)) = asked {
-            self.outcomes.push(ReadOutcome { round, index });
-        }
+    pub(crate) fn answered_by_leader(&mut self, context: &[u8], index: u64) {
+        let Some(counter) = self.counter_of(context) else { return };
+        let answered = self.at_leader.extract_if(.., |asked| asked.first <= counter);
+        self.outcomes.extend(answered.map(|asked| ReadOutcome { round: asked.round, index: Ok(index) }));
     }
 
     /// Nothing under way can be trusted to be answered. Peers ask again by themselves.
-    pub(crate) fn leadership_changed(&mut self) {
+    pub(crate) fn leadership_changed(&mut self, leadership: Leadership) {
+        self.leadership = leadership;
         let local = |asker: Asker| match asker {
             Asker::Local(round) => Some(round),
             Asker::Peer { .. } => None,
         };
-        let rounds = mem::take(&mut self.held).into_iter().filter_map(local);
-        let rounds = rounds.chain(mem::take(&mut self.in_raft).into_values().filter_map(local));
-        let rounds = rounds.chain(mem::take(&mut self.at_leader).into_values().map(|(round, _)| round));
+        let askers = self.held.drain(..).chain(mem::take(&mut self.in_raft).into_values().flatten());
+        let rounds = askers.filter_map(local).chain(self.at_leader.drain(..).map(|asked| asked.round));
         self.outcomes.extend(rounds.map(|round| ReadOutcome { round, index: Err(Refused::LeaderChanged) }));
         self.messages.clear();
     }

@@ -3,8 +3,9 @@
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
 use crate::log::{from_raft, to_raft};
-use crate::state_machine::{Leadership, Refused};
-use crate::transport::{Entry, Message, MessageKind};
+use crate::membership::Membership;
+use crate::state_machine::{Leadership, Position, Refused};
+use crate::transport::{Entry, EntryKind, Message, MessageKind};
 
 /// Term, vote and commit index, as they must survive a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +48,8 @@ pub struct Output {
     pub leadership: Option<Leadership>,
     /// May leave at once.
     pub send: Vec<Message>,
+    /// The state given to `Node::step_snapshot` replaces state and log; `Node::applied` is told afterwards.
+    pub install: Option<Position>,
     /// To be made durable.
     pub persist: Persist,
     /// May leave once `persist`, and everything that earlier outputs wanted persisted, is durable.
@@ -56,6 +59,28 @@ pub struct Output {
     pub committed: Vec<Entry>,
     /// Read rounds that have come to an end.
     pub reads: Vec<ReadOutcome>,
+    /// Peers that are to get the state, each with the term; `Node::snapshot_ended` is told afterwards.
+    pub snapshots: Vec<(u64, u64)>,
+}
+
+impl Output {
+    pub(crate) fn changes_membership(&self) -> bool {
+        self.committed.iter().any(|entry| entry.kind == EntryKind::Membership)
+    }
+}
+
+pub(crate) fn snapshot_to_raft(
+    (from, term): (u64, u64),
+    to: u64,
+    at: Position,
+    membership: &Membership,
+) -> RaftMessage {
+    let mut message =
+        RaftMessage { msg_type: MessageType::MsgSnapshot, from, to, term, ..RaftMessage::default() };
+    let metadata = message.mut_snapshot().mut_metadata();
+    (metadata.index, metadata.term) = (at.index, at.term);
+    metadata.set_conf_state(membership.to_raft());
+    message
 }
 
 pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
@@ -94,16 +119,13 @@ pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
         index: message.index,
         entries: message.entries.into_vec().into_iter().map(from_raft).collect(),
         commit: message.commit,
-        commit_term: message.commit_term,
         reject: message.reject,
         reject_hint: message.reject_hint,
-        request_snapshot: message.request_snapshot,
-        priority: message.priority,
         context: message.context,
     })
 }
 
-/// Our own kinds have no counterpart in raft.
+/// Reads of peers never reach raft; see `read_rounds.rs`.
 pub(crate) fn message_to_raft(message: Message) -> Option<RaftMessage> {
     let msg_type = match message.kind {
         MessageKind::Propose => MessageType::MsgPropose,
@@ -128,11 +150,8 @@ pub(crate) fn message_to_raft(message: Message) -> Option<RaftMessage> {
         index: message.index,
         entries: message.entries.into_iter().map(to_raft).collect::<Vec<_>>().into(),
         commit: message.commit,
-        commit_term: message.commit_term,
         reject: message.reject,
         reject_hint: message.reject_hint,
-        request_snapshot: message.request_snapshot,
-        priority: message.priority,
         context: message.context,
         ..RaftMessage::default()
     })

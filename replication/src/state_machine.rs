@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::Error;
 use crate::membership::MembershipChange;
+use crate::proposer::Room;
 
 /// A place in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -125,6 +126,12 @@ pub trait StateMachine: Send + 'static {
     /// if `apply` would not know what to do with it: it is kept out of the log, whoever proposes it.
     fn identify(&self, proposal: &[u8]) -> Option<u64>;
 
+    /// Whether a leader without space takes this proposal from a peer.
+    fn room(&self, proposal: &[u8]) -> Room {
+        let _ = proposal;
+        Room::Needs
+    }
+
     /// Executes one proposal. The ticket is there if it came from this process.
     fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
 
@@ -176,6 +183,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Puts a state of the same log in place of this one, between two batches; it is further than `applied`, and the next
     /// entry follows it. Views from before go on showing what they did. Nobody is answered for what led to it.
+    /// When it returns, the new state is the one that the next start finds; a crash leaves the one or the other. If that
+    /// fails, `applied` stays what it was.
     fn install(&mut self, snapshot: Snapshot<Self::Received>);
 
     /// A slice of upkeep (compaction, a checkpoint to start or finish), after each batch and each tick. Nothing else
@@ -183,7 +192,7 @@ pub trait StateMachine: Send + 'static {
     fn maintain(&mut self) -> Maintenance;
 
     /// Whether so much has changed since it was stored that no more should, before `maintain` has had a turn. While the
-    /// log is read there is none: what is left to apply is then left to the driver.
+    /// log is read there is none: what is left to apply is then left to the driver. Meanwhile nothing is taken from peers.
     fn is_full(&self) -> bool {
         false
     }

@@ -9,6 +9,21 @@ pub struct Status {
     cells: Arc<Cells>,
 }
 
+/// How far another member is, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerProgress {
+    /// The member.
+    pub id: u64,
+    /// It has acknowledged the log up to here in this term.
+    pub matched: u64,
+    /// It has no vote.
+    pub is_learner: bool,
+    /// It has answered within an election timeout, and was not called unreachable since.
+    pub is_active: bool,
+    /// A snapshot is on its way to it.
+    pub gets_snapshot: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Cells {
     pub(crate) member_id: AtomicU64,
@@ -27,6 +42,10 @@ pub(crate) struct Cells {
     pub(crate) late_ticks: AtomicU64,
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,
+    pub(crate) last_index: AtomicU64,
+    pub(crate) is_recovering: AtomicBool,
+    pub(crate) successor: AtomicU64,
+    peers: Mutex<Vec<PeerProgress>>,
     wal: Mutex<Option<wal::Stats>>,
 }
 
@@ -37,6 +56,10 @@ impl Status {
 
     pub(crate) fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
         self.cells.wal.lock().expect("nobody panics while it holds the counters")
+    }
+
+    pub(crate) fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
+        self.cells.peers.lock().expect("nobody panics while it holds the peers")
     }
 
     pub(crate) fn note_late_tick(&self) {
@@ -77,6 +100,34 @@ impl Status {
     /// Whether this member receives the log without a vote.
     pub fn is_learner(&self) -> bool {
         self.cells.is_learner.load(Ordering::Acquire)
+    }
+
+    /// Whether this member lacks something that it may have acknowledged. Its state may be older than one it has shown.
+    pub fn is_recovering(&self) -> bool {
+        self.cells.is_recovering.load(Ordering::Acquire)
+    }
+
+    /// The other members; none unless this one leads.
+    pub fn peers(&self) -> Vec<PeerProgress> {
+        self.peers_cell().clone()
+    }
+
+    /// How far the log of a member is, this one's too; none unless this one leads.
+    pub fn matched(&self, member: u64) -> Option<u64> {
+        if member == self.member_id() {
+            return self.is_leader().then(|| self.last_index());
+        }
+        self.peers_cell().iter().find(|peer| peer.id == member).map(|peer| peer.matched)
+    }
+
+    /// The active voter that could take over soonest; none unless this member leads.
+    pub fn successor(&self) -> Option<u64> {
+        Some(self.cells.successor.load(Ordering::Acquire)).filter(|member| *member != 0)
+    }
+
+    /// Index of the last entry in the log.
+    pub fn last_index(&self) -> u64 {
+        self.cells.last_index.load(Ordering::Acquire)
     }
 
     /// Commit index.

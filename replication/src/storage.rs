@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::packed::ENTRY_OVERHEAD;
 use crate::ready::{HardState, Persist};
+use crate::state_machine::Position;
 use crate::transport::{Entry, EntryKind};
 
 pub(crate) fn to_wal(entry: Entry) -> wal::Entry {
@@ -98,7 +99,11 @@ impl Storage {
         if is_without_space(&result) {
             let written = self.wal.hard_state();
             self.unwritten = self.waited.map(|waited| match written {
-                Some(written) => HardState { term: written.term, vote: written.vote, commit: waited.commit },
+                Some(written) => HardState {
+                    term: written.term,
+                    vote: written.vote,
+                    commit: waited.commit.max(written.commit),
+                },
                 None => waited,
             });
         }
@@ -113,8 +118,7 @@ impl Storage {
         hard_state: Option<HardState>,
         can_wait: bool,
     ) -> Result<Option<(usize, Option<HardState>)>, Error> {
-        let before = self.unwritten;
-        self.waited = before;
+        self.waited = self.unwritten;
         if hard_state.is_some() {
             self.unwritten = hard_state;
         }
@@ -126,8 +130,9 @@ impl Storage {
             let size = entry.data.len() + ENTRY_OVERHEAD;
             if bytes + size > self.append_bytes && place > from {
                 // Term and vote are never behind the entries, the commit index never ahead of them.
-                let commit = before.map_or(0, |before| before.commit);
-                let hard_state = self.unwritten.map(|hard_state| HardState { commit, ..hard_state });
+                let hard_state = self
+                    .unwritten
+                    .map(|whole| HardState { commit: whole.commit.min(entry.index - 1), ..whole });
                 self.append(&entries[from..place], hard_state)?;
                 (from, bytes) = (place, 0);
             }
@@ -216,6 +221,19 @@ impl Storage {
             Err(wal::Error::NoSegment { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Replaces all that was written.
+    pub(crate) fn begin_anew(
+        &mut self,
+        after: Position,
+        entries: Vec<Entry>,
+        hard_state: HardState,
+    ) -> Result<(), Error> {
+        let start = wal::Start { index: after.index, term: after.term };
+        self.wal.begin_anew(start, &into_wal(entries), hard_state_to_wal(hard_state))?;
+        (self.unwritten, self.written_since_tick) = (None, true);
+        Ok(())
     }
 
     /// Bytes that can be appended for sure.

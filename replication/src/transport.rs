@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+use crate::packed::ENTRY_OVERHEAD;
+use crate::state_machine::Snapshot;
+
 /// Kinds of entries in the log; the numbers are those that the write-ahead log has for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -36,6 +39,13 @@ pub struct Entry {
     pub data: Bytes,
 }
 
+impl Entry {
+    /// Bytes that the log needs for it.
+    pub(crate) fn size(&self) -> usize {
+        self.data.len() + ENTRY_OVERHEAD
+    }
+}
+
 /// Kinds of messages that may come from a peer. The numbers are those of raft's wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -58,14 +68,36 @@ pub enum MessageKind {
     TransferLeader = 13,
     /// The leader asks the receiver to campaign at once.
     TimeoutNow = 14,
+    /// A follower asks the leader for a read index; the data of the only entry names the question.
+    ReadRequest = 15,
+    /// Answer to it, with the same entry.
+    ReadResponse = 16,
     /// A member asks whether it would get a vote.
     PreVote = 17,
     /// Answer to it.
     PreVoteResponse = 18,
-    /// A follower asks the leader for a read index. Ours, not raft's: only a leader makes raft's read contexts.
-    ReadRequest = 64,
-    /// Answer to it.
-    ReadResponse = 65,
+}
+
+impl MessageKind {
+    /// The kind with this number. None for a snapshot, and for what never leaves a member.
+    pub fn of(number: u64) -> Option<MessageKind> {
+        Some(match number {
+            2 => MessageKind::Propose,
+            3 => MessageKind::Append,
+            4 => MessageKind::AppendResponse,
+            5 => MessageKind::Vote,
+            6 => MessageKind::VoteResponse,
+            8 => MessageKind::Heartbeat,
+            9 => MessageKind::HeartbeatResponse,
+            13 => MessageKind::TransferLeader,
+            14 => MessageKind::TimeoutNow,
+            15 => MessageKind::ReadRequest,
+            16 => MessageKind::ReadResponse,
+            17 => MessageKind::PreVote,
+            18 => MessageKind::PreVoteResponse,
+            _ => return None,
+        })
+    }
 }
 
 /// A message between members, as plain data. A transport carries the fields and looks at `to` alone.
@@ -83,20 +115,14 @@ pub struct Message {
     pub log_term: u64,
     /// Depends on the kind: the entry before `entries`, the last one, the acknowledged one, the read index.
     pub index: u64,
-    /// Entries of an `Append` or a `Propose`.
+    /// Entries of an `Append` or a `Propose`; the one that names a read.
     pub entries: Vec<Entry>,
     /// Commit index of the sender.
     pub commit: u64,
-    /// Term of the entry at `commit`, where a candidate tells it.
-    pub commit_term: u64,
     /// The answer is no.
     pub reject: bool,
     /// Where the receiver should try next after a no.
     pub reject_hint: u64,
-    /// Snapshot the sender waits for; 0 if none.
-    pub request_snapshot: u64,
-    /// Priority of a candidate.
-    pub priority: i64,
     /// A read context or the kind of a campaign.
     pub context: Bytes,
 }
@@ -113,22 +139,30 @@ impl Message {
             index: 0,
             entries: Vec::new(),
             commit: 0,
-            commit_term: 0,
             reject: false,
             reject_hint: 0,
-            request_snapshot: 0,
-            priority: 0,
             context: Bytes::new(),
         }
+    }
+
+    /// Bytes that the log needs for its entries.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entries.iter().map(Entry::size).sum()
     }
 }
 
 /// The way out to the other members. Called on the driver's thread: it must take the messages and return.
-pub trait Transport: Send + 'static {
-    /// Takes a turn's messages, in order. What can't be sent may be dropped: raft sends again.
+/// `V` is the state machine's `View`.
+pub trait Transport<V>: Send + 'static {
+    /// Takes a turn's messages, in order. What can't be sent may be dropped: raft sends again. A `Propose` that is
+    /// sent twice is applied twice.
     fn send(&mut self, messages: Vec<Message>);
 
-    /// The membership has changed: these are the members now, learners included, this one too.
+    /// Begins to send a state to a peer, as the leader of `term`. However that ends, it is told to
+    /// [`Peers::snapshot_ended`](crate::Peers::snapshot_ended): until then the peer gets no entries.
+    fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>);
+
+    /// A change of the membership was published: these are the members now, learners included, this one too.
     fn members(&mut self, ids: &[u64]);
 }
 
@@ -136,7 +170,7 @@ pub trait Transport: Send + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoPeers;
 
-impl Transport for NoPeers {
+impl<V> Transport<V> for NoPeers {
     fn send(&mut self, messages: Vec<Message>) {
         if let Some(message) = messages.first() {
             tracing::warn!(
@@ -146,6 +180,8 @@ impl Transport for NoPeers {
             );
         }
     }
+
+    fn send_snapshot(&mut self, _to: u64, _term: u64, _snapshot: Snapshot<V>) {}
 
     fn members(&mut self, _ids: &[u64]) {}
 }

@@ -37,7 +37,7 @@ impl WaitingReads {
 
     /// Begins a round if there is none and somebody waits for it.
     pub(crate) fn begin(&mut self, node: &mut Node) {
-        if !self.under_way && !self.gathered.is_empty() {
+        if self.want_round() && node.leadership().leader != 0 {
             mem::swap(&mut self.gathered, &mut self.round);
             self.under_way = true;
             self.rounds += 1;

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replication::{
-    Bootstrap, Driver, InitialMember, MembershipChange, MembershipKind, Message, Proposer, ReadGate, Refused,
-    Room, Transport,
+    Bootstrap, Driver, InitialMember, MembershipChange, MembershipKind, Message, Peers, ReadGate, Refused,
+    Room, Snapshot, Transport,
 };
-use support::{Answer, Health, Journal, Recorder, Ticket};
+use support::{Answer, Health, Journal, Recorder, State, Ticket};
 
 const LOST: Duration = Duration::from_secs(60);
 
@@ -121,11 +121,11 @@ fn killed_before_the_log_began_anew_it_refuses_to_start_and_says_where_it_is_dam
     assert_eq!(data(&journal), ["one", "two", "three"]);
 }
 
-type Inboxes = Arc<Mutex<BTreeMap<u64, Proposer<Ticket>>>>;
+type Inboxes = Arc<Mutex<BTreeMap<u64, Peers<State>>>>;
 
 struct InMemory(Inboxes);
 
-impl Transport for InMemory {
+impl Transport<State> for InMemory {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             let to = self.0.lock().unwrap().get(&message.to).cloned();
@@ -133,6 +133,10 @@ impl Transport for InMemory {
                 inbox.deliver(vec![message]);
             }
         }
+    }
+
+    fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
+        panic!("{to} lags by less than is kept");
     }
 
     fn members(&mut self, _: &[u64]) {}
@@ -156,7 +160,7 @@ fn start(dir: &std::path::Path, id: u64, inboxes: &Inboxes) -> Member {
     let health = Arc::clone(&state.health);
     let transport = Box::new(InMemory(Arc::clone(inboxes)));
     let driver = replication::start(config, support::io(), state, transport).unwrap();
-    inboxes.lock().unwrap().insert(id, driver.proposer().clone());
+    inboxes.lock().unwrap().insert(id, driver.peers().clone());
     Member { id, driver, journal, health }
 }
 

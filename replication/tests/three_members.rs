@@ -12,21 +12,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replication::{
-    Bootstrap, Driver, Entry, EntryKind, InitialMember, Message, MessageKind, Proposer, ReadGate, Refused,
-    Room, Transport,
+    Bootstrap, Driver, Entry, EntryKind, InitialMember, Message, MessageKind, Peers, ReadGate, Refused, Room,
+    Snapshot, Transport,
 };
-use support::{Answer, Journal, Recorder, Ticket, config};
+use support::{Answer, Journal, Recorder, State, Ticket, config};
 
 const LOST: Duration = Duration::from_secs(60);
 
-type Inboxes = Arc<Mutex<BTreeMap<u64, Proposer<Ticket>>>>;
+type Inboxes = Arc<Mutex<BTreeMap<u64, Peers<State>>>>;
 
 struct InMemory {
     inboxes: Inboxes,
     told: Arc<Mutex<Vec<u64>>>,
 }
 
-impl Transport for InMemory {
+impl Transport<State> for InMemory {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             let to = self.inboxes.lock().unwrap().get(&message.to).cloned();
@@ -34,6 +34,10 @@ impl Transport for InMemory {
                 inbox.deliver(vec![message]);
             }
         }
+    }
+
+    fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
+        panic!("{to} lags by less than is kept");
     }
 
     fn members(&mut self, ids: &[u64]) {
@@ -58,7 +62,7 @@ fn start(dir: &Path, id: u64, inboxes: &Inboxes) -> Running {
     let told = Arc::default();
     let transport = InMemory { inboxes: Arc::clone(inboxes), told: Arc::clone(&told) };
     let driver = replication::start(config, support::io(), state, Box::new(transport)).unwrap();
-    inboxes.lock().unwrap().insert(id, driver.proposer().clone());
+    inboxes.lock().unwrap().insert(id, driver.peers().clone());
     Running { id, driver, journal, told }
 }
 
@@ -128,7 +132,7 @@ fn what_nobody_knows_is_not_taken_from_peers(members: &[Running]) {
     let entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data };
     let (from, to) = (follower.id, leader.id);
     let message = Message { from, to, entries: vec![entry], ..Message::empty(MessageKind::Propose) };
-    leader.driver.proposer().deliver(vec![message]);
+    leader.driver.peers().deliver(vec![message]);
     insist(leader, "after it");
     assert!(!proposals(&leader.journal).iter().any(|data| data.starts_with(b"unknown")));
 }

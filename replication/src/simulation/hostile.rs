@@ -1,28 +1,7 @@
 //! Messages that no honest member sends. A member may drop them or believe them, but it never panics.
 
 use super::*;
-
-fn kinds() -> [MessageKind; 13] {
-    use MessageKind::{
-        Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote, PreVoteResponse, Propose, ReadRequest,
-        ReadResponse, TimeoutNow, TransferLeader, Vote, VoteResponse,
-    };
-    [
-        Append,
-        AppendResponse,
-        Heartbeat,
-        HeartbeatResponse,
-        PreVote,
-        PreVoteResponse,
-        Propose,
-        ReadRequest,
-        ReadResponse,
-        TimeoutNow,
-        TransferLeader,
-        Vote,
-        VoteResponse,
-    ]
-}
+use crate::{Delivery, Limits};
 
 fn number(rng: &mut ChaCha8Rng, near: u64) -> u64 {
     match rng.random_range(0..20) {
@@ -60,12 +39,13 @@ fn entries(rng: &mut ChaCha8Rng, index: u64, log_term: u64, term: u64) -> Vec<En
 }
 
 fn message(rng: &mut ChaCha8Rng, node: &Node, id: u64) -> Message {
-    let kind = kinds()[rng.random_range(0..13)];
-    let no_term = matches!(kind, MessageKind::Propose | MessageKind::ReadRequest | MessageKind::ReadResponse);
+    let kind = std::iter::repeat_with(|| rng.random_range(0..19)).find_map(MessageKind::of).unwrap();
+    let no_term = matches!(kind, MessageKind::Propose | MessageKind::ReadRequest);
     let term = if no_term && rng.random_ratio(9, 10) { 0 } else { number(rng, node.term()) };
     let index = number(rng, node.last_index());
     let log_term = number(rng, node.term());
-    let with_entries = matches!(kind, MessageKind::Append | MessageKind::Propose) || rng.random_ratio(1, 20);
+    let with_entries =
+        no_term || matches!(kind, MessageKind::Append | MessageKind::ReadResponse) || rng.random_ratio(1, 20);
     Message {
         to: if rng.random_ratio(1, 50) { number(rng, id) } else { id },
         from: rng.random_range(0..5),
@@ -74,20 +54,25 @@ fn message(rng: &mut ChaCha8Rng, node: &Node, id: u64) -> Message {
         index,
         entries: if with_entries { entries(rng, index, log_term, term) } else { Vec::new() },
         commit: number(rng, node.commit()),
-        commit_term: number(rng, node.term()),
         reject: rng.random_ratio(1, 3),
         reject_hint: number(rng, node.last_index()),
-        request_snapshot: if rng.random_ratio(1, 20) { number(rng, 1) } else { 0 },
-        priority: if rng.random_ratio(1, 20) { rng.random_range(-1..2) } else { 0 },
         context: if rng.random_ratio(1, 5) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() },
         ..Message::empty(kind)
     }
 }
 
-fn carry_out_all(node: &mut Node, disk: &mut Disk, applied: &mut u64) {
+fn snapshot(rng: &mut ChaCha8Rng, node: &mut Node) {
+    let at = Position { index: number(rng, node.last_index()), term: number(rng, node.term()) };
+    let members: Vec<u64> = (1..5).filter(|_| rng.random_ratio(3, 4)).collect();
+    let (voters, learners) = members.into_iter().partition(|_| rng.random_ratio(3, 4));
+    let (from, term) = (rng.random_range(0..5), number(rng, node.term()));
+    let _ = node.step_snapshot(from, term, at, Membership { voters, learners });
+}
+
+fn carry_out_all(node: &mut Node, applied: &mut u64) {
     node.campaign_if_alone();
     while let Some(output) = node.ready() {
-        disk.write(&output.persist);
+        *applied = output.install.map_or(*applied, |at| at.index);
         node.persisted(output.number);
         for entry in output.committed {
             assert_eq!(entry.index, *applied + 1);
@@ -111,7 +96,6 @@ fn no_message_of_a_peer_ends_the_process() {
         let membership = Membership { voters, learners: vec![] };
         let config =
             NodeConfig { id: 1, election_ticks: 5, seed, uncommitted_bytes: 64 << 20, committed_bytes: 1000 };
-        let mut disk = Disk::default();
         let mut node = Node::new(&config, Restored { membership, ..Restored::default() }).unwrap();
         let mut applied = 0;
         for _ in 0..3000 {
@@ -124,13 +108,23 @@ fn no_message_of_a_peer_ends_the_process() {
                 3 => node.transfer_leader(rng.random_range(1..5)),
                 4 => node.read_round(rng.random()),
                 5 => node.unreachable(rng.random_range(1..5)),
+                6 if rng.random_ratio(1, 4) => {
+                    snapshot(&mut rng, &mut node);
+                    carry_out_all(&mut node, &mut applied);
+                }
+                7 => {
+                    let delivery = if rng.random() { Delivery::Arrived } else { Delivery::Failed };
+                    node.snapshot_ended(rng.random_range(1..5), node.term(), delivery);
+                    node.trim(&Limits { catch_up_entries: 2, ..Limits::default() });
+                }
+                8 if rng.random_ratio(1, 300) => node.recover(),
                 _ => {
                     let message = message(&mut rng, &node, 1);
                     believed += u64::from(node.step(message).is_ok());
                 }
             }
             if rng.random_ratio(2, 3) {
-                carry_out_all(&mut node, &mut disk, &mut applied);
+                carry_out_all(&mut node, &mut applied);
             }
         }
     }

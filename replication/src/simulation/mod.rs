@@ -17,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::boot::bootstrap_entries;
 use crate::config::InitialMember;
 use crate::former;
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, Sent};
 use crate::membership::{Membership, MembershipChange, MembershipKind};
 use crate::node::{Node, NodeConfig, Placed, Restored};
 use crate::packed::Caller;
@@ -84,7 +84,11 @@ impl Member {
             }
             Placed::Forwarded => {
                 for ticket in tickets {
-                    assert!(self.ledger.forwarded(ticket, ticket, 8, self.ticks + 40).is_none());
+                    assert!(
+                        self.ledger
+                            .forwarded(ticket, ticket, 8, Sent { tick: self.ticks, term: 0 })
+                            .is_none()
+                    );
                 }
             }
         }
@@ -239,7 +243,7 @@ impl Cluster {
         member.ticks += 1;
         if let Some(node) = &mut member.node {
             node.tick();
-            let expired = member.ledger.expired(member.ticks);
+            let expired = member.ledger.expired(|sent| sent.tick + 40 <= member.ticks);
             self.refuse(expired.into_iter().map(|sent| sent.ticket).collect(), Refused::LeaderChanged);
         }
     }

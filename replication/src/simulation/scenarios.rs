@@ -213,10 +213,10 @@ fn a_leader_without_a_quorum_steps_down_and_confirms_no_read() {
 #[test]
 fn members_come_and_go_one_at_a_time() {
     let mut cluster = settled(1);
-    // A joining member learns the membership from the log.
-    let empty = Disk::default();
+    // There are no snapshots here: a joining member has the first entry, and learns the rest from the log.
+    let first = Disk { entries: cluster.members[0].disk.entries[..1].to_vec(), ..Disk::default() };
     for id in [2, 3] {
-        cluster.add_member(id, empty.clone());
+        cluster.add_member(id, first.clone());
         let leader = cluster.leader().unwrap();
         let ticket = cluster.propose_change(leader, MembershipKind::AddLearner, id);
         assert!(!cluster.members[leader].node.as_ref().unwrap().may_change_membership());

@@ -35,13 +35,19 @@ impl<S: StateMachine> Turns<S> {
         Ok(())
     }
 
-    fn carry_out(&mut self, mut output: Output) -> Result<u64, Error> {
+    /// Returns the bytes of the entries applied.
+    pub(super) fn carry_out(&mut self, mut output: Output) -> Result<u64, Error> {
         if let Some(leadership) = output.leadership.take() {
             self.tell_leadership(leadership);
         }
         if !output.send.is_empty() {
             self.transport.send(mem::take(&mut output.send));
         }
+        self.snapshots.append(&mut output.snapshots);
+        for outcome in output.reads.drain(..) {
+            self.reads.ended(outcome);
+        }
+        let bytes = output.committed.iter().map(|entry| entry.data.len() as u64).sum();
         let entries = mem::take(&mut output.persist.entries);
         let (first, count) = (entries.first().map_or(0, |entry| entry.index), entries.len());
         let goes_ahead = self.goes_ahead(&entries);
@@ -49,7 +55,13 @@ impl<S: StateMachine> Turns<S> {
             self.state.log_begins();
         }
         let persist = Persist { entries, ..output.persist };
-        let persisted = if goes_ahead { self.go_ahead(persist) } else { self.storage.persist(persist) };
+        let persisted = if goes_ahead {
+            self.go_ahead(persist)
+        } else if count > 0 && !self.node.is_sole_voter() && !output.changes_membership() {
+            self.answer_while_writing(persist, &output.committed)
+        } else {
+            self.storage.persist(persist)
+        };
         if is_without_space(&persisted) {
             if count > 0 {
                 output.persist.entries = self.node.entries_again(first, count);
@@ -63,21 +75,37 @@ impl<S: StateMachine> Turns<S> {
         if !output.send_after.is_empty() {
             self.transport.send(output.send_after);
         }
-        let mut bytes = 0;
         let last = output.committed.last().map(|entry| entry.index);
         for entry in output.committed {
-            bytes += entry.data.len() as u64;
-            if entry.index > self.ahead {
+            // Else it was applied during a write.
+            if entry.index > self.applied.index {
                 self.apply(entry)?;
             }
         }
         if let Some(last) = last {
             self.node.applied(last);
         }
-        for outcome in output.reads {
-            self.reads.ended(outcome);
-        }
         Ok(bytes)
+    }
+
+    /// What is committed was written before, so its callers need not wait for this write. A follower stops applying when
+    /// the write has ended: the leader waits for that.
+    fn answer_while_writing(&mut self, persist: Persist, committed: &[Entry]) -> Result<(), Error> {
+        if committed.is_empty() {
+            self.publish();
+            return self.storage.persist(persist);
+        }
+        self.storage.begin(persist)?;
+        for entry in committed {
+            if !self.storage.is_writing()? && !self.leadership.is_leader {
+                return self.storage.finish();
+            }
+            if entry.index > self.applied.index {
+                self.apply(entry.clone())?;
+            }
+        }
+        self.publish();
+        self.storage.finish()
     }
 
     /// Whether these entries are applied while they are written: they are committed as soon as they are durable here, whatever
@@ -92,14 +120,11 @@ impl<S: StateMachine> Turns<S> {
 
     /// Applies entries while they are written. Where there was no room for them, some may have been applied all the same.
     fn go_ahead(&mut self, persist: Persist) -> Result<(), Error> {
-        let mut entries = self.storage.begin(persist)?.into_iter();
-        let applied = entries.try_for_each(|entry| self.apply(entry));
-        self.ahead = self.applied.index;
-        applied?;
+        self.storage.begin(persist)?.into_iter().try_for_each(|entry| self.apply(entry))?;
         self.storage.finish()
     }
 
-    fn tell_leadership(&mut self, leadership: Leadership) {
+    pub(super) fn tell_leadership(&mut self, leadership: Leadership) {
         if !leadership.is_leader {
             self.local_reads.permit(false);
         }
@@ -136,7 +161,9 @@ impl<S: StateMachine> Turns<S> {
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes) -> Result<(), Error> {
-        self.await_log_for(&proposal)?;
+        if at.index > self.node.commit() {
+            self.await_log_for(&proposal)?;
+        }
         let ticket = self.ticket_of(at, |state| state.identify(&proposal));
         self.state.apply(at, proposal, ticket);
         self.proposals_applied += 1;
@@ -181,20 +208,29 @@ impl<S: StateMachine> Turns<S> {
         } else {
             self.node.membership().clone()
         };
-        self.transport.members(&membership.members());
+        self.members_changed = true;
         let ticket = self.ticket_of(at, |_| Some(change.id));
         self.state.apply_membership(at, change, membership.encode(), ticket);
         self.proposals_applied += 1;
-        self.status.cells().is_learner.store(membership.learners.contains(&self.id), Ordering::Release);
     }
 
     /// First the state becomes visible, then callers and readers hear of it.
     pub(super) fn publish(&mut self) {
-        let progress =
-            Progress { commit: self.node.commit(), applied: self.applied.index, term: self.node.term() };
-        self.status.cells().proposals_applied.store(self.proposals_applied, Ordering::Relaxed);
-        self.state.end_batch(progress);
-        self.local_reads.permit(self.node.is_sole_voter() && self.node.applied_in_term());
-        self.status.cells().applied.store(self.applied.index, Ordering::Release);
+        if mem::take(&mut self.dirty) {
+            let progress =
+                Progress { commit: self.node.commit(), applied: self.applied.index, term: self.node.term() };
+            let cells = self.status.cells();
+            cells.proposals_applied.store(self.proposals_applied, Ordering::Relaxed);
+            cells.commit.store(progress.commit, Ordering::Release);
+            cells.is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
+            self.state.end_batch(progress);
+            self.local_reads.permit(self.node.is_sole_voter() && self.node.applied_in_term());
+            cells.applied.store(self.applied.index, Ordering::Release);
+            self.published = true;
+        }
+        if mem::take(&mut self.members_changed) {
+            self.transport.members(&self.node.membership().members());
+        }
+        self.reads.published(self.applied.index);
     }
 }

@@ -1,64 +1,72 @@
-//! What comes in: proposals and changes become entries, as far as there is a leader and room for them; messages of peers go
-//! to the node.
+//! What comes in: proposals and changes become entries, as far as there is a leader and room for them.
 
 use std::mem;
 use std::sync::atomic::Ordering;
 
 use super::{Staged, Turns};
 use crate::Error;
-use crate::inspect::Dropped;
+use crate::ledger::Sent;
 use crate::node::Placed;
 use crate::packed::{Caller, ENTRY_OVERHEAD, Packed};
 use crate::proposer::Room;
 use crate::space::{self, Admits};
 use crate::state_machine::{Refused, StateMachine};
-use crate::transport::{EntryKind, Message, MessageKind};
 
 impl<S: StateMachine> Turns<S> {
-    pub(super) fn step(&mut self, message: Message) -> Result<(), Error> {
-        let (kind, from) = (message.kind, message.from);
-        // As if it had got lost: whoever sent it sends it again.
-        let bytes = message.entries.iter().map(|entry| entry.data.len() + ENTRY_OVERHEAD).sum();
-        let stepped = match bytes > 0 {
-            true if self.log_damaged => Err(Dropped::LogDamaged),
-            true if !self.takes(bytes)? => Err(Dropped::NoSpace),
-            true if message.kind == MessageKind::Propose && !self.knows_all(&message) => {
-                Err(Dropped::Unknown)
-            }
-            _ => self.node.step(message),
-        };
-        if let Err(why) = stepped {
-            self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(?kind, from = format_args!("{from:x}"), %why, "message of a peer dropped");
-        }
-        Ok(())
-    }
-
-    /// Whether every proposal can be applied. Of entries that the leader has, it is too late to ask.
-    fn knows_all(&self, message: &Message) -> bool {
-        let mut proposals = message.entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
-        proposals.all(|entry| self.state.identify(&entry.data).is_some())
-    }
-
-    fn takes(&mut self, bytes: usize) -> Result<bool, Error> {
+    pub(super) fn takes(&mut self, bytes: usize) -> Result<bool, Error> {
         self.space.takes(&mut self.storage, space::held(&self.node), bytes)
     }
 
     /// Everything that may enter the log in this turn, in one proposal.
     pub(super) fn propose(&mut self, new: impl Iterator<Item = Packed<S::Ticket>>) -> Result<(), Error> {
-        if self.node.leadership().leader != 0 {
+        if self.node.takes_proposals() {
             self.stage_waiting()?;
         }
         for packed in new {
-            let waits = self.node.leadership().leader == 0 || !self.leaderless.is_empty();
+            let waits = !self.node.takes_proposals() || !self.leaderless.is_empty();
             if waits && packed.term().is_none() {
                 self.leaderless.push_back((self.tick, packed));
             } else {
                 self.stage(packed)?;
             }
         }
+        if self.can_relay() {
+            self.stage_relayed()?;
+        }
         self.propose_staged();
         self.propose_change()
+    }
+
+    pub(super) fn can_relay(&self) -> bool {
+        self.relay.has_proposals()
+            && self.node.takes_proposals()
+            && !self.log_damaged
+            && !self.state.is_full()
+    }
+
+    pub(super) fn can_change(&self) -> bool {
+        let waits = !self.changes.is_empty() || self.relay.has_changes();
+        waits && self.node.takes_proposals() && self.node.may_change_membership()
+    }
+
+    /// Behind this member's own, whose callers are known by their places.
+    fn stage_relayed(&mut self) -> Result<(), Error> {
+        let (entries, bytes) = self.relay.take_proposals(self.limits.batch_bytes);
+        let admits = match self.node.is_leader() {
+            true if bytes as u64 > self.storage.append_bytes() => Admits::Nothing,
+            true => self.space.admits(&mut self.storage, space::held(&self.node), bytes)?,
+            false => Admits::Everything,
+        };
+        for entry in entries {
+            match admits {
+                Admits::Everything => self.node.stage(entry.data),
+                Admits::WhatFrees if self.state.room(&entry.data) == Room::Frees => {
+                    self.node.stage(entry.data)
+                }
+                _ => _ = self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed),
+            }
+        }
+        Ok(())
     }
 
     /// What came while there was no leader, as much of it as belongs into one turn.
@@ -128,11 +136,10 @@ impl<S: StateMachine> Turns<S> {
     }
 
     fn propose_staged(&mut self) {
-        if self.staged.is_empty() {
+        if !self.node.has_staged() {
             return;
         }
         let mut placed = self.node.propose();
-        let deadline = self.tick + self.patience;
         let mut staged = mem::take(&mut self.staged);
         for Staged { callers, bytes, ids } in staged.drain(..) {
             match &mut placed {
@@ -143,7 +150,7 @@ impl<S: StateMachine> Turns<S> {
                 }
                 Ok(Placed::Forwarded) => {
                     for (id, caller) in ids.into_iter().zip(callers) {
-                        self.forwarded(id, caller.length(), caller.ticket, deadline);
+                        self.forwarded(id, caller.length(), caller.ticket);
                     }
                 }
                 Err(why) => self.refuse_all(callers.into_iter().map(|caller| caller.ticket), bytes, *why),
@@ -152,15 +159,18 @@ impl<S: StateMachine> Turns<S> {
         self.staged = staged;
     }
 
-    fn forwarded(&mut self, id: u64, bytes: usize, ticket: S::Ticket, deadline: u64) {
-        if let Some(former) = self.ledger.forwarded(id, ticket, bytes, deadline) {
+    fn forwarded(&mut self, id: u64, bytes: usize, ticket: S::Ticket) {
+        let sent = Sent { tick: self.tick, term: self.node.term() };
+        if let Some(former) = self.ledger.forwarded(id, ticket, bytes, sent) {
             self.refuse_one(former.ticket, former.bytes, Refused::LeaderChanged);
         }
     }
 
     fn propose_change(&mut self) -> Result<(), Error> {
-        let may_change = self.node.leadership().leader != 0 && self.node.may_change_membership();
-        let Some((_, change, ticket)) = self.changes.pop_front_if(|_| may_change) else { return Ok(()) };
+        if !self.can_change() {
+            return Ok(());
+        }
+        let Some((_, change, ticket)) = self.changes.pop_front() else { return self.relay_change() };
         let bytes = change.context.len();
         if self.log_damaged {
             self.refuse_one(ticket, bytes, Refused::LogDamaged);
@@ -172,8 +182,19 @@ impl<S: StateMachine> Turns<S> {
         }
         match self.node.propose_membership(&change) {
             Ok(Placed::Here(at)) => self.ledger.placed(at, [Caller::new(ticket, bytes)].into(), bytes),
-            Ok(Placed::Forwarded) => self.forwarded(change.id, bytes, ticket, self.tick + self.patience),
+            Ok(Placed::Forwarded) => self.forwarded(change.id, bytes, ticket),
             Err(why) => self.refuse_one(ticket, bytes, why),
+        }
+        Ok(())
+    }
+
+    fn relay_change(&mut self) -> Result<(), Error> {
+        let Some(entry) = self.relay.take_change() else { return Ok(()) };
+        if self.log_damaged
+            || !self.takes(entry.size())?
+            || self.node.propose_encoded_change(entry.data).is_err()
+        {
+            self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -1,25 +1,31 @@
-//! One member at work, without clock and thread: everything gathered goes in (`intake`), everything it leads to is done
+//! One member at work, without clock and thread: everything gathered goes in (`messages`, `intake`), everything it leads to is done
 //! (`execute`).
 
 mod execute;
 mod intake;
+mod messages;
+mod refusals;
+mod snapshots;
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::Error;
 use crate::boot::Log;
 use crate::config::{Config, Limits};
-use crate::ledger::{Flight, Ledger};
+use crate::ledger::Ledger;
+use crate::marks::{Mark, Marks};
 use crate::membership::MembershipChange;
 use crate::node::{Node, NodeConfig};
 use crate::packed::{Caller, Packed};
 use crate::queue::{Gathered, Queue, Worker};
 use crate::reads::LocalReads;
 use crate::ready::Output;
+use crate::relay::Relay;
 use crate::space::{self, Space};
 use crate::state_machine::{Leadership, Position, Progress, Refused, StateMachine};
 use crate::status::Status;
@@ -50,29 +56,44 @@ pub(crate) struct Turns<S: StateMachine> {
     space: Space,
     node: Node,
     storage: Storage,
+    marks: Marks,
     pub(crate) state: S,
-    transport: Box<dyn Transport>,
-    queue: Arc<Queue<S::Ticket>>,
-    local_reads: Arc<LocalReads>,
-    status: Status,
+    transport: Box<dyn Transport<S::View>>,
+    pub(crate) queue: Arc<Queue<S::Ticket>>,
+    pub(crate) local_reads: Arc<LocalReads>,
+    pub(crate) status: Status,
     ledger: Ledger<S::Ticket>,
     /// Proposals that came while there was no leader, with the tick of their coming.
     leaderless: VecDeque<(u64, Packed<S::Ticket>)>,
     /// Membership changes wait for the one before.
     changes: VecDeque<(u64, MembershipChange, S::Ticket)>,
     reads: WaitingReads,
+    relay: Relay,
+    /// Receiver and term of those to be sent once the state is published.
+    snapshots: Vec<(u64, u64)>,
+    /// The transport has not been told yet.
+    members_changed: bool,
+    /// Senders whose messages were warned about within the last minute, and the tick.
+    warned: BTreeMap<u64, u64>,
     /// Empty between turns.
     staged: Vec<Staged<S::Ticket>>,
     spare_callers: Vec<VecDeque<Caller<S::Ticket>>>,
     leadership: Leadership,
     applied: Position,
-    /// Entries up to this index were applied while they were written, before raft called them committed.
-    ahead: u64,
     tick: u64,
     /// Ticks after which a caller is told that there is no leader, or that its proposal may have got lost.
     patience: u64,
+    /// Ticks of an election timeout, and of a minute.
+    election: u64,
+    minute: u64,
+    /// The last tick at which a leader was known.
+    led_until: u64,
+    /// The first tick at which a leader without space may hand over again.
+    next_handover: u64,
     /// Something was told to the state machine that `end_batch` has to follow.
     dirty: bool,
+    /// `end_batch` was called in this turn.
+    published: bool,
     /// What the disk turned out to have no room for. It is tried again in every turn, and nothing else is asked of the node before.
     unstored: Option<Output>,
     upkeep_waits: bool,
@@ -84,22 +105,18 @@ pub(crate) struct Turns<S: StateMachine> {
 }
 
 /// etcd's bound on a request: five seconds and two elections.
-const PATIENCE_MILLIS: u128 = 5000;
+const PATIENCE: Duration = Duration::from_secs(5);
 
 impl<S: StateMachine> Turns<S> {
     pub(crate) fn new(
         config: &Config,
         log: Log,
         state: S,
-        transport: Box<dyn Transport>,
-        queue: Arc<Queue<S::Ticket>>,
-        local_reads: Arc<LocalReads>,
-        status: Status,
+        transport: Box<dyn Transport<S::View>>,
     ) -> Result<Turns<S>, Error> {
         let limits = config.limits.clone();
         let identity = log.identity;
-        let tick_millis = config.tick.as_millis().max(1);
-        let patience = PATIENCE_MILLIS.div_ceil(tick_millis) as u64 + 2 * config.election_ticks as u64;
+        let election = config.election_ticks as u64;
         config.check()?;
         let node_config = NodeConfig {
             id: identity.member_id,
@@ -111,18 +128,24 @@ impl<S: StateMachine> Turns<S> {
         };
         let applied = state.applied();
         let replayed = log.replayed();
-        let (restored, wal) = log.restore(&state)?;
-        let node = Node::new(&node_config, restored)?;
+        let (restored, storage, marks) = log.restore(config, &state)?;
+        let mut node = Node::new(&node_config, restored)?;
+        if marks.has(Mark::Recovering) {
+            node.recover();
+        } else if config.advance_election {
+            node.advance_election();
+        }
         let mut turns = Turns {
             id: identity.member_id,
             space: Space::of_segment(config.wal.segment_bytes),
             node,
-            storage: Storage::new(wal, config.append_bytes()),
+            storage,
+            marks,
             state,
             transport,
-            queue,
-            local_reads,
-            status,
+            queue: Arc::new(Queue::new(limits.clone())),
+            local_reads: Arc::default(),
+            status: Status::default(),
             ledger: Ledger::new(),
             leaderless: VecDeque::new(),
             changes: VecDeque::new(),
@@ -131,9 +154,17 @@ impl<S: StateMachine> Turns<S> {
             spare_callers: Vec::new(),
             leadership: Leadership::default(),
             applied,
-            ahead: 0,
+            relay: Relay::default(),
+            snapshots: Vec::new(),
+            members_changed: false,
+            warned: BTreeMap::new(),
             tick: 0,
-            patience,
+            patience: config.ticks_in(PATIENCE) + 2 * election,
+            election,
+            minute: config.ticks_in(Duration::from_secs(60)),
+            led_until: 0,
+            next_handover: 0,
+            published: false,
             dirty: false,
             unstored: None,
             upkeep_waits: false,
@@ -142,7 +173,7 @@ impl<S: StateMachine> Turns<S> {
             failed: 0,
             limits,
         };
-        turns.trim();
+        turns.node.trim(&turns.limits);
         turns.transport.members(&turns.node.membership().members());
         let cells = turns.status.cells();
         cells.member_id.store(identity.member_id, Ordering::Relaxed);
@@ -155,12 +186,7 @@ impl<S: StateMachine> Turns<S> {
     }
 
     fn carry(&mut self, gathered: &mut Gathered<S::Ticket>) -> Result<(), Error> {
-        for message in gathered.messages.drain(..) {
-            self.step(message)?;
-        }
-        for member in gathered.unreachable.drain(..) {
-            self.node.unreachable(member);
-        }
+        self.receive(&mut gathered.inbox)?;
         if let Some(to) = gathered.transfer_to.take() {
             self.node.transfer_leader(to);
         }
@@ -172,20 +198,24 @@ impl<S: StateMachine> Turns<S> {
         self.propose(gathered.proposals.drain(..))?;
         self.reads.begin(&mut self.node);
         self.work()?;
-        if self.dirty && !self.is_ahead_of_log() {
+        if !self.is_ahead_of_log() {
             self.publish();
+            self.send_snapshots();
+        }
+        if self.node.recovered_at(self.applied) {
+            self.marks.clear(|mark| mark == Mark::Recovering)?;
+            tracing::info!(
+                index = self.applied.index,
+                "this member has all that it had acknowledged, and takes part again"
+            );
         }
         Ok(())
     }
 
     fn conclude(&mut self) -> Next {
         self.tell_status();
-        let is_published = !self.is_ahead_of_log();
-        if is_published {
-            self.dirty = false;
-            self.reads.published(self.applied.index);
-        }
-        let more = (self.upkeep_waits && is_published) || !self.is_settled();
+        self.published = false;
+        let more = (self.upkeep_waits && !self.is_ahead_of_log()) || !self.is_settled();
         if more { Next::Continue } else { Next::Wait }
     }
 
@@ -196,10 +226,11 @@ impl<S: StateMachine> Turns<S> {
 
     /// Whether something that could not be begun in this turn can be begun now.
     fn can_go_on(&self) -> bool {
-        let waiting = !self.leaderless.is_empty()
-            || self.reads.want_round()
-            || (!self.changes.is_empty() && self.node.may_change_membership());
-        (waiting && self.leadership.leader != 0) || self.node.could_campaign_alone()
+        (!self.leaderless.is_empty() && self.node.takes_proposals())
+            || (self.reads.want_round() && self.leadership.leader != 0)
+            || self.can_relay()
+            || self.can_change()
+            || self.node.could_campaign_alone()
     }
 
     fn on_tick(&mut self) -> Result<(), Error> {
@@ -208,51 +239,25 @@ impl<S: StateMachine> Turns<S> {
         self.storage.tick()?;
         self.note_space();
         *self.status.wal_cell() = Some(self.storage.stats());
-        let before = self.tick.saturating_sub(self.patience);
-        self.reads.expire(before);
-        for lost in self.ledger.expired(self.tick) {
-            self.refuse_one(lost.ticket, lost.bytes, Refused::LeaderChanged);
-        }
-        while self.leaderless.front().is_some_and(|(came, _)| *came < before) {
-            let (_, packed) = self.leaderless.pop_front().expect("looked at just now");
-            self.refuse_packed(packed, Refused::NoLeader);
-        }
-        while self.leadership.leader == 0 && self.changes.front().is_some_and(|(came, ..)| *came < before) {
-            let (_, change, ticket) = self.changes.pop_front().expect("looked at just now");
-            self.refuse_one(ticket, change.context.len(), Refused::NoLeader);
-        }
+        self.expire();
+        self.warned.retain(|_, since| self.tick - *since < self.minute);
+        self.hand_over_without_space();
         Ok(())
     }
 
-    /// All that are left of a flight: of those who had their answers the queue hears now, too.
-    fn refuse_flight(&mut self, flight: Flight<S::Ticket>, why: Refused) {
-        self.queue.release(flight.count - flight.callers.len(), 0);
-        self.refuse_all(flight.callers.into_iter().map(|caller| caller.ticket), flight.bytes, why);
-    }
-
-    fn refuse_packed(&mut self, packed: Packed<S::Ticket>, why: Refused) {
-        let bytes = packed.bytes();
-        self.refuse_all(packed.into_callers().into_iter().map(|caller| caller.ticket), bytes, why);
-    }
-
-    fn refuse_all(
-        &mut self,
-        tickets: impl IntoIterator<Item = S::Ticket, IntoIter: ExactSizeIterator>,
-        bytes: usize,
-        why: Refused,
-    ) {
-        let tickets = tickets.into_iter();
-        self.dirty = true;
-        self.queue.release(tickets.len(), bytes);
-        self.failed += tickets.len() as u64;
-        tickets.for_each(|ticket| self.state.refused(ticket, why));
-    }
-
-    fn refuse_one(&mut self, ticket: S::Ticket, bytes: usize, why: Refused) {
-        self.dirty = true;
-        self.queue.release(1, bytes);
-        self.failed += 1;
-        self.state.refused(ticket, why);
+    /// A leader whose log takes nothing holds up the whole cluster, a follower only itself.
+    fn hand_over_without_space(&mut self) {
+        if self.queue.is_tight()
+            && self.tick >= self.next_handover
+            && let Some(successor) = self.node.successor()
+        {
+            tracing::warn!(
+                to = format_args!("{successor:x}"),
+                "handing over leadership: the log has no space"
+            );
+            self.next_handover = self.tick + self.minute;
+            self.node.transfer_leader(successor);
+        }
     }
 
     fn maintain(&mut self) -> Result<(), Error> {
@@ -264,34 +269,42 @@ impl<S: StateMachine> Turns<S> {
         }
         if let Some(index) = maintenance.release_before {
             self.storage.release_before(index.min(self.applied.index + 1))?;
-            if self.log_damaged && index > self.storage.last_index() {
+            if self.log_damaged && index > self.applied.index {
                 self.renew_log()?;
             }
         }
-        self.trim();
+        self.node.trim(&self.limits);
         Ok(())
     }
 
-    /// Every entry is in the stored state. Without space for a segment the next turn tries again.
+    /// All that is applied is in the stored state; the rest is written again from memory. Without space for a segment, or with
+    /// more of a rest than one holds, the next turn tries again.
     fn renew_log(&mut self) -> Result<(), Error> {
-        if self.storage.release_all()? {
+        let rest = self.storage.last_index() - self.applied.index;
+        let renewed = if rest == 0 {
+            self.storage.release_all()?
+        } else if self.unstored.is_some() || self.node.has_ready() {
+            false
+        } else {
+            let entries = self.node.entries_again(self.applied.index + 1, rest as usize);
+            match self.storage.begin_anew(self.applied, entries, self.node.hard_state()) {
+                Err(Error::Wal(wal::Error::NoSegment { .. } | wal::Error::TooLarge { .. })) => false,
+                written => written.map(|()| true)?,
+            }
+        };
+        if renewed {
             self.log_damaged = false;
             self.state.log_renewed();
         }
         Ok(())
     }
 
-    /// The entries kept in memory are for members that lag. Alone, there are none.
-    fn trim(&mut self) {
-        if self.node.is_alone() {
-            self.node.keep_applied(0, 0);
-        } else {
-            self.node.keep_applied(self.limits.catch_up_entries, self.limits.catch_up_bytes);
-        }
-    }
-
     fn tell_status(&mut self) {
         let cells = self.status.cells();
+        self.status.peers_cell().splice(.., self.node.peers());
+        cells.successor.store(self.node.successor().unwrap_or(0), Ordering::Release);
+        cells.last_index.store(self.node.last_index(), Ordering::Release);
+        cells.is_recovering.store(self.node.is_recovering(), Ordering::Release);
         cells.term.store(self.node.term(), Ordering::Release);
         cells.leader.store(self.leadership.leader, Ordering::Release);
         cells.commit.store(self.node.commit(), Ordering::Release);
@@ -313,7 +326,7 @@ impl<S: StateMachine> Worker<S::Ticket> for Turns<S> {
         }
         self.carry(gathered)?;
         // Which makes visible what was applied, and stores it.
-        if (ticked || self.dirty || self.upkeep_waits) && !self.is_ahead_of_log() {
+        if (ticked || self.published || self.upkeep_waits) && !self.is_ahead_of_log() {
             self.maintain()?;
         }
         Ok(self.conclude())
@@ -331,6 +344,7 @@ impl<S: StateMachine> Worker<S::Ticket> for Turns<S> {
         self.node.is_alone()
             && self.leaderless.is_empty()
             && self.changes.is_empty()
+            && self.relay.bytes() == 0
             && self.unstored.is_none()
             && self.space.has_room(&self.storage, space::held(&self.node), bytes)
     }
@@ -341,13 +355,7 @@ impl<S: StateMachine> Worker<S::Ticket> for Turns<S> {
 
     fn finish(&mut self) -> Result<(), Error> {
         self.local_reads.permit(false);
-        let (placed, forwarded) = self.ledger.drain();
-        for flight in placed {
-            self.refuse_flight(flight, Refused::Stopped);
-        }
-        for sent in forwarded {
-            self.refuse_one(sent.ticket, sent.bytes, Refused::Stopped);
-        }
+        self.give_up_all(Refused::Stopped);
         for (_, packed) in mem::take(&mut self.leaderless) {
             self.refuse_packed(packed, Refused::Stopped);
         }

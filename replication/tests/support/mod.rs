@@ -17,6 +17,9 @@ use replication::{
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
 
+/// What a snapshot holds.
+pub(crate) type State = Vec<(Position, Bytes)>;
+
 /// What a caller hears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -128,8 +131,8 @@ impl Recorder {
 
 impl StateMachine for Recorder {
     type Ticket = Ticket;
-    type View = Vec<(Position, Bytes)>;
-    type Received = Vec<(Position, Bytes)>;
+    type View = State;
+    type Received = State;
 
     fn applied(&self) -> Position {
         self.at

@@ -10,6 +10,7 @@
 //! Where that was the first frame of a segment, its file is made anew under the same name.
 
 mod opening;
+mod renewal;
 
 use std::collections::VecDeque;
 use std::io;
@@ -47,6 +48,8 @@ pub struct Wal {
     tail_has_space: bool,
     /// The last frame is a seal, or there is nothing to seal.
     sealed: bool,
+    /// The frame being written needs no segment before its own.
+    stands_alone: bool,
     /// Of the last frame; all up to it are durable.
     sequence: u64,
     checksum: u32,
@@ -204,25 +207,6 @@ impl Wal {
         }
     }
 
-    /// Gives up every entry and begins the next segment at once, so that no byte written before is read again: for a
-    /// caller that has stored what all of them say, and no longer trusts the log's bytes. Two writes; an end of the
-    /// process before the second leaves the log as it was. After [`Error::NoSegment`] nothing happened, and it may be
-    /// tried again.
-    pub fn release_all(&mut self) -> Result<(), Error> {
-        self.check_usable()?;
-        let (closed, passed_over) = (mem::replace(&mut self.tail_closed, true), self.counters.passed_over);
-        if let Err(error) = self.write(self.last, &[], None, true) {
-            self.tail_closed = closed || self.counters.passed_over != passed_over;
-            return Err(error);
-        }
-        let given_up = self.segments.len() - 1;
-        self.released.extend(self.segments.drain(..given_up).map(|segment| segment.id));
-        self.terms.forget_before(self.last.index);
-        // In a frame after the one that begins the segment: that one may be cut short, and then the old ones are
-        // needed.
-        self.write(self.last, &[], None, true)
-    }
-
     /// Index of the last entry; that of the start if there is none.
     pub fn last_index(&self) -> u64 {
         self.last.index
@@ -321,11 +305,7 @@ impl Wal {
         if first.index < lowest || first.index > highest {
             return Err(Error::Order { found: first.index, lowest, highest });
         }
-        for (expected, entry) in (first.index..).zip(entries) {
-            if entry.index != expected {
-                return Err(Error::Order { found: entry.index, lowest: expected, highest: expected });
-            }
-        }
+        check_consecutive(first.index, entries)?;
         let before = first.index - 1;
         Ok(Position { index: before, term: self.terms.at(before) })
     }
@@ -381,6 +361,9 @@ impl Wal {
         if self.tail_closed || !self.tail.fits(bytes) {
             begins_after = Some(self.rotate()?);
             header.segment = self.tail.id;
+        }
+        if self.stands_alone {
+            header.oldest = self.tail.id;
         }
         header.length += self.tail.padding(bytes);
         let encoded = self.tail.encode(&header, hard_state, entries);
@@ -528,6 +511,15 @@ impl Wal {
         self.segments.push_back(SegmentInfo::new(id, self.last));
         Ok(before)
     }
+}
+
+fn check_consecutive(first: u64, entries: &[Entry]) -> Result<(), Error> {
+    for (expected, entry) in (first..).zip(entries) {
+        if entry.index != expected {
+            return Err(Error::Order { found: entry.index, lowest: expected, highest: expected });
+        }
+    }
+    Ok(())
 }
 
 fn check_whole(tail: &Tail, encoded: &Encoded, written: io::Result<usize>) -> Result<(), Error> {

@@ -1,0 +1,98 @@
+//! What the next start must know beside the log: empty files in the log's directory. The name says everything, so a
+//! mark is there or it is not.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::Error;
+use crate::config::Config;
+use crate::state_machine::Position;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// `installing-INDEX-TERM`: a state at this place may be ahead of the log, and no entry was lost.
+    Installing(Position),
+    /// `recovering`: the log lacks something that this member has promised; see `recovery.rs`.
+    Recovering,
+    /// `wiped`: the log was made anew for a member that had one before.
+    Wiped,
+}
+
+impl Mark {
+    fn name(self) -> String {
+        match self {
+            Mark::Installing(at) => format!("installing-{}-{}", at.index, at.term),
+            Mark::Recovering => "recovering".to_owned(),
+            Mark::Wiped => "wiped".to_owned(),
+        }
+    }
+
+    fn of(name: &str) -> Option<Mark> {
+        let installing = || {
+            let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
+            Some(Mark::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
+        };
+        [Mark::Recovering, Mark::Wiped].into_iter().chain(installing()).find(|mark| mark.name() == name)
+    }
+}
+
+/// The marks of one log. Changes are durable when they return.
+pub(crate) struct Marks {
+    dir: PathBuf,
+    io: Arc<dyn wal::Io>,
+    set: Vec<Mark>,
+}
+
+impl Marks {
+    pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Marks, Error> {
+        let dir = config.wal_dir.clone();
+        let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
+        Ok(Marks { set: names.iter().filter_map(|name| Mark::of(name)).collect(), dir, io: Arc::clone(io) })
+    }
+
+    pub(crate) fn has(&self, mark: Mark) -> bool {
+        self.set.contains(&mark)
+    }
+
+    pub(crate) fn set(&mut self, mark: Mark) -> Result<(), Error> {
+        let path = self.dir.join(mark.name());
+        let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
+        let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
+        synced.map_err(|source| failed("create", path, source))?;
+        if !self.has(mark) {
+            self.set.push(mark);
+        }
+        Ok(())
+    }
+
+    /// As `set`; false if the disk is full.
+    pub(crate) fn set_if_room(&mut self, mark: Mark) -> Result<bool, Error> {
+        match self.set(mark) {
+            Err(Error::Wal(wal::Error::Io { source, .. }))
+                if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                Ok(false)
+            }
+            set => set.map(|()| true),
+        }
+    }
+
+    pub(crate) fn clear(&mut self, which: impl Fn(Mark) -> bool) -> Result<(), Error> {
+        for mark in self.set.extract_if(.., |mark| which(*mark)) {
+            let path = self.dir.join(mark.name());
+            let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
+            removed.map_err(|source| failed("remove", path, source))?;
+        }
+        Ok(())
+    }
+
+    /// State and log belong together again.
+    pub(crate) fn end_installing(&mut self) -> Result<(), Error> {
+        self.clear(|mark| matches!(mark, Mark::Installing(_)))
+    }
+}
+
+fn failed(operation: &'static str, path: PathBuf, source: io::Error) -> Error {
+    wal::Error::Io { operation, path, offset: 0, source }.into()
+}

@@ -1,0 +1,167 @@
+//! What a leader knows of its followers beyond raft: who is there, what is kept for whom, who may get a snapshot, and
+//! how much may be on its way.
+
+use super::{MESSAGES_IN_FLIGHT, Node, Progress, ProgressState, SnapshotStatus};
+use crate::config::Limits;
+use crate::outbox::MESSAGE_BYTES;
+use crate::peers::Delivery;
+use crate::status::PeerProgress;
+
+/// Append messages on their way to a follower that lags so far that all of them are full.
+const FULL_MESSAGES_IN_FLIGHT: usize = 16;
+/// Election timeouts after which nothing is kept for a follower that is silent, and for one that takes no entries.
+const SILENT_ELECTIONS: u64 = 3;
+const STUCK_ELECTIONS: u64 = 10;
+/// Ticks in which a follower that was called unreachable has answered a heartbeat, if it is there.
+const ANSWER_TICKS: u64 = 2;
+/// The pause after a snapshot doubles this often while none helps.
+const MOST_DOUBLINGS: u32 = 6;
+
+/// One that has answered in this term. Moments are ticks.
+#[derive(Default)]
+pub(super) struct Follower {
+    heard: u64,
+    unreachable: bool,
+    matched: u64,
+    /// When it last took entries, had all of them, or was being sent a snapshot.
+    moved: u64,
+    /// Index of the snapshot that has arrived there.
+    snapshot: u64,
+    /// Snapshots since it last took anything.
+    attempts: u32,
+    next_snapshot: u64,
+}
+
+impl Node {
+    /// Asks the leader to hand over to this member.
+    pub fn transfer_leader(&mut self, to: u64) {
+        if to != 0 {
+            self.raw.transfer_leader(to);
+            self.after_input();
+        }
+    }
+
+    /// Messages to this member got lost.
+    pub fn unreachable(&mut self, member: u64) {
+        self.leader_unreachable |= member == self.leadership.leader && member != self.id;
+        self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
+        self.raw.report_unreachable(member);
+    }
+
+    /// The end of a snapshot that an output of this term wanted sent.
+    pub fn snapshot_ended(&mut self, to: u64, term: u64, delivery: Delivery) {
+        let raft = &self.raw.raft;
+        let waits = |progress: &&Progress| progress.state == ProgressState::Snapshot && term == raft.term;
+        let Some(progress) = raft.prs().get(to).filter(waits) else { return };
+        let follower = self.followers.entry(to).or_default();
+        follower.attempts += 1;
+        follower.next_snapshot = self.ticks + (1 << follower.attempts.min(MOST_DOUBLINGS));
+        let status = match delivery {
+            Delivery::Failed => SnapshotStatus::Failure,
+            Delivery::Arrived => {
+                // Until it is installed, the follower looks like one that needs another.
+                follower.next_snapshot += raft.election_timeout() as u64;
+                follower.snapshot = progress.pending_snapshot;
+                SnapshotStatus::Finish
+            }
+        };
+        self.raw.mut_store().snapshots_paused.push(to);
+        self.raw.report_snapshot(to, status);
+    }
+
+    pub(super) fn heard_from_follower(&mut self, member: u64) {
+        let now = self.ticks;
+        let follower = self.followers.entry(member).or_insert(Follower { moved: now, ..Follower::default() });
+        if follower.unreachable || now - follower.heard > ANSWER_TICKS {
+            follower.moved = now;
+        }
+        (follower.heard, follower.unreachable) = (now, false);
+    }
+
+    pub(super) fn tick_followers(&mut self) {
+        let (now, last) = (self.ticks, self.last_index());
+        self.followers.retain(|id, follower| {
+            let Some(progress) = self.raw.raft.prs().get(*id) else { return false };
+            if progress.matched > follower.matched || progress.matched == last {
+                (follower.matched, follower.moved, follower.attempts) = (progress.matched, now, 0);
+            } else if progress.state == ProgressState::Snapshot {
+                follower.moved = now;
+            }
+            true
+        });
+        let pauses = |id: &u64| self.followers.get(id).is_some_and(|follower| follower.next_snapshot > now);
+        self.raw.mut_store().snapshots_paused.retain(pauses);
+    }
+
+    /// raft counts messages on their way, not bytes.
+    pub(super) fn limit_flights(&mut self) {
+        for &member in self.followers.keys() {
+            let Some(progress) = self.raw.raft.prs().get(member) else { continue };
+            let lag = self.raw.store().bytes_after(progress.matched);
+            let are_full = lag > (FULL_MESSAGES_IN_FLIGHT * MESSAGE_BYTES) as u64;
+            let messages = if are_full { FULL_MESSAGES_IN_FLIGHT } else { MESSAGES_IN_FLIGHT };
+            self.raw.raft.adjust_max_inflight_msgs(member, messages);
+        }
+    }
+
+    /// Lets applied entries go from memory. Those that a follower is on its way to are kept beyond the usual number: at
+    /// a high rate of writes that number lasts for milliseconds, and no snapshot could ever catch up.
+    pub(crate) fn trim(&mut self, limits: &Limits) {
+        let applied = self.raw.raft.raft_log.applied;
+        let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
+        let places = self.followers.iter().filter_map(|(id, follower)| self.place_of(*id, follower));
+        let slowest = places.fold(applied, u64::min);
+        let log = self.raw.mut_store();
+        log.keep_applied(slowest, entries.saturating_sub(applied - slowest), limits.catch_up_bytes);
+        log.keep_applied(applied, u64::MAX, limits.lag_bytes);
+    }
+
+    /// The index after which entries are kept for it, if any are.
+    fn place_of(&self, id: u64, follower: &Follower) -> Option<u64> {
+        let progress = self.raw.raft.prs().get(id)?;
+        let election = self.raw.raft.election_timeout() as u64;
+        let patience = if follower.unreachable { ANSWER_TICKS } else { SILENT_ELECTIONS * election };
+        let is_there = self.ticks - follower.heard <= patience || follower.snapshot > progress.matched;
+        let place = match progress.state {
+            ProgressState::Snapshot => progress.pending_snapshot,
+            _ if !is_there || self.ticks - follower.moved > STUCK_ELECTIONS * election => return None,
+            ProgressState::Replicate => progress.matched,
+            ProgressState::Probe => progress.next_idx.saturating_sub(1).max(follower.snapshot),
+        };
+        (place + 1 >= self.raw.store().first_kept()).then_some(place)
+    }
+
+    /// All other members, if this one leads.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = PeerProgress> {
+        let raft = &self.raw.raft;
+        let ids = self.membership.voters.iter().chain(&self.membership.learners);
+        ids.filter(|id| self.is_leader() && **id != self.id).filter_map(move |id| {
+            let progress = raft.prs().get(*id)?;
+            let answers = |follower: &Follower| {
+                !follower.unreachable && self.ticks - follower.heard < raft.election_timeout() as u64
+            };
+            Some(PeerProgress {
+                id: *id,
+                matched: progress.matched,
+                is_learner: self.membership.learners.contains(id),
+                is_active: self.followers.get(id).is_some_and(answers),
+                gets_snapshot: progress.state == ProgressState::Snapshot,
+            })
+        })
+    }
+
+    /// The voter that could take over soonest.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        let able = self.peers().filter(|peer| peer.is_active && !peer.is_learner && !peer.gets_snapshot);
+        able.max_by_key(|peer| (peer.matched, self.followers[&peer.id].heard)).map(|peer| peer.id)
+    }
+
+    /// A leader that no longer votes. raft-rs would go on leading, and panic at the next commit.
+    pub(super) fn resign(&mut self) {
+        if let Some(successor) = self.successor() {
+            self.raw.raft.send_timeout_now(successor);
+        }
+        let term = self.term();
+        self.raw.raft.become_follower(term, 0);
+    }
+}
