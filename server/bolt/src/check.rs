@@ -1,5 +1,7 @@
 //! The whole file: no page belongs to two.
 
+use std::collections::BTreeMap;
+
 use crate::cursor::{Cursor, Entry};
 use crate::page::{HEAD_BYTES, Kind, u64_at};
 use crate::{Error, Reader, Source};
@@ -20,29 +22,25 @@ pub struct Contents {
     pub lost_pages: u64,
 }
 
-/// A bit for each page of a file.
-#[derive(Debug)]
+/// A bit for each page that was met, however many a file claims to have.
+#[derive(Debug, Default)]
 pub(crate) struct PageSet {
-    words: Vec<u64>,
+    words: BTreeMap<u64, u64>,
 }
 
 impl PageSet {
-    fn new(pages: u64) -> Self {
-        let words = usize::try_from(pages.div_ceil(64)).expect("a file's pages can be counted in memory");
-        Self { words: vec![0; words] }
-    }
-
-    fn has(&self, page: u64) -> bool {
-        self.words[(page / 64) as usize] & 1 << (page % 64) != 0
+    fn len(&self) -> u64 {
+        self.words.values().map(|word| u64::from(word.count_ones())).sum()
     }
 
     /// Adds pages that are there; if one has been added before, `reason` is what's wrong with it.
     pub(crate) fn add_run(&mut self, page: u64, pages: u64, reason: &'static str) -> Result<(), Error> {
         for page in page..page + pages {
-            if self.has(page) {
+            let (word, bit) = (self.words.entry(page / 64).or_default(), 1 << (page % 64));
+            if *word & bit != 0 {
                 return Err(Error::damaged(page, reason));
             }
-            self.words[(page / 64) as usize] |= 1 << (page % 64);
+            *word |= bit;
         }
         Ok(())
     }
@@ -53,7 +51,7 @@ impl<S: Source> Reader<S> {
     /// Needs a bit of memory for each page, and a few bytes for each bucket that is not small.
     pub fn check(&self) -> Result<Contents, Error> {
         let mut contents = Contents::default();
-        let mut seen = PageSet::new(self.pages());
+        let mut seen = PageSet::default();
         self.add_free_pages(&mut seen)?;
         let mut waiting = vec![self.root()];
         while let Some(bucket) = waiting.pop() {
@@ -80,18 +78,21 @@ impl<S: Source> Reader<S> {
         }
         // Without a list, whatever nobody refers to is free.
         if self.freelist().is_some() {
-            contents.lost_pages = (2..self.pages()).filter(|page| !seen.has(*page)).count() as u64;
+            contents.lost_pages = self.pages() - 2 - seen.len();
         }
         Ok(contents)
     }
 
     fn add_free_pages(&self, seen: &mut PageSet) -> Result<(), Error> {
         let Some(page) = self.freelist() else { return Ok(()) };
-        let head = self.head(page)?;
+        let (head, _) = self.head(page)?;
         if head.kind != Kind::Freelist as u16 {
             return Err(Error::damaged(page, format!("its kind is {:#x}, not a freelist", head.kind)));
         }
         let pages = u64::from(head.more) + 1;
+        if pages > self.pages() * 8 / u64::from(self.page_bytes()) + 2 {
+            return Err(Error::damaged(page, format!("no list of free pages needs {pages} pages")));
+        }
         seen.add_run(page, pages, "it is the freelist's, and something else")?;
         let mut at = HEAD_BYTES as u64;
         let mut left = u64::from(head.count);

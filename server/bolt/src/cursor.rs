@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::check::PageSet;
-use crate::node::Node;
+use crate::node::{KEPT_BYTES, Node, Value};
 use crate::page::Kind;
 use crate::reader::{Bucket, Place};
 use crate::{Error, Reader, Source};
@@ -36,6 +36,8 @@ pub struct Cursor<'f, S> {
     reader: &'f Reader<S>,
     /// From the root to the leaf that is being read.
     path: Vec<Visit<'f>>,
+    /// The value given out last, if its node does not keep it.
+    long: Cow<'f, [u8]>,
     /// Pages looked at.
     visited: u64,
     /// Where all pages that were ever looked at are noted, when the whole file is checked.
@@ -51,7 +53,7 @@ struct Visit<'f> {
 
 impl<'f, S: Source> Cursor<'f, S> {
     pub(crate) fn new(reader: &'f Reader<S>, bucket: Bucket, seen: Option<PageSet>) -> Result<Self, Error> {
-        let mut cursor = Self { reader, path: Vec::new(), visited: 0, seen };
+        let mut cursor = Self { reader, path: Vec::new(), long: Cow::default(), visited: 0, seen };
         match bucket.place {
             Place::Page(root) => cursor.descend(root)?,
             Place::Inline { page, leaf } => {
@@ -73,6 +75,7 @@ impl<'f, S: Source> Cursor<'f, S> {
         reason = "an entry borrows from the cursor, which no iterator permits"
     )]
     pub fn next(&mut self) -> Result<Option<Entry<'_>>, Error> {
+        self.long = Cow::default();
         loop {
             let Some(visit) = self.path.last_mut() else { return Ok(None) };
             if visit.next == visit.node.count {
@@ -88,7 +91,17 @@ impl<'f, S: Source> Cursor<'f, S> {
         }
         let Visit { node, next } = self.path.last().expect("the loop ends at a leaf");
         let index = next - 1;
-        let (key, value) = (node.key(index), node.value(index));
+        let key = node.key(index);
+        let value = match node.value(index) {
+            Value::Kept(value) => value,
+            Value::InFile(place) if node.is_bucket(index) && place.len() as u64 > KEPT_BYTES => {
+                return Err(Bucket::misfit(node.page, place.len()));
+            }
+            Value::InFile(place) => {
+                self.long = self.reader.read(node.page, place.start as u64, place.len())?;
+                &self.long
+            }
+        };
         Ok(Some(match node.is_bucket(index) {
             true => Entry::Bucket { name: key, bucket: Bucket::decode(node.page, value)? },
             false => Entry::Record { key, value },

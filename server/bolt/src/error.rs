@@ -27,7 +27,7 @@ pub enum Error {
         /// What was expected and what was found.
         reason: String,
     },
-    /// More than the format holds, or more than is read at once.
+    /// More than the format holds.
     #[error("{what} of {found} bytes; between {least} and {most} are possible")]
     Limit {
         /// What is too short or too long.

@@ -49,6 +49,7 @@
 //!
 //! Nothing in a file is trusted: every page is compared with what its parent says about it before anything in it is
 //! given out, a run of pages is read only if its elements need it, and no walk looks at more pages than the file has.
+//! A walk keeps up to 256 KiB for each level of a tree, and one value, of up to 64 MiB.
 
 mod check;
 mod cursor;

@@ -6,6 +6,11 @@ use std::ops::Range;
 use crate::Error;
 use crate::page::{ELEMENT_BYTES, HEAD_BYTES, Head, IS_BUCKET, Kind, u32_at, u64_at};
 
+/// What a node keeps in memory at most. bbolt splits a node that has more than a page and four keys.
+pub(crate) const KEPT_BYTES: u64 = 256 << 10;
+/// The longest value that is read. etcd advises against requests of more than 10 MiB.
+const LONGEST_VALUE: u64 = 64 << 20;
+
 /// A page, or run of pages, whose elements can be asked for.
 #[derive(Debug)]
 pub(crate) struct Node<'f> {
@@ -13,7 +18,17 @@ pub(crate) struct Node<'f> {
     pub(crate) page: u64,
     pub(crate) kind: Kind,
     pub(crate) count: usize,
+    /// All of it; of a long run only head and elements.
     bytes: Cow<'f, [u8]>,
+    /// Of a long run, whose values stay in the file until they are asked for.
+    keys: Option<Vec<Cow<'f, [u8]>>>,
+}
+
+/// A value of a leaf.
+pub(crate) enum Value<'n> {
+    Kept(&'n [u8]),
+    /// Counted from the start of the run.
+    InFile(Range<usize>),
 }
 
 /// Where an element's key and value lie.
@@ -56,6 +71,32 @@ fn numbers(kind: Kind, bytes: &[u8], at: usize) -> (u64, u64, u64) {
 impl<'f> Node<'f> {
     /// Takes the bytes of a whole page or run if all elements lie in it, one after the other, and their keys ascend.
     pub(crate) fn new(page: u64, bytes: Cow<'f, [u8]>) -> Result<Self, Error> {
+        let length = bytes.len() as u64;
+        Self::placed(page, bytes, length)?.ordered()
+    }
+
+    /// The same for a run of `length` bytes that is too long to be kept. `read` gives parts of it.
+    pub(crate) fn long(
+        page: u64,
+        table: Cow<'f, [u8]>,
+        length: u64,
+        read: impl Fn(Range<usize>) -> Result<Cow<'f, [u8]>, Error>,
+    ) -> Result<Self, Error> {
+        let mut node = Self::placed(page, table, length)?;
+        let keys = (0..node.count).map(|index| node.place(index).key);
+        let kept = node.bytes.len() + keys.clone().map(|key| key.len()).sum::<usize>();
+        if kept as u64 > KEPT_BYTES {
+            return Err(Error::damaged(
+                page,
+                format!("its keys take {kept} bytes; up to {KEPT_BYTES} are read"),
+            ));
+        }
+        node.keys = Some(keys.map(read).collect::<Result<_, _>>()?);
+        node.ordered()
+    }
+
+    /// Looks at head and elements only.
+    fn placed(page: u64, bytes: Cow<'f, [u8]>, length: u64) -> Result<Self, Error> {
         let damaged = |reason: String| Error::damaged(page, reason);
         if bytes.len() < HEAD_BYTES {
             return Err(damaged(format!("{} bytes are too few for its head", bytes.len())));
@@ -66,12 +107,12 @@ impl<'f> Node<'f> {
         if free > bytes.len() {
             return Err(damaged(format!("{} elements do not fit into {} bytes", head.count, bytes.len())));
         }
-        let node = Self { page, kind, count: usize::from(head.count), bytes };
+        let node = Self { page, kind, count: usize::from(head.count), bytes, keys: None };
         for index in 0..node.count {
             let at = HEAD_BYTES + index * ELEMENT_BYTES;
             let (position, key, value) = numbers(kind, &node.bytes, at);
             let start = at as u64 + position;
-            if start < free as u64 || start + key + value > node.bytes.len() as u64 {
+            if start < free as u64 || start + key + value > length {
                 return Err(damaged(format!("element {index} lies outside of its place")));
             }
             if key == 0 {
@@ -80,12 +121,21 @@ impl<'f> Node<'f> {
             if kind == Kind::Leaf && u32_at(&node.bytes, at) > IS_BUCKET {
                 return Err(damaged(format!("element {index} has unknown flags")));
             }
-            free = usize::try_from(start + key + value).expect("it was compared with a length");
-            if index > 0 && node.key(index - 1) >= node.key(index) {
-                return Err(damaged(format!("the key of element {index} does not follow the one before")));
+            if value > LONGEST_VALUE {
+                return Err(damaged(format!(
+                    "element {index} has {value} bytes; up to {LONGEST_VALUE} are read"
+                )));
             }
+            free = usize::try_from(start + key + value).expect("it was compared with a length");
         }
         Ok(node)
+    }
+
+    fn ordered(self) -> Result<Self, Error> {
+        let Some(index) = (1..self.count).find(|index| self.key(index - 1) >= self.key(*index)) else {
+            return Ok(self);
+        };
+        Err(Error::damaged(self.page, format!("the key of element {index} does not follow the one before")))
     }
 
     fn place(&self, index: usize) -> Place {
@@ -99,12 +149,16 @@ impl<'f> Node<'f> {
     }
 
     pub(crate) fn key(&self, index: usize) -> &[u8] {
-        &self.bytes[self.place(index).key]
+        match &self.keys {
+            Some(keys) => &keys[index],
+            None => &self.bytes[self.place(index).key],
+        }
     }
 
     /// Of a leaf.
-    pub(crate) fn value(&self, index: usize) -> &[u8] {
-        &self.bytes[self.place(index).value]
+    pub(crate) fn value(&self, index: usize) -> Value<'_> {
+        let place = self.place(index).value;
+        if self.keys.is_some() { Value::InFile(place) } else { Value::Kept(&self.bytes[place]) }
     }
 
     /// Of a leaf: whether the value is a bucket.

@@ -1,15 +1,17 @@
 //! Opening a file, and reading its pages.
 
+use std::borrow::Cow;
+
 use crate::cursor::{Cursor, Entry};
 use crate::meta::{META_PAGE_BYTES, Meta};
-use crate::node::{self, Node};
-use crate::page::{BUCKET_BYTES, HEAD_BYTES, Head, u64_at};
+use crate::node::{self, KEPT_BYTES, Node};
+use crate::page::{BUCKET_BYTES, Head, u64_at};
 use crate::{Error, Source};
 
 /// Sizes that a page may have: what bbolt itself looks for.
 const SMALLEST_PAGE: u32 = 1 << 10;
 const LARGEST_PAGE: u32 = 16 << 20;
-/// The longest run of pages that is read: bbolt puts up to four values into one, however long they are.
+/// The longest run of pages: bbolt puts up to four values into one, however long they are.
 const LONGEST_RUN: u64 = 1 << 30;
 
 /// A file of bbolt's.
@@ -39,13 +41,18 @@ impl Bucket {
     /// From an entry on `page`.
     pub(crate) fn decode(page: u64, entry: &[u8]) -> Result<Self, Error> {
         if entry.len() < BUCKET_BYTES {
-            return Err(Error::damaged(page, format!("the entry of a bucket has {} bytes", entry.len())));
+            return Err(Self::misfit(page, entry.len()));
         }
         let place = match u64_at(entry, 0) {
             0 => Place::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
             root => Place::Page(root),
         };
         Ok(Self { sequence: u64_at(entry, 8), place })
+    }
+
+    /// An entry on `page` has a length that no bucket's has.
+    pub(crate) fn misfit(page: u64, bytes: usize) -> Error {
+        Error::damaged(page, format!("the entry of a bucket has {bytes} bytes"))
     }
 
     /// Whether it has pages of its own.
@@ -136,18 +143,14 @@ impl<S: Source> Reader<S> {
     }
 
     /// Reads within a page or run.
-    pub(crate) fn read(
-        &self,
-        page: u64,
-        skip: u64,
-        length: usize,
-    ) -> Result<std::borrow::Cow<'_, [u8]>, Error> {
+    pub(crate) fn read(&self, page: u64, skip: u64, length: usize) -> Result<Cow<'_, [u8]>, Error> {
         let offset = page * u64::from(self.meta.page_bytes) + skip;
         self.source.read(offset, length).map_err(|source| Error::Read { offset, source })
     }
 
-    /// The head of a page that something refers to, if the page can be there and says that it is this one.
-    pub(crate) fn head(&self, page: u64) -> Result<Head, Error> {
+    /// The head of a page that something refers to, if the page can be there and says that it is this one. Also
+    /// returns what was read for it: the whole page, as a rule.
+    pub(crate) fn head(&self, page: u64) -> Result<(Head, Cow<'_, [u8]>), Error> {
         let pages = self.meta.pages;
         if !(2..pages).contains(&page) {
             return Err(Error::damaged(
@@ -155,45 +158,49 @@ impl<S: Source> Reader<S> {
                 format!("it is referred to, but is none of 2 to {}", pages.saturating_sub(1)),
             ));
         }
-        let head = Head::decode(&self.read(page, 0, HEAD_BYTES)?);
+        let first = self.read(page, 0, u64::from(self.meta.page_bytes).min(KEPT_BYTES) as usize)?;
+        let head = Head::decode(&first);
         if head.page != page {
             return Err(Error::damaged(page, format!("it says that it is page {}", head.page)));
         }
         if u64::from(head.more) >= pages - page {
             return Err(Error::damaged(page, format!("the {} pages after it go past the end", head.more)));
         }
-        Ok(head)
+        Ok((head, first))
     }
 
     /// A leaf or a branch. Also returns the number of its pages.
     pub(crate) fn node(&self, page: u64) -> Result<(Node<'_>, u64), Error> {
-        let head = self.head(page)?;
+        let (head, first) = self.head(page)?;
         let kind = node::kind(head).map_err(|reason| Error::damaged(page, reason))?;
         let page_bytes = u64::from(self.meta.page_bytes);
         let pages = u64::from(head.more) + 1;
         let run_bytes = pages * page_bytes;
-        // More than one page is read only after the elements have said that they need them.
-        if head.more > 0 {
-            let table = node::table_bytes(head);
-            if table as u64 > run_bytes {
-                return Err(Error::damaged(
-                    page,
-                    format!("{} elements do not fit into its pages", head.count),
-                ));
+        let length = first.len() as u64;
+        if length == run_bytes {
+            return Ok((Node::new(page, first)?, pages));
+        }
+        // More is read only after the elements have said that they need it.
+        let damaged = |reason: String| Err(Error::damaged(page, reason));
+        let table = match node::table_bytes(head) as u64 {
+            bytes if bytes > run_bytes => {
+                return damaged(format!("{} elements do not fit into its pages", head.count));
             }
-            let end = node::end_of(kind, &self.read(page, 0, table)?, usize::from(head.count));
-            // Old versions of bbolt took a page more where the last one was filled to its end.
-            if end > run_bytes || end / page_bytes < u64::from(head.more) {
-                return Err(Error::damaged(
-                    page,
-                    format!("its elements take {end} bytes, but {pages} pages are theirs"),
-                ));
-            }
+            bytes if bytes <= length => Cow::Owned(first[..bytes as usize].to_vec()),
+            bytes => self.read(page, 0, bytes as usize)?,
+        };
+        let end = node::end_of(kind, &table, usize::from(head.count));
+        // Old versions of bbolt took a page more where the last one was filled to its end.
+        if end > run_bytes || end / page_bytes < u64::from(head.more) {
+            return damaged(format!("its elements take {end} bytes, but {pages} pages are theirs"));
         }
         if run_bytes > LONGEST_RUN {
-            return Err(Error::Limit { what: "a page", found: run_bytes, least: 0, most: LONGEST_RUN });
+            return damaged(format!("it has {run_bytes} bytes; up to {LONGEST_RUN} are read"));
         }
-        let length = usize::try_from(run_bytes).expect("it was compared with a limit");
-        Ok((Node::new(page, self.read(page, 0, length)?)?, pages))
+        let node = match run_bytes {
+            ..=KEPT_BYTES => Node::new(page, self.read(page, 0, run_bytes as usize)?),
+            _ => Node::long(page, table, run_bytes, |part| self.read(page, part.start as u64, part.len())),
+        };
+        Ok((node?, pages))
     }
 }

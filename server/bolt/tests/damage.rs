@@ -2,10 +2,12 @@
 
 mod support;
 
-use std::fs;
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::path::Path;
+use std::{fs, io};
 
-use bolt::{Error, Reader};
+use bolt::{Error, Reader, Source};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use support::listing::listing;
@@ -183,4 +185,66 @@ fn no_bytes_make_the_reader_panic() {
         refused += u32::from(outcome.unwrap_or_else(|_| panic!("seed {seed} made the reader panic")));
     }
     assert!(refused > 200, "only {refused} of 600 damaged files were refused");
+}
+
+/// A file of 1 TiB that has zeros behind its first bytes, and notes the longest read.
+struct Sparse<'t> {
+    start: &'t [u8],
+    longest: &'t Cell<usize>,
+}
+
+impl Source for Sparse<'_> {
+    fn length(&self) -> io::Result<u64> {
+        Ok(1 << 40)
+    }
+
+    fn read(&self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>> {
+        self.longest.set(self.longest.get().max(length));
+        let rest = self.start.get(offset as usize..).unwrap_or_default();
+        let mut bytes = rest[..length.min(rest.len())].to_vec();
+        bytes.resize(length, 0);
+        Ok(bytes.into())
+    }
+}
+
+#[test]
+fn s27_absurd_sizes_are_refused_before_memory_is_taken() {
+    // Places: further pages 12; length of a leaf's first key 24, of its value 28; of a branch's third key 52.
+    for (page, place, bytes, expected) in [
+        (3, 28, 1000_u32 << 20, "page 3 is damaged: element 0 has 1048576000 bytes"),
+        (3, 28, 4000 << 20, "page 3 is damaged: it has 4194308096 bytes"),
+        (3, 24, 1000 << 20, "page 3 is damaged: its keys take"),
+        (6, 52, 60 << 20, "page 6 is damaged: its keys take"),
+        (7, 28, 60 << 20, "page 7 is damaged: the entry of a bucket has 62914560 bytes"),
+        (2, 28, 4000 << 20, "page 2 is damaged: no list of free pages needs"),
+    ] {
+        let mut file = three_leaves();
+        let (more, length) = (page * PAGE + 12, page * PAGE + place);
+        for (at, number) in [(56, 1 << 28), (PAGE + 56, 1 << 28), (more, bytes >> 12), (length, bytes)] {
+            file[at..at + 4].copy_from_slice(&u32::to_le_bytes(number));
+        }
+        seal(&mut file);
+        let longest = Cell::new(0);
+        let reader = Reader::open(Sparse { start: &file, longest: &longest }).expect("its meta pages hold");
+        let error = reader.check().expect_err("it is forged").to_string();
+        assert!(error.starts_with(expected), "{error}");
+        assert_eq!(longest.get(), PAGE, "{error}");
+    }
+}
+
+#[test]
+fn long_values_are_read_one_at_a_time() {
+    let records = [1, 2, 3].map(|key| (vec![key], vec![key; 300_000]));
+    let file = written(&Buckets::from([(b"b".to_vec(), records.clone().into())])).expect("it can be written");
+    let longest = Cell::new(0);
+    let reader = Reader::open(Sparse { start: &file, longest: &longest }).expect("it is whole");
+    let bucket = reader.bucket(b"b").expect("it is whole").expect("it was written");
+    let mut cursor = reader.cursor(bucket).expect("it is whole");
+    for written in records {
+        let entry = cursor.next().expect("it is whole");
+        assert!(
+            matches!(entry, Some(bolt::Entry::Record { key, value }) if key == written.0 && value == written.1)
+        );
+    }
+    assert_eq!(longest.get(), 300_000);
 }
