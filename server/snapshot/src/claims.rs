@@ -5,7 +5,7 @@ use engine::{Applied, SystemBucket, View};
 use prost::Message as _;
 use serde::Serialize;
 
-use crate::{Error, VERSION_KEY};
+use crate::{Error, LeaseTimes, VERSION_KEY};
 
 /// Where a snapshot comes from.
 #[derive(Debug, Clone)]
@@ -16,6 +16,8 @@ pub struct Claims {
     pub version: String,
     /// Who belongs to the cluster.
     pub members: Vec<MemberRecord>,
+    /// How long its leases last.
+    pub leases: LeaseTimes,
 }
 
 /// Who votes, as etcd has it.
@@ -37,7 +39,7 @@ impl Claims {
             members.extend(MemberRecord::decode(record).ok());
             Ok(())
         })?;
-        Ok(Claims { applied: view.applied(), version, members })
+        Ok(Claims { applied: view.applied(), version, members, leases: LeaseTimes::Remaining })
     }
 
     /// etcd's storage has a version of its own since 3.6.

@@ -16,15 +16,18 @@
 mod claims;
 mod error;
 mod identity;
+mod leases;
 mod member;
 mod name_key;
 mod new_member;
 mod save;
+mod spill;
 mod take;
 
 pub use claims::Claims;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
+pub use leases::LeaseTimes;
 pub use member::{context_of, member_in};
 pub use name_key::name_key;
 pub use new_member::{Beginning, NewMember};

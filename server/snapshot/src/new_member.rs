@@ -12,7 +12,7 @@ use engine::{Options, OsFile, Store};
 use files::{MARKER, RESTORED};
 use replication::{Bootstrap, Config, FailStop, Identity, InitialMember, Opening, Position};
 
-use crate::Error;
+use crate::{Error, leases};
 
 /// What was made so far. Dropped before [`NewMember::complete`], it takes that away again; should the program be killed,
 /// there is no marker, and no member starts on what is left.
@@ -44,7 +44,10 @@ impl NewMember {
     pub fn begin(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let directory = Directory::make(data_dir, wal_dir)?;
         let database = files::database(data_dir);
-        let file = OsFile::open(&database).map_err(|error| at(&database, error))?;
+        // Made as a member makes it, but written through the page cache: there is no log yet that could be held up.
+        let file =
+            OsFile::open(&database).and_then(|_| File::options().read(true).write(true).open(&database));
+        let file = OsFile::new(file.map_err(|error| at(&database, error))?);
         Ok(Self { store: Store::open(Arc::new(file), Options::default())?, directory })
     }
 
@@ -55,7 +58,8 @@ impl NewMember {
 
     /// Writes the log, and then what says that a member may start on all of it. Returns the newest revision.
     pub fn complete(self, beginning: Beginning) -> Result<i64, Error> {
-        let Self { store, directory } = self;
+        let Self { mut store, directory } = self;
+        leases::renew_all(&mut store)?;
         let revision = store.revision();
         drop(store);
         begin_log(&directory.wal_dir, beginning)?;

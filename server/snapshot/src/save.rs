@@ -1,13 +1,14 @@
 //! A view as a file.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, Write};
 
 use api::authpb;
 use bolt::{Layout, Sizes, Writer};
 use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
 
+use crate::leases::{LeaseTimes, renewed};
 use crate::{Claims, Error, VERSION_KEY, context_of};
 
 /// A view that is going to be a snapshot. Keeps the pages it can see from being used again until it is dropped.
@@ -24,11 +25,21 @@ impl Saving {
         Self::claiming(view, claims)
     }
 
-    /// The same for a snapshot that says something else of itself than the view.
+    /// The same for a backup, whose leases begin anew. Fails like a write to a broken pipe as soon as it is not wanted any more.
+    pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
+        let claims = Claims { leases: LeaseTimes::Whole, ..Claims::of(&view)? };
+        Self::measure(view, claims, is_wanted)
+    }
+
+    /// As [`Saving::begin`], for a snapshot that says something else of itself than the view.
     pub fn claiming(view: View, claims: Claims) -> Result<Self, Error> {
-        let mut sizes = Sizes::new();
-        bring(&view, &claims, &mut sizes)?;
-        Ok(Self { layout: sizes.finish()?, view, claims })
+        Self::measure(view, claims, || true)
+    }
+
+    fn measure(view: View, claims: Claims, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
+        let mut pass = Measuring { sizes: Sizes::new(), is_wanted };
+        bring(&view, &claims, &mut pass)?;
+        Ok(Self { layout: pass.sizes.finish()?, view, claims })
     }
 
     /// Length of the snapshot, without a checksum behind it.
@@ -60,13 +71,21 @@ trait Pass {
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error>;
 }
 
-impl Pass for Sizes {
+struct Measuring<F> {
+    sizes: Sizes,
+    is_wanted: F,
+}
+
+impl<F: Fn() -> bool> Pass for Measuring<F> {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
-        Sizes::bucket(self, name.len())
+        self.sizes.bucket(name.len())
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
-        Sizes::record(self, key.len(), value.len())
+        if !(self.is_wanted)() {
+            return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
+        }
+        self.sizes.record(key.len(), value.len())
     }
 }
 
@@ -101,7 +120,10 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
         pass.record(&key[..length], record.stored)?;
     }
     pass.bucket("lease")?;
-    bring_as_stored(view, SystemBucket::Lease, pass)?;
+    view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
+        let renewed = renewed(stored).filter(|_| claims.leases == LeaseTimes::Whole);
+        Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
+    })?;
     pass.bucket("members")?;
     // By their ids in hexadecimal, whose order is not that of the numbers.
     let members = claims.members.iter().map(|member| (format!("{:x}", member.id), member));

@@ -6,16 +6,15 @@ use bolt::{Entry, Reader, Source};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
+use crate::spill::{Spill, keep_if_many};
 use crate::{Error, name_key};
 
 /// The newest minor version of etcd whose storage is understood.
 const NEWEST_MINOR: u64 = 7;
 /// Bytes of a revision as a key; one more behind a deletion.
 const REVISION_BYTES: usize = 17;
-/// Changes are written to disk whenever so many bytes of them are in memory.
-const MOST_DIRTY_BYTES: usize = 256 << 20;
-/// Records between two looks at that.
-const BETWEEN_LOOKS: u64 = 4096;
+/// Records that compaction looks at between two looks at how much is in memory.
+const SLICE_RECORDS: usize = 4096;
 
 /// From which revision on the store can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +58,7 @@ pub fn take<S: Source>(snapshot: &Reader<S>, store: &mut Store, compacted: Compa
         store.raise_revision(compact_revision);
         store.compact(compact_revision).expect("a store that was never compacted has this revision");
         while store.compaction_pending() {
-            store.compact_slice(BETWEEN_LOOKS as usize)?;
+            store.compact_slice(SLICE_RECORDS)?;
             keep_if_many(store)?;
         }
     }
@@ -93,7 +92,7 @@ fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
 }
 
 fn take_history<S: Source>(snapshot: &Reader<S>, store: &mut Store) -> Result<(), Error> {
-    let (mut before, mut taken) = (None, 0);
+    let (mut before, mut spill) = (None, Spill::start()?);
     let found = each_record(snapshot, "key", |key, stored| {
         let (revision, tombstone) = revision_of(key)
             .filter(|(revision, _)| Some(*revision) > before)
@@ -105,9 +104,9 @@ fn take_history<S: Source>(snapshot: &Reader<S>, store: &mut Store) -> Result<()
             return Ok(());
         }
         store.take_record(EtcdRecord { revision, tombstone, stored })?;
-        taken += 1;
-        if taken % BETWEEN_LOOKS == 0 { keep_if_many(store) } else { Ok(()) }
+        spill.keep_up(store)
     })?;
+    spill.wait(store)?;
     if found { Ok(()) } else { Err(Error::Foreign("it has no bucket \"key\"".into())) }
 }
 
@@ -119,7 +118,10 @@ fn take_bucket<S: Source>(
     is_sound: impl Fn(&[u8], &[u8]) -> bool,
 ) -> Result<(), Error> {
     each_record(snapshot, name, |key, value| match is_sound(key, value) {
-        true => Ok(store.system_put(bucket, &name_key(key), value)?),
+        true => {
+            store.system_put(bucket, &name_key(key), value)?;
+            keep_if_many(store)
+        }
         false => Err(garbled(name, key)),
     })
     .map(drop)
@@ -158,11 +160,4 @@ fn is_lease(id: &[u8], lease: &[u8]) -> bool {
 fn garbled(bucket: &str, key: &[u8]) -> Error {
     let shown = key[..key.len().min(64)].escape_ascii();
     Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which makes no sense there"))
-}
-
-fn keep_if_many(store: &mut Store) -> Result<(), Error> {
-    if store.checkpoint_due().dirty_bytes >= MOST_DIRTY_BYTES {
-        store.store_all()?;
-    }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use api::etcdserverpb::AlarmMember;
@@ -71,7 +72,7 @@ fn write_history(store: &mut Store, random: &mut ChaCha8Rng) {
 fn write_the_rest(store: &mut Store) {
     let mut put = |bucket, key: &[u8], value: Vec<u8>| store.system_put(bucket, key, &value).unwrap();
     for id in 1..=LEASES {
-        let lease = leasepb::Lease { id, ttl: 100 + id, remaining_ttl: 0 };
+        let lease = leasepb::Lease { id, ttl: 100 + id, remaining_ttl: id };
         put(SystemBucket::Lease, &id.to_be_bytes(), lease.encode_to_vec());
     }
     for name in ["root".to_owned(), "n".repeat(5000)] {
@@ -222,4 +223,98 @@ fn damaged_snapshots_are_refused_or_taken_and_never_more() {
         }
     }
     assert!(refused > 5, "only {refused} were refused");
+}
+
+/// Writes so many keys of 1 MiB anew, forgets what they had, and brings that to disk.
+fn rewrite(store: &mut Store, keys: u8, byte: u8) {
+    for key in 0..keys {
+        let mut write = store.begin();
+        write.put(&[key], &vec![byte ^ key; 1 << 20], 0).unwrap();
+        write.finish().unwrap();
+    }
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    store.store_all().unwrap();
+}
+
+/// A snapshot that notes how far reading it was ahead of the store's file.
+struct Watched<'t> {
+    snapshot: &'t [u8],
+    store: std::path::PathBuf,
+    ahead: &'t Cell<u64>,
+}
+
+impl bolt::Source for Watched<'_> {
+    fn length(&self) -> std::io::Result<u64> {
+        self.snapshot.length()
+    }
+
+    fn read(&self, offset: u64, length: usize) -> std::io::Result<std::borrow::Cow<'_, [u8]>> {
+        if length >= 1 << 20 {
+            self.ahead.set(self.ahead.get().max(offset.saturating_sub(self.store.metadata()?.len())));
+        }
+        self.snapshot.read(offset, length)
+    }
+}
+
+#[test]
+fn s27_history_goes_to_disk_while_it_is_read() {
+    let mut place = Place::new();
+    let (mut store, mut restored) = (place.store(), place.store());
+    rewrite(&mut store, 70, 0);
+    let (file, ahead) = (save(store.reader().view()), Cell::new(0));
+    let watched = Watched { snapshot: &file, store: place.folder.path().join("2"), ahead: &ahead };
+    take(&Reader::open(watched).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
+    assert!((1..40 << 20).contains(&ahead.get()), "{} bytes were in memory only", ahead.get());
+    drop(restored);
+    place.made -= 1;
+    assert!(save(place.store().reader().view()) == file, "opened again, it is another store");
+}
+
+#[test]
+fn s28_a_slow_reader_holds_one_state_and_not_what_comes_after() {
+    let mut store = Place::new().store();
+    (0..4).for_each(|round| rewrite(&mut store, 8, round));
+    let (before, expected) = (store.sizes().file_bytes, save(store.reader().view()));
+    let slow = Saving::begin(store.reader().view()).unwrap();
+    (4..16).for_each(|round| rewrite(&mut store, 8, round));
+    let after = store.sizes().file_bytes;
+    assert!(after <= 2 * before, "the file has grown from {before} to {after} bytes");
+    assert!(store.held_bytes() >= 8 << 20);
+    assert!(slow.write(Vec::new()).unwrap() == expected);
+}
+
+#[test]
+fn s28_the_first_pass_ends_when_the_reader_has_left() {
+    let mut store = Place::new().store();
+    write_history(&mut store, &mut ChaCha8Rng::seed_from_u64(1));
+    store.publish();
+    let asked = Cell::new(0);
+    assert!(Saving::for_client(store.reader().view(), || asked.replace(asked.get() + 1) < 3).is_err());
+    assert_eq!(asked.get(), 4);
+}
+
+#[test]
+fn leases_begin_anew_in_a_backup_and_in_a_new_member() {
+    let remaining = |store: &Store| {
+        let stored = store.system_get(SystemBucket::Lease, &LEASES.to_be_bytes()).unwrap().unwrap();
+        leasepb::Lease::decode(stored).unwrap().remaining_ttl
+    };
+    let mut place = Place::new();
+    let (mut store, mut restored) = (place.store(), place.store());
+    write_the_rest(&mut store);
+    store.publish();
+    let backup = Saving::for_client(store.reader().view(), || true).unwrap().write(Vec::new()).unwrap();
+    take(&Reader::open(backup.as_slice()).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
+    assert_eq!(remaining(&restored), 0);
+
+    let (data_dir, file) = (place.folder.path().join("new"), save(store.reader().view()));
+    let mut new = snapshot::NewMember::begin(&data_dir, None).unwrap();
+    take(&Reader::open(file.as_slice()).unwrap(), new.store(), Compacted::AsSaved).unwrap();
+    assert_eq!(remaining(new.store()), LEASES);
+    let identity = replication::Identity { cluster_id: 1, member_id: 1 };
+    let members = vec![replication::InitialMember { id: 1, context: "{}".into() }];
+    new.complete(snapshot::Beginning { identity, members, requests: Vec::new() }).unwrap();
+    let file = OsFile::open(&files::database(&data_dir)).unwrap();
+    assert_eq!(remaining(&Store::open(Arc::new(file), Options::default()).unwrap()), 0);
 }

@@ -10,8 +10,8 @@
 //! one never is.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Instant;
 
@@ -26,6 +26,7 @@ use super::gate::Handler;
 use crate::kv::Failure;
 use crate::limits::{MOST_SNAPSHOTS, SNAPSHOT_SILENCE};
 use crate::member::Member;
+use crate::upkeep::priority;
 
 /// Bytes of the file in each message, as in etcd.
 const PIECE_BYTES: usize = 32 << 10;
@@ -43,6 +44,8 @@ pub(crate) struct SnapshotStream {
 
 struct Sending {
     pieces: Receiver<Piece>,
+    /// Tells the thread, while that has nothing to send yet, that somebody still waits.
+    _waiting: Arc<()>,
     /// Bytes given to the client's connection, and how many of them it had taken when that last changed.
     sent: usize,
     taken: usize,
@@ -59,7 +62,7 @@ impl SnapshotStream {
         SnapshotStream { member, waker, sending: None }
     }
 
-    fn begin(&self) -> Result<Receiver<Piece>, Status> {
+    fn begin(&self, waiting: Weak<()>) -> Result<Receiver<Piece>, Status> {
         let busy =
             |why| Status::new(Code::ResourceExhausted, format!("etcdserver: no further snapshot: {why}"));
         let running = self.member.snapshots.begin();
@@ -68,7 +71,8 @@ impl SnapshotStream {
         let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
         let work = move || {
             let (_running, begun) = (running, Instant::now());
-            let pieces = Pieces { out, waker };
+            let pieces = Pieces { out, waker, waiting };
+            priority::lower(priority::SNAPSHOT);
             let end = match send(member.reader.view(), &pieces) {
                 Ok(()) => Status::OK,
                 Err(snapshot::Error::Store(error)) => member.status_of(Failure::Damaged(error)),
@@ -85,8 +89,12 @@ impl SnapshotStream {
 
 impl Handler<SnapshotRequest> for SnapshotStream {
     fn request(&mut self, _: SnapshotRequest, out: &mut StreamOut<'_>) {
-        match self.begin() {
-            Ok(pieces) => self.sending = Some(Sending { pieces, sent: 0, taken: 0, changed: out.now() }),
+        let waiting = Arc::new(());
+        match self.begin(Arc::downgrade(&waiting)) {
+            Ok(pieces) => {
+                self.sending =
+                    Some(Sending { pieces, _waiting: waiting, sent: 0, taken: 0, changed: out.now() })
+            }
             Err(status) => return out.finish(status),
         }
         self.wake(out);
@@ -141,6 +149,7 @@ impl Sending {
 struct Pieces {
     out: SyncSender<Piece>,
     waker: StreamWaker,
+    waiting: Weak<()>,
 }
 
 impl Pieces {
@@ -154,7 +163,7 @@ impl Pieces {
 
 fn send(view: View, pieces: &Pieces) -> Result<(), snapshot::Error> {
     let begun = Instant::now();
-    let saving = Saving::begin(view)?;
+    let saving = Saving::for_client(view, || pieces.waiting.strong_count() > 0)?;
     let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
     tracing::info!(total_bytes, revision, storage_version, "sending database snapshot to client");
     let file = File {
@@ -240,7 +249,7 @@ mod tests {
         fn new() -> Rig {
             let (out, pieces) = sync_channel(WAITING_PIECES);
             let now = Instant::now();
-            let sending = Sending { pieces, sent: 0, taken: 0, changed: now };
+            let sending = Sending { pieces, _waiting: Arc::default(), sent: 0, taken: 0, changed: now };
             Rig { out, sending, client: StreamEnd::new(1), now }
         }
 
@@ -258,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_client_is_served_for_as_long_as_it_takes_anything() {
+    fn s28_a_slow_client_is_served_for_as_long_as_it_takes_anything() {
         let mut rig = Rig::new();
         for _ in 0..10 {
             rig.make();
@@ -271,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_takes_nothing_is_given_up_after_a_minute() {
+    fn s28_a_client_that_takes_nothing_is_given_up_after_a_minute() {
         let mut rig = Rig::new();
         rig.make();
         rig.make();

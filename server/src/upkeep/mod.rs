@@ -28,7 +28,7 @@ mod hooked;
 mod keeper;
 mod long_views;
 mod pressure;
-mod priority;
+pub(crate) mod priority;
 mod scrub;
 mod scrub_plan;
 mod watchdog;

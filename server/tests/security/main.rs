@@ -2,7 +2,7 @@
 //!
 //! Tests have the number of what they are about in their names: 06 paths, 10 and 12 TLS on every listener, 14 clients that
 //! say nothing, 15 floods of HTTP/2, 16 limits, 22 secrets, 23 what the log says of refusals, 24 modes of files, 25 and 26
-//! pages, 31 a member without privileges. Each one starts the members that it talks to, on free ports of loopback.
+//! pages, 28 snapshots, 31 a member without privileges. Each one starts the members that it talks to, on free ports of loopback.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where something is not as expected")]
 
@@ -18,3 +18,4 @@ mod process;
 mod rotation;
 mod secrets;
 mod silent;
+mod snapshots;
