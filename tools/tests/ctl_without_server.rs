@@ -228,6 +228,15 @@ fn with_nobody_to_answer_it_gives_up_in_time() {
 
 /// etcdctl passes over them: it stores half a value, and answers for an endpoint that nobody asked about.
 #[test]
+fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let dir = dir.path().display();
+    let line = format!("snapshot save {dir}/db --endpoints unix://{dir}/nobody --dial-timeout 5100ms");
+    let (_, err, code) = texts(&run(&line, &[], ""));
+    assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s\n", 5));
+}
+
+#[test]
 fn words_too_many_are_refused() {
     for line in [
         "put a hello world",

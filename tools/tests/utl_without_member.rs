@@ -117,7 +117,7 @@ fn a_database_by_itself_is_shown_and_checked() {
 }
 
 #[test]
-fn a_snapshot_becomes_a_whole_member_or_nothing() {
+fn s27_a_snapshot_becomes_a_whole_member_or_nothing() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut store = two_hundred_keys(&dir.path().join("db"));
     store.publish();
@@ -164,4 +164,67 @@ fn a_snapshot_becomes_a_whole_member_or_nothing() {
     let (out, _, _) = run(&[Path::new("hashkv"), &file]);
     let expected = store.reader().view().hash_kv(0).expect("a sound store").hash;
     assert_eq!(out, format!("{expected}, 201, -1\n"));
+}
+
+/// Writes the file `saved`, without a hash.
+fn save_in(dir: &Path, mut store: engine::Store) {
+    store.publish();
+    let saving = snapshot::Saving::begin(store.reader().view()).expect("a sound store");
+    fs::write(dir.join("saved"), saving.write(Vec::new()).expect("memory takes it")).expect("a file");
+}
+
+/// Runs a line in a folder where no file gets more than so many blocks of 512 bytes; stderr if it fails.
+fn limited(dir: &Path, blocks: &str, line: &str) -> Result<(), String> {
+    let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" {line}");
+    let output =
+        Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_gravenutl")]).current_dir(dir).output();
+    let output = output.expect("a shell");
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+#[test]
+fn s27_a_disk_that_fills_up_midway_is_left_as_it_was() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut store = two_hundred_keys(&dir.path().join("db"));
+    // More than is written at once.
+    let mut write = store.begin();
+    for key in 0..20 {
+        write.put(&[key], &vec![key; 1 << 20], 0).expect("memory takes it");
+    }
+    write.finish().expect("memory takes it");
+    save_in(dir.path(), store);
+    let entries = || fs::read_dir(dir.path()).expect("a folder").count();
+    for line in [
+        "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
+        "export --data-dir a --wal-dir log --to b",
+        "import --from b --data-dir c",
+    ] {
+        let before = entries();
+        for blocks in ["0", "100", "10000", "38000"] {
+            let said = limited(dir.path(), blocks, line).expect_err("there is no room");
+            assert!(said.starts_with("Error: ") && said.contains("too large"), "{line}, {blocks}: {said}");
+            assert_eq!(entries(), before, "{line}, {blocks}: something is left");
+        }
+        assert_eq!(limited(dir.path(), "unlimited", line), Ok(()));
+    }
+    assert_eq!(limited(dir.path(), "0", "check c"), Ok(()));
+}
+
+#[test]
+fn s27_a_name_is_no_path() {
+    let (_, err, code) = words("snapshot restore saved --name ../m");
+    assert!(code == 128 && err.contains("leads out of this directory"), "{err}");
+}
+
+#[test]
+fn one_of_three_is_exported_only_by_force() {
+    let dir = tempfile::tempdir().expect("a folder");
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let run = |line: &str| limited(dir.path(), "unlimited", line);
+    let cluster = "default=http://localhost:2380,b=http://localhost:2,c=http://localhost:3";
+    assert_eq!(run(&format!("snapshot restore saved --skip-hash-check --initial-cluster {cluster}")), Ok(()));
+    let said = run("export --data-dir default.graven --to e").expect_err("there are others");
+    assert!(said.contains("b (") && said.contains("--force-new-cluster"), "{said}");
+    assert_eq!(run("export --data-dir default.graven --to e --force-new-cluster"), Ok(()));
+    assert_eq!(run("import --from e --data-dir alone"), Ok(()));
 }

@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use crate::Error;
 use crate::log::{Cut, Identity, Log};
 use crate::members::{Member, Members};
+use crate::request::{Asked, MEMBERSHIP, asked};
 use crate::snapshot::{Found, snapshots};
 
 /// A stopped member's directory. As long as this value lives no etcd starts on it; nothing in it is changed.
@@ -137,19 +138,43 @@ impl Directory {
             self.log.changes.range(after(agreed)).for_each(|(_, change)| members.apply(change));
             last = self.log.last;
         }
-        let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
-        if cluster == Cluster::AsIs && !members.is_only(id) {
-            let others = members.known.values().filter(|other| other.id != id);
-            let names = others.map(|other| match other.name.as_str() {
-                "" => format!("{:x}", other.id),
-                name => format!("{name} ({:x})", other.id),
-            });
-            return Err(Error::Others(names.collect::<Vec<_>>().join(", ")));
-        }
-        let member = Member { is_learner: false, ..member.clone() };
+        let member = alone(id, &members, cluster)?;
         let requests = self.log.requests(self.applied, last)?.collect::<Result<_, _>>()?;
         Ok(State { member, requests })
     }
+}
+
+/// The member `id` as it goes on alone, from the members that a database has and the `raftpb.ConfChange`s that the log at
+/// `log` has after that.
+pub fn sole_member<'l>(
+    id: u64,
+    stored: impl Iterator<Item = Member>,
+    changes: impl Iterator<Item = &'l Bytes>,
+    cluster: Cluster,
+    log: &Path,
+) -> Result<Member, Error> {
+    let mut members = Members::default();
+    members.known.extend(stored.map(|member| (member.id, member)));
+    for change in changes {
+        let strange = |reason| Error::foreign(log, format!("a change of the members {reason}"));
+        if let Asked::Members(change) = asked(MEMBERSHIP, change).map_err(strange)? {
+            members.apply(&change);
+        }
+    }
+    alone(id, &members, cluster)
+}
+
+fn alone(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> {
+    let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
+    if cluster == Cluster::AsIs && !members.is_only(id) {
+        let others = members.known.values().filter(|other| other.id != id);
+        let names = others.map(|other| match other.name.as_str() {
+            "" => format!("{:x}", other.id),
+            name => format!("{name} ({:x})", other.id),
+        });
+        return Err(Error::Others(names.collect::<Vec<_>>().join(", ")));
+    }
+    Ok(Member { is_learner: false, ..member.clone() })
 }
 
 /// bbolt locks the file for as long as a member has it open.

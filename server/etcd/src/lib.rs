@@ -23,10 +23,10 @@ mod v2_store;
 mod wire;
 mod write;
 
-pub use directory::{Cluster, Directory, State};
+pub use directory::{Cluster, Directory, State, sole_member};
 pub use error::Error;
 pub use log::{Cut, Identity};
 pub use members::Member;
-pub use request::{added_member, portable};
+pub use request::portable;
 pub use snapshot::Position;
 pub use write::{Beginning, NewLog};

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
-use crate::members::{Change, Member, attributes_in};
+use crate::members::{Change, attributes_in};
 use crate::wire::{AttributesSet, ConfChange, V2Request};
 
 /// Types of entries.
@@ -40,14 +40,6 @@ const NOTHING: [u32; 11] = [3, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 130
 pub fn portable(request: Bytes) -> Result<Bytes, String> {
     let asked = asked(NORMAL, &request)?;
     Ok(if asked == Asked::State { request } else { Bytes::new() })
-}
-
-/// The member that a `raftpb.ConfChange` adds, if it does that.
-pub fn added_member(change: &Bytes) -> Option<Member> {
-    match asked(MEMBERSHIP, change) {
-        Ok(Asked::Members(Change::Add(member))) => Some(member),
-        _ => None,
-    }
 }
 
 /// The error says what is strange about the entry.

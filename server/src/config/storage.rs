@@ -51,7 +51,7 @@ impl Storage {
     ) -> Result<Storage, ConfigError> {
         let data_dir = match flags.text("data-dir") {
             "" => {
-                let dir = format!("{name}.graven");
+                let dir = crate::version::default_data_dir(name);
                 notices.push(format!("'data-dir' was empty; using default: {dir}"));
                 PathBuf::from(dir)
             }

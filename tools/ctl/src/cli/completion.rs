@@ -1,8 +1,8 @@
 //! `completion`, which both programs have.
 
 use super::definition::definition;
-use super::exit::{Code, Exit};
-use super::help::usage;
+use super::exit::Exit;
+use super::misused;
 use super::output::write_out;
 use super::tree::{Action, Command, Group, Invocation};
 use clap_complete::Shell;
@@ -57,10 +57,7 @@ PowerShell:
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let refused = |why: String| {
-        let text = format!("Error: {why}\n{}\n", usage(invocation.path));
-        Err(Exit { code: Code::Error, text })
-    };
+    let refused = |why: String| Err(misused(invocation.path, &why));
     let shell = match invocation.args.as_slice() {
         [shell] => match shell.as_slice() {
             b"bash" => Shell::Bash,

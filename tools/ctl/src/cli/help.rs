@@ -1,12 +1,42 @@
 //! Help and usage texts in cobra's layout.
 
+use super::exit::Exit;
 use super::flags::{Flag, Kind};
-use super::tree::{Action, Command, Group, Path};
+use super::output::{write_err, write_out};
+use super::tree::{Action, Command, Group, Invocation, Path};
 use std::fmt::Write;
 use text::format_duration;
 
+/// The command `help`.
+pub(crate) const HELP: Command = Command {
+    usage: "help [command]",
+    short: "Help about any command",
+    long: "Help provides help for any command in the application.
+Simply type {ctl} help [path to command] for full details.",
+    group: Some(Group::Utility),
+    action: Action::Run(help_of),
+    ..Command::EMPTY
+};
+
+fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
+    let root = invocation.path.commands[0];
+    let (path, rest) = Path::find(invocation.path.program, root, &invocation.args);
+    if path.commands.len() == 1 && !rest.is_empty() || path.command().is_missing() {
+        let topic: Vec<_> = invocation.args.iter().map(|word| String::from_utf8_lossy(word)).collect();
+        let topic = topic.join("` `");
+        let root = Path { program: path.program, commands: vec![root] };
+        write_err(&format!("Unknown help topic [`{topic}`]\n{}", usage(&root)));
+        return Ok(());
+    }
+    write_out(help(&path).as_bytes());
+    Ok(())
+}
+
 /// What `--help` prints.
 pub(crate) fn help(path: &Path) -> String {
+    if path.program.is_etcdutl() {
+        return usage(path);
+    }
     let command = path.command();
     let about = if command.long.is_empty() { command.short } else { command.long };
     let about = path.corrected(about.replace("{ctl}", path.program.name));
@@ -47,8 +77,8 @@ pub(crate) fn usage(path: &Path) -> String {
         overview(&mut out, path);
     }
     let is_root = path.commands.len() == 1;
-    if !is_root {
-        let help = format!("help for {}", command.name());
+    if !is_root || !lists_options(path) {
+        let help = format!("help for {}", if is_root { path.program.name } else { command.name() });
         let own: Vec<_> = path.own().collect();
         line(&mut out, format_args!("\nFlags:\n{}", flag_table(&own, Some(&help)).trim_end()));
         let first = usize::from(lists_options(path));

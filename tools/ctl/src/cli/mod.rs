@@ -34,6 +34,7 @@ pub(crate) fn main(
         true => Program { name: etcds_name, manner: Manner::Etcds },
         false => Program { name, manner: Manner::Own },
     };
+    let root = root.etcds.filter(|_| is_etcds).unwrap_or(root);
     let code = match run(program, root, &args) {
         Ok(()) => Code::Success,
         Err(exit) => {
@@ -56,7 +57,7 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     if path.commands.len() == 1
         && let Some(&unknown) = path.words(&rest).first()
     {
-        return Err(unknown_command(program.name, root, &String::from_utf8_lossy(&rest[unknown])));
+        return Err(unknown_command(program, root, &String::from_utf8_lossy(&rest[unknown])));
     }
     if command.is_missing() {
         return Err(Exit::new(Code::Error, format!("\"{}\" is not available yet", path.names())));
@@ -68,10 +69,7 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
             write_out(help::help(&path).as_bytes());
             return Ok(());
         }
-        Err(FlagError::Bad(why)) => {
-            let text = format!("Error: {why}\n{}\n", help::usage(&path));
-            return Err(Exit { code: command.misused, text });
-        }
+        Err(FlagError::Bad(why)) => return Err(misused(&path, &why)),
     };
     if command.arguments == Arguments::Refused
         && program.manner == Manner::Own
@@ -89,12 +87,29 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     }
 }
 
-fn unknown_command(program: &str, root: &'static Command, name: &str) -> Exit {
-    let mut text = format!("Error: unknown command {} for {program:?}\n", text::quote(name.as_bytes()));
+/// What cobra says of a command line that it refuses.
+pub(crate) fn misused(path: &Path, why: &str) -> Exit {
+    refusal(path.program, path.command(), why, &help::usage(path))
+}
+
+fn unknown_command(program: Program, root: &'static Command, name: &str) -> Exit {
+    let mut why = format!("unknown command {} for {:?}", text::quote(name.as_bytes()), program.name);
     let near = tree::suggestions(root, name);
     if !near.is_empty() {
-        text += &format!("\nDid you mean this?\n\t{}\n\n", near.join("\n\t"));
+        why += &format!("\n\nDid you mean this?\n\t{}\n", near.join("\n\t"));
     }
-    text += &format!("Run '{program} --help' for usage.\n");
-    Exit { code: root.misused, text }
+    refusal(program, root, &why, &format!("Run '{} --help' for usage.", program.name))
+}
+
+fn refusal(program: Program, command: &Command, why: &str, advice: &str) -> Exit {
+    let text = format!("Error: {why}\n{advice}\n");
+    match program.is_etcdutl() {
+        true => Exit { code: Code::Error, text: format!("{text}Error: {why}\n") },
+        false => Exit { code: command.misused, text },
+    }
+}
+
+/// What the system has refused, as Go words it.
+pub(crate) fn os_error(error: &std::io::Error) -> String {
+    error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
 }

@@ -49,6 +49,13 @@ pub(crate) struct Program {
     pub(crate) manner: Manner,
 }
 
+impl Program {
+    /// Its help is the usage alone, and it says twice why it refuses a command line.
+    pub(crate) fn is_etcdutl(self) -> bool {
+        self.name == "etcdutl"
+    }
+}
+
 /// What a command does with arguments that are no flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arguments {
@@ -78,6 +85,8 @@ pub(crate) struct Command {
     pub(crate) action: Action,
     /// How the program ends when the flags make no sense.
     pub(crate) misused: Code,
+    /// Of a program: what stands in its place when it is called as etcd's, if that has fewer commands.
+    pub(crate) etcds: Option<&'static Command>,
     /// Of a program: mistakes in the help of etcd's, and what stands there instead under the program's own name.
     pub(crate) corrections: &'static [(&'static str, &'static str)],
 }
@@ -97,6 +106,7 @@ impl Command {
         is_usage_complete: false,
         action: Action::Missing,
         misused: Code::Error,
+        etcds: None,
         corrections: &[],
     };
 

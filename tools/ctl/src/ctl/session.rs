@@ -18,13 +18,21 @@ use tonic::{Request, Response, Status};
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
+    pub(crate) dial_timeout: Duration,
     command_timeout: Duration,
     runtime: tokio::runtime::Runtime,
 }
 
 impl Session {
-    /// Lets the environment complete the flags, then checks them. Connects to nobody.
+    /// Logs in, if there is a user.
     pub(crate) fn open(invocation: &mut Invocation<'_>) -> Result<Session, Exit> {
+        let session = Session::unauthenticated(invocation)?;
+        session.run(session.client.authenticate(session.deadline()))?;
+        Ok(session)
+    }
+
+    /// Lets the environment complete the flags, then checks them. Connects to nobody.
+    pub(crate) fn unauthenticated(invocation: &mut Invocation<'_>) -> Result<Session, Exit> {
         let inherited: Vec<&'static Flag> = invocation.path.inherited().collect();
         let manner = invocation.manner();
         let flags = &mut invocation.flags;
@@ -45,16 +53,15 @@ impl Session {
             settings.endpoints = discovered;
         }
         let format = Format::parse(flags.text("write-out"))?;
-        let session = Session {
+        Ok(Session {
+            dial_timeout: settings.dial_timeout,
             client: Client::new(settings)?,
             style: Style { hex: flags.bool("hex"), manner, ..Style::of(format) },
             command_timeout: Duration::from_nanos(
                 u64::try_from(flags.duration("command-timeout")).unwrap_or(0),
             ),
             runtime,
-        };
-        session.run(session.client.authenticate(session.deadline()))?;
-        Ok(session)
+        })
     }
 
     /// For commands that `--command-timeout` limits.

@@ -6,12 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use files::{MARKER, MarkerError, WAL_LOCK};
-use rustix::fs::{FlockOperation, flock};
 
 use super::finding::{Finding, Severity, remedy};
-
-/// Several may look at the same time.
-const SHARED: FlockOperation = FlockOperation::NonBlockingLockShared;
+use super::lock::{EXCLUSIVE, Patience, SHARED};
+use crate::cli::os_error;
 
 /// A data directory that no member runs on, and that none can begin to run on while this value lives.
 #[derive(Debug)]
@@ -39,7 +37,7 @@ impl DataDir {
         let marker = path.join(MARKER);
         match regular(&marker) {
             Ok(file) => {
-                lock(path, &file, &marker, SHARED)?;
+                Patience::NONE.lock(path, &file, &marker, SHARED)?;
                 findings.extend(read_marker(&file, &marker));
                 dir._locks.push(file);
             }
@@ -52,7 +50,7 @@ impl DataDir {
         if let Some(wal) = wal_dir
             && let Ok(file) = regular(&wal.join(WAL_LOCK))
         {
-            lock(wal, &file, &wal.join(WAL_LOCK), SHARED)?;
+            Patience::NONE.lock(wal, &file, &wal.join(WAL_LOCK), SHARED)?;
             dir._locks.push(file);
         }
         Ok(dir)
@@ -67,10 +65,17 @@ pub(crate) struct OwnDataDir {
 }
 
 impl OwnDataDir {
-    pub(crate) fn open(path: &Path) -> Result<OwnDataDir, String> {
+    pub(crate) fn open(path: &Path, patience: Patience) -> Result<OwnDataDir, String> {
+        if path.join("member/snap/db").exists() {
+            return Err(format!(
+                "{} is etcd's: `gravenutl import` makes one of Graven's from it",
+                path.display()
+            ));
+        }
+        opened("stat", &files::database(path))?;
         let marker = path.join(MARKER);
         let file = regular(&marker).map_err(|error| said(&marker, &error))?;
-        lock(path, &file, &marker, FlockOperation::NonBlockingLockExclusive)?;
+        patience.lock(path, &file, &marker, EXCLUSIVE)?;
         files::check_marker(&file).map_err(|error| format!("{}: {error}", marker.display()))?;
         Ok(OwnDataDir { database: files::database(path), _lock: file })
     }
@@ -82,6 +87,11 @@ pub(crate) fn regular(path: &Path) -> io::Result<File> {
         true => File::open(path),
         false => Err(io::Error::other("it is not a regular file")),
     }
+}
+
+/// The same with etcdutl's words, which finds out by `call` that a file is not there.
+pub(crate) fn opened(call: &str, path: &Path) -> Result<File, String> {
+    regular(path).map_err(|error| format!("{call} {}: {}", path.display(), os_error(&error)))
 }
 
 pub(crate) fn said(path: &Path, error: &io::Error) -> String {
@@ -113,34 +123,4 @@ fn read_marker(file: &File, path: &Path) -> Option<Finding> {
         MarkerError::Damaged(reason) => Finding::new(Severity::Damage, path, reason, remedy::MARKER),
         newer @ MarkerError::Newer(_) => Finding::new(Severity::Unknown, path, newer, remedy::NEWER),
     })
-}
-
-/// None beside a member.
-fn lock(dir: &Path, file: &File, path: &Path, operation: FlockOperation) -> Result<(), String> {
-    match flock(file, operation) {
-        Ok(()) => Ok(()),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(format!(
-            "{} is in use by {}: it holds the lock on {}; stop the member first",
-            dir.display(),
-            holder(file).unwrap_or_else(|| "another process".to_owned()),
-            path.display()
-        )),
-        Err(error) => Err(said(path, &error.into())),
-    }
-}
-
-/// Who holds the lock, where the system tells: `process 123 (graven)`.
-fn holder(file: &File) -> Option<String> {
-    let inode = file.metadata().ok()?.ino().to_string();
-    let locks = fs::read_to_string("/proc/locks").ok()?;
-    for line in locks.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let Some(flock) = words.iter().position(|word| *word == "FLOCK") else { continue };
-        let (Some(pid), Some(place)) = (words.get(flock + 3), words.get(flock + 4)) else { continue };
-        if place.rsplit(':').next() == Some(inode.as_str()) {
-            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            return Some(format!("process {pid} ({})", name.trim_end()));
-        }
-    }
-    None
 }

@@ -12,6 +12,7 @@ use etcd::{Cluster, Directory, State};
 use replication::{Identity, InitialMember};
 use snapshot::{Beginning, Compacted, NewMember};
 
+use super::passwords;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
@@ -45,12 +46,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let (from, data_dir) = (needed("from")?, needed("data-dir")?);
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(failed)?;
-    let State { member, requests } = directory.state(cluster).map_err(|error| match error {
-        etcd::Error::Others(_) => failed(format_args!(
-            "{error}. Remove them first, or take this one out of the cluster with --force-new-cluster"
-        )),
-        error => failed(error),
-    })?;
+    let State { member, requests } = directory.state(cluster).map_err(advised).map_err(failed)?;
     if let Some(cut) = directory.cut() {
         write_err(&format!(
             "{}: the write at byte {} was cut short, and nobody was told that it was done: it is left out\n",
@@ -58,6 +54,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
             cut.offset
         ));
     }
+    let requests: Vec<_> =
+        requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(failed)?;
     let later = requests.len();
     let etcd::Identity { cluster_id, member_id } = directory.identity();
     let beginning =
@@ -79,6 +77,18 @@ fn make(database: &Path, data_dir: &Path, wal_dir: Option<&Path>, beginning: Beg
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(failed)?;
     snapshot::take(&source, new.store(), Compacted::AsSaved).map_err(|error| named(&error))?;
     new.complete(beginning).map_err(failed)
+}
+
+/// Why a member can't go on alone, and what to do about it.
+pub(super) fn advised(error: etcd::Error) -> String {
+    match error {
+        etcd::Error::Others(_) => {
+            format!(
+                "{error}. Remove them first, or take this one out of the cluster with --force-new-cluster"
+            )
+        }
+        error => error.to_string(),
+    }
 }
 
 fn initial(member: etcd::Member) -> InitialMember {

@@ -13,6 +13,8 @@ mod examine;
 mod export;
 mod finding;
 mod import;
+mod lock;
+mod passwords;
 mod print;
 mod report;
 mod snapshot;
@@ -22,7 +24,7 @@ use std::process::ExitCode;
 
 /// Runs one command line; the first of `args` is the program.
 ///
-/// Called as `etcdutl`, the program calls itself so.
+/// Called as `etcdutl`, the program calls itself so, and has etcdutl's commands, texts and faults.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     crate::cli::main(args, "gravenutl", "etcdutl", &commands::ROOT)
 }

@@ -19,8 +19,7 @@ pub(super) fn not_started(name: &[u8], error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::NotFound && !name.contains(&b'/') {
         return format!("exec: {}: executable file not found in $PATH", quote(name));
     }
-    let why = error.to_string();
-    let why = why.split(" (os error").next().unwrap_or_default().to_lowercase();
+    let why = crate::cli::os_error(error);
     format!("fork/exec {}: {why}", String::from_utf8_lossy(name))
 }
 

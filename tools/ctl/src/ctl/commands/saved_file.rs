@@ -1,5 +1,6 @@
 //! The file of `snapshot save`: under another name until all of it has come and is what was sent.
 
+use crate::cli::os_error;
 use sha2::{Digest as _, Sha256};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -27,8 +28,12 @@ impl SavedFile {
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
         let part = PathBuf::from(part);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
-        let file = file.map_err(|error| format!("could not open {} ({error})", part.display()))?;
+        // What has that name may be a link to another file, or open to others.
+        let _ = fs::remove_file(&part);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
+        let name = part.display();
+        let file =
+            file.map_err(|error| format!("could not open {name} (open {name}: {})", os_error(&error)))?;
         Ok(SavedFile {
             path: path.to_owned(),
             part,
@@ -66,7 +71,9 @@ impl SavedFile {
                 return Err(format!("more bytes came than the {total} that were announced"));
             }
         }
-        self.file.write_all(blob).map_err(|error| format!("could not write snapshot: {error}"))
+        self.file.write_all(blob).map_err(|error| {
+            format!("could not write snapshot: write {}: {}", self.part.display(), os_error(&error))
+        })
     }
 
     /// Compares what came with its hash, makes it durable and gives it its name.
@@ -80,8 +87,11 @@ impl SavedFile {
         }
         self.file.sync_all().map_err(|error| format!("could not fsync snapshot: {error}"))?;
         let (part, path) = (self.part.display(), self.path.display());
-        fs::rename(&self.part, &self.path)
-            .map_err(|error| format!("could not rename {part} to {path} ({error})"))?;
+        fs::rename(&self.part, &self.path).map_err(|error| {
+            // Go looks for a directory before it asks the system.
+            let why = if self.path.is_dir() { "file exists".to_owned() } else { os_error(&error) };
+            format!("could not rename {part} to {path} (rename {part} {path}: {why})")
+        })?;
         self.is_complete = true;
         // The name has to be durable too.
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -110,6 +120,16 @@ mod tests {
         let mut file = SavedFile::create(path)?;
         messages.iter().try_for_each(|(blob, remaining)| file.take(blob, *remaining))?;
         file.complete()
+    }
+
+    #[test]
+    fn s27_a_link_in_place_of_the_part_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let letter = dir.path().join("letter");
+        fs::write(&letter, "dear diary").unwrap();
+        std::os::unix::fs::symlink(&letter, dir.path().join("db.part")).unwrap();
+        save(&dir.path().join("db"), &[(b"data", 0), (&Sha256::digest(b"data"), 0)]).unwrap();
+        assert_eq!(fs::read(&letter).unwrap(), b"dear diary");
     }
 
     #[test]

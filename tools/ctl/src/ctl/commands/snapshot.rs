@@ -54,7 +54,8 @@ const EXAMPLES: &str = "  # Save snapshot to a given file
   # Save snapshot with desirable time format
   {ctl} snapshot save /mnt/backup/etcd/backup_$(date +%Y%m%d_%H%M%S).db";
 
-/// How long it may take to reach the endpoint. The snapshot itself has no limit but `--command-timeout`, if that is given.
+/// How long it may take to reach the endpoint, unless `--dial-timeout` is longer. The snapshot itself has no limit but
+/// `--command-timeout`, if that is given.
 const CONNECTING: Duration = Duration::from_secs(5);
 /// Between two looks of the progress bar.
 const REDRAWN: Duration = Duration::from_millis(200);
@@ -69,7 +70,7 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     if invocation.manner() == Manner::Own && path.is_dir() {
         return Err(Exit::bad_args(format!("{} is a directory: name a file in it", path.display())));
     }
-    let session = Session::open(&mut invocation)?;
+    let session = Session::unauthenticated(&mut invocation)?;
     let interrupted = |why: &dyn std::fmt::Display| Exit::new(Code::Interrupted, why);
     let endpoints = session.client.endpoints();
     if endpoints.len() != 1 {
@@ -78,11 +79,18 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             endpoints.join(" ")
         )));
     }
+    let by = session.deadline().max(Instant::now().checked_add(session.dial_timeout));
+    session.run(session.client.authenticate(by)).map_err(|exit| Exit { code: Code::Interrupted, ..exit })?;
     let limit = invocation.flags.is_changed("command-timeout").then(|| session.deadline()).flatten();
+    let connecting = match invocation.manner() {
+        Manner::Own => CONNECTING.max(session.dial_timeout),
+        // etcdctl waits for ever.
+        Manner::Etcds => Duration::MAX,
+    };
     let saved = session.run(async {
         let work = async {
             tokio::select! {
-                saved = receive(&session, &path) => saved,
+                saved = receive(&session, &path, connecting) => saved,
                 name = stopped() => Err(format!("stopped by {name}")),
             }
         };
@@ -115,9 +123,9 @@ async fn stopped() -> &'static str {
 }
 
 /// Returns the version of the server's storage.
-async fn receive(session: &Session, path: &Path) -> Result<String, String> {
+async fn receive(session: &Session, path: &Path, connecting: Duration) -> Result<String, String> {
     let mut file = SavedFile::create(path)?;
-    let mut snapshot = open(session).await?;
+    let mut snapshot = open(session, connecting).await?;
     let mut progress = Progress::begin();
     let mut version = String::new();
     while let Some(message) = snapshot.message().await.map_err(|status| Failure::from(status).to_string())? {
@@ -130,9 +138,9 @@ async fn receive(session: &Session, path: &Path) -> Result<String, String> {
     Ok(version)
 }
 
-async fn open(session: &Session) -> Result<Streaming<pb::SnapshotResponse>, String> {
-    let connected = tokio::time::timeout(CONNECTING, session.client.connected()).await;
-    let (_, channel) = connected.map_err(|_| format!("no connection within {CONNECTING:?}"))?;
+async fn open(session: &Session, connecting: Duration) -> Result<Streaming<pb::SnapshotResponse>, String> {
+    let connected = tokio::time::timeout(connecting, session.client.connected()).await;
+    let (_, channel) = connected.map_err(|_| format!("no connection within {connecting:?}"))?;
     let mut client = MaintenanceClient::new(channel).max_decoding_message_size(session.client.limits().1);
     let response = client.snapshot(session.client.request(pb::SnapshotRequest {}, None)).await;
     response.map(tonic::Response::into_inner).map_err(|status| Failure::from(status).to_string())

@@ -10,14 +10,15 @@ use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::{OwnDataDir, said};
+use crate::utl::lock::Patience;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
-    short: "Defragments the storage of a stopped member",
+    short: "Defragments the storage of the etcd",
     flags: &[Flag::new(
         "data-dir",
         Kind::Text(""),
-        "Required. Defragments a data directory that no member runs on.",
+        "Required. Defragments a data directory not in use by etcd.",
     )],
     action: Action::Run(run),
     ..Command::EMPTY
@@ -29,14 +30,14 @@ const SLICE_PAGES: usize = 4096;
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
-    defragment(Path::new(data_dir)).map_err(|error| {
+    defragment(Path::new(data_dir), Patience::of(&invocation)).map_err(|error| {
         Exit::new(Code::Error, format!("Failed to defragment etcd data[{data_dir}] ({error})"))
     })
 }
 
 /// Every state that is written on the way is a whole one: the program may be ended at any time.
-fn defragment(data_dir: &Path) -> Result<(), String> {
-    let dir = OwnDataDir::open(data_dir)?;
+fn defragment(data_dir: &Path, patience: Patience) -> Result<(), String> {
+    let dir = OwnDataDir::open(data_dir, patience)?;
     let file = OsFile::open(&dir.database).map_err(|error| said(&dir.database, &error))?;
     let shorter = || {
         let mut store = Store::open(Arc::new(file), Options::default())?;

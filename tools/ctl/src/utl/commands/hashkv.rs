@@ -6,19 +6,22 @@ use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
 use bolt::{Entry, Reader};
+use engine::{Options, OsFile, Store};
 use prost::Message as _;
 use serde::Serialize;
 
-use super::misused;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
+use crate::cli::misused;
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
-use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{regular, said};
+use crate::cli::tree::{Action, Command, Invocation, Manner};
+use crate::utl::data_dir::{OwnDataDir, opened, said};
+use crate::utl::lock::{Patience, SHARED};
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",
@@ -43,11 +46,24 @@ struct HashKv {
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let [path] = invocation.args.as_slice() else {
         let count = invocation.args.len();
-        return Err(misused(&invocation, &format!("accepts 1 arg(s), received {count}")));
+        return Err(misused(invocation.path, &format!("accepts 1 arg(s), received {count}")));
     };
     let print = printer(invocation.flags.text("write-out"))?;
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    let hash = hash(&path, invocation.flags.int("rev")).map_err(|error| Exit::new(Code::Error, error))?;
+    let (at, patience) = (invocation.flags.int("rev"), Patience::of(&invocation));
+    let hash = match path
+        .ancestors()
+        .nth(2)
+        .filter(|dir| files::database(dir) == path && dir.join(files::MARKER).exists())
+    {
+        Some(data_dir) => hash_of_member(data_dir, at, patience),
+        None => hash(&path, at, patience),
+    };
+    let mut hash = hash.map_err(|error| Exit::new(Code::Error, error))?;
+    if at < 0 && invocation.manner() == Manner::Etcds {
+        // etcdutl hashes what there is up to such a revision: nothing.
+        (hash.hash, hash.hash_revision) = (crc32c::crc32c(b"key"), at);
+    }
     write_out(print(&hash).as_bytes());
     Ok(())
 }
@@ -72,23 +88,39 @@ fn cells(hash: &HashKv) -> Vec<String> {
     vec![hash.hash.to_string(), hash.hash_revision.to_string(), hash.compact_revision.to_string()]
 }
 
+/// Of the last checkpoint in a database of Graven's.
+fn hash_of_member(data_dir: &Path, at: i64, patience: Patience) -> Result<HashKv, String> {
+    let dir = OwnDataDir::open(data_dir, patience)?;
+    let file = OsFile::open_read_only(&dir.database).map_err(|error| said(&dir.database, &error))?;
+    let store = Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())?;
+    let compact_revision = store.compact_revision();
+    let hash_revision = readable(at, compact_revision, store.revision())?;
+    let hash = store.reader().view().hash_kv(hash_revision).map_err(|error| error.to_string())?.hash;
+    Ok(HashKv { hash, hash_revision, compact_revision })
+}
+
+/// The revision that `--rev` means.
+fn readable(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
+    match at {
+        ..=0 => Ok(newest),
+        _ if at > newest => Err("mvcc: required revision is a future revision".to_owned()),
+        _ if at < oldest => Err("mvcc: required revision has been compacted".to_owned()),
+        _ => Ok(at),
+    }
+}
+
 /// Of the history up to a revision; 0: all of it. What compaction is going to drop does not count, whether or not it is
 /// still there: for that a first walk finds out which records are their keys' newest.
-fn hash(path: &Path, at: i64) -> Result<HashKv, String> {
-    let file = regular(path).map_err(|error| said(path, &error))?;
+fn hash(path: &Path, at: i64, patience: Patience) -> Result<HashKv, String> {
+    let file = opened("stat", path)?;
+    patience.lock(path, &file, path, SHARED)?;
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let reader = Reader::open(file).map_err(|error| failed(&error))?;
     let compact_revision = compacted(&reader).map_err(|error| failed(&error))?;
     let mut newest = Newest { revision: compact_revision.max(1), ..Newest::default() };
     each_record(&reader, |revision, value| newest.note(revision, value, at))
         .map_err(|error| failed(&error))?;
-    let hash_revision = if at <= 0 { newest.revision } else { at };
-    if hash_revision > newest.revision {
-        return Err("mvcc: required revision is a future revision".to_owned());
-    }
-    if hash_revision < compact_revision {
-        return Err("mvcc: required revision has been compacted".to_owned());
-    }
+    let hash_revision = readable(at, compact_revision, newest.revision)?;
     let any_alive = newest.of_keys.values().any(|newest| !newest.is_tombstone);
     let mut hash = crc32c::crc32c(b"key");
     let add = |revision: Stored<'_>, value: &[u8]| {

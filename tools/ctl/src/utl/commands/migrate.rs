@@ -8,18 +8,24 @@ use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::OwnDataDir;
+use crate::utl::lock::Patience;
+
+pub(super) const ETCDS_SHORT: &str =
+    "Migrates schema of etcd data dir files to make them compatible with different etcd version";
+pub(super) const ETCDS_FORCE: &str =
+    "Ignore migration failure and forcefully override storage version. Not recommended.";
 
 pub(super) static MIGRATE: Command = Command {
     usage: "migrate",
-    short: "Tells whether a data directory is of use to a member of another version",
+    short: ETCDS_SHORT,
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "Path to the data directory"),
+        Flag::new("data-dir", Kind::Text(""), "Path to the etcd data dir"),
         Flag::new(
             "target-version",
             Kind::Text(""),
             "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \"X.Y\" for example 3.6.",
         ),
-        Flag::new("force", Kind::Bool(false), "Accepted without effect"),
+        Flag::new("force", Kind::Bool(false), ETCDS_FORCE),
     ],
     action: Action::Run(run),
     ..Command::EMPTY
@@ -32,15 +38,13 @@ const OLDEST: (u64, u64) = (3, 5);
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir", "target-version"])?;
     let target = invocation.flags.text("target-version");
-    let version = parse(target).ok_or_else(|| {
-        let target = text::quote(target.as_bytes());
-        Exit::bad_args(format!("wrong target version format, expected \"X.Y\", got {target}"))
-    })?;
+    let version = parse(target).map_err(Exit::bad_args)?;
     let failed = |error: String| Exit::new(Code::Error, error);
     if version < OLDEST {
         return Err(Exit::bad_args(format!("target version \"{target}\" not supported. Minimal \"3.5\"")));
     }
-    OwnDataDir::open(Path::new(invocation.flags.text("data-dir"))).map_err(failed)?;
+    OwnDataDir::open(Path::new(invocation.flags.text("data-dir")), Patience::of(&invocation))
+        .map_err(failed)?;
     if version != OWN {
         return Err(failed(format!(
             "a data directory of Graven's has one form, that of 3.7; for an etcd {target}, `gravenutl export` \
@@ -51,7 +55,18 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-fn parse(version: &str) -> Option<(u64, u64)> {
-    let (major, minor) = version.split_once('.')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
+fn parse(version: &str) -> Result<(u64, u64), String> {
+    let quoted = |text: &str| text::quote(text.as_bytes());
+    let Some((major, minor)) = version.split_once('.').filter(|(_, minor)| !minor.contains('.')) else {
+        return Err(format!("wrong target version format, expected \"X.Y\", got {}", quoted(version)));
+    };
+    let number = |part: &str| {
+        part.parse().map_err(|_| {
+            format!(
+                "failed to parse target version: strconv.ParseInt: parsing {}: invalid syntax",
+                quoted(part)
+            )
+        })
+    };
+    Ok((number(major)?, number(minor)?))
 }

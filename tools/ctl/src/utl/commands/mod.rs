@@ -1,4 +1,4 @@
-//! The commands, one file each. Names that only etcdutl knows are here too, because prefixes are told apart by all names.
+//! The commands, one file each.
 
 mod check;
 mod defrag;
@@ -17,29 +17,16 @@ use super::finding::Verdict;
 use super::import::IMPORT;
 use super::print::Format;
 use super::report::Report;
-use super::snapshot::SNAPSHOT;
-use crate::cli::completion;
+use super::snapshot::{ETCDS_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::help::usage;
-use crate::cli::tree::{Action, Command, Invocation, Manner};
+use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::{completion, help, misused};
 
 /// The program itself.
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
-    inherited: &[
-        Flag::with_short(
-            "write-out",
-            'w',
-            Kind::Text("simple"),
-            "set the output format (json, simple; of a snapshot also fields, table)",
-        ),
-        Flag::new(
-            "timeout",
-            Kind::Duration(10_000_000_000),
-            "accepted without effect: whoever has a file open is not waited for",
-        ),
-    ],
+    inherited: &GLOBAL,
     subcommands: &[
         &check::CHECK,
         &defrag::DEFRAG,
@@ -47,17 +34,66 @@ pub(super) static ROOT: Command = Command {
         &migrate::MIGRATE,
         &COMPLETION,
         &EXPORT,
+        &HELP,
         &IMPORT,
         &inspect::INSPECT,
         &SNAPSHOT,
         &version::VERSION,
     ],
     action: Action::Overview,
+    etcds: Some(&ETCDUTL),
+    corrections: &[
+        ("(fields, json, protobuf, simple, table)", "(json, simple; of a snapshot also fields, table)"),
+        ("the storage of the etcd", "the storage of a stopped member"),
+        ("not in use by etcd.", "that no member runs on."),
+        (migrate::ETCDS_SHORT, "Tells whether a data directory is of use to a member of another version"),
+        (migrate::ETCDS_FORCE, "Accepted without effect"),
+        (ETCDS_MAP_SIZE, "Accepted without effect"),
+        ("the etcd data dir", "the data directory"),
+        ("etcd node snapshots", "snapshots of etcd's and Graven's members"),
+        (
+            "an etcd member snapshot to an etcd directory",
+            "a snapshot of etcd's or Graven's into the data directory of a new member",
+        ),
+        ("version of etcdutl", "version of gravenutl"),
+    ],
     ..Command::EMPTY
 };
 
+/// Without the commands of our own, so that the same prefixes are enough.
+static ETCDUTL: Command = Command {
+    short: "An administrative command line tool for etcd3.",
+    inherited: &GLOBAL,
+    subcommands: &[
+        &defrag::DEFRAG,
+        &SNAPSHOT,
+        &hashkv::HASHKV,
+        &version::VERSION,
+        &COMPLETION,
+        &migrate::MIGRATE,
+        &HELP,
+    ],
+    action: Action::Overview,
+    ..Command::EMPTY
+};
+
+static GLOBAL: [Flag; 2] = [
+    Flag::with_short(
+        "write-out",
+        'w',
+        Kind::Text("simple"),
+        "set the output format (fields, json, protobuf, simple, table)",
+    ),
+    Flag::new(
+        "timeout",
+        Kind::Duration(10_000_000_000),
+        "time to wait to obtain a file lock on db file, 0 to block indefinitely",
+    ),
+];
+
 /// All commands are shown in one list.
 static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
+static HELP: Command = Command { group: None, ..help::HELP };
 
 /// What `check` and `inspect` take.
 static FLAGS: [Flag; 1] = [Flag::new(
@@ -76,16 +112,7 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
     if missing.is_empty() {
         return Ok(());
     }
-    Err(misused(invocation, &format!("required flag(s) {} not set", missing.join(", "))))
-}
-
-/// What cobra says of a command line; etcdutl says it once more below the usage.
-fn misused(invocation: &Invocation<'_>, why: &str) -> Exit {
-    let mut text = format!("Error: {why}\n{}\n", usage(invocation.path));
-    if invocation.manner() == Manner::Etcds {
-        text += &format!("Error: {why}\n");
-    }
-    Exit { code: Code::Error, text }
+    Err(misused(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
 }
 
 /// Looks at the one path that was given.

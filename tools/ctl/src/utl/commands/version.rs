@@ -6,7 +6,7 @@ use crate::cli::tree::{Action, Arguments, Command, Invocation, Manner};
 
 pub(super) static VERSION: Command = Command {
     usage: "version",
-    short: "Prints the version of gravenutl",
+    short: "Prints the version of etcdutl",
     arguments: Arguments::Refused,
     action: Action::Run(run),
     misused: Code::Undecided,

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::graven::MemberRecord;
+use bytes::Bytes;
 use engine::Applied;
-use etcd::{Member, NewLog, Position};
+use etcd::{Cluster, Member, NewLog, Position};
 use replication::{EntryKind, Identity};
 use wal::{Entry, SegmentContent, Walk};
 
@@ -13,8 +14,8 @@ use wal::{Entry, SegmentContent, Walk};
 pub(super) struct Log {
     dir: PathBuf,
     pub(super) identity: Identity,
-    /// What its first entries say, if the database has nothing of them.
-    first: Vec<(Applied, Member)>,
+    /// Its changes of the members that the database does not have.
+    changes: Vec<(Applied, Bytes)>,
 }
 
 const PROPOSAL: u8 = EntryKind::Proposal as u8;
@@ -23,16 +24,15 @@ const MEMBERSHIP: u8 = EntryKind::Membership as u8;
 impl Log {
     /// Reads all of it, and compares it with the place of the database.
     pub(super) fn read(dir: &Path, applied: Applied) -> Result<Log, String> {
-        let mut first = Vec::new();
+        let mut changes: Vec<(Applied, Bytes)> = Vec::new();
         let mut strange = None;
         let walk = walk(dir, &mut |entry| {
-            if entry.index <= applied.index || entry.kind == PROPOSAL {
-                return;
-            }
-            match etcd::added_member(&entry.data) {
-                Some(member) if entry.kind == MEMBERSHIP && applied.index == 0 => {
-                    first.push((Applied { index: entry.index, term: entry.term }, member));
-                }
+            // A later leader's entry takes the place of all from there on.
+            changes.truncate(changes.partition_point(|(at, _)| at.index < entry.index));
+            match entry.kind {
+                _ if entry.index <= applied.index => {}
+                PROPOSAL => {}
+                MEMBERSHIP => changes.push((Applied { index: entry.index, term: entry.term }, entry.data)),
                 _ => _ = strange.get_or_insert(entry.index),
             }
         })?;
@@ -51,27 +51,36 @@ impl Log {
             ));
         }
         let identity = replication::identity_of(&summary.metadata.0).map_err(|error| error.to_string())?;
-        Ok(Log { dir: dir.to_owned(), identity, first })
+        Ok(Log { dir: dir.to_owned(), identity, changes })
     }
 
-    /// Who belongs to the cluster by its first entries, and the place of the last of these.
-    pub(super) fn first_members(&self) -> Result<(Applied, Vec<MemberRecord>), String> {
-        let follow = self.first.iter().zip(1..).all(|((at, _), index)| at.index == index);
-        match self.first.last() {
-            Some((at, _)) if follow => {
-                Ok((*at, self.first.iter().map(|(_, member)| record_of(member)).collect()))
-            }
-            _ => Err(format!("{}: the log does not begin with the cluster's members", self.dir.display())),
-        }
+    /// The member whose log it is, given those that the database knows.
+    pub(super) fn sole_member(
+        &self,
+        stored: &[MemberRecord],
+        cluster: Cluster,
+    ) -> Result<MemberRecord, String> {
+        let changes = self.changes.iter().map(|(_, change)| change);
+        let id = self.identity.member_id;
+        let member = etcd::sole_member(id, stored.iter().map(member_of), changes, cluster, &self.dir);
+        member.map(|member| record_of(&member)).map_err(crate::utl::import::advised)
     }
 
-    /// Gives etcd's log what comes after an entry.
+    /// The place of the first entry of all.
+    pub(super) fn first_entry(&self) -> Result<Applied, String> {
+        let first = self.changes.first().map(|(at, _)| *at).filter(|at| at.index == 1);
+        first.ok_or_else(|| {
+            format!("{}: the log does not begin with the cluster's members", self.dir.display())
+        })
+    }
+
+    /// Gives etcd's log what comes after an entry. Who the members are is settled by then.
     pub(super) fn copy(&self, after: u64, new: &mut NewLog) -> Result<(), String> {
         let mut copied = Ok(());
         walk(&self.dir, &mut |entry| {
             if copied.is_ok() && entry.index > after {
                 let at = Position { index: entry.index, term: entry.term };
-                copied = etcd::portable(entry.data)
+                copied = etcd::portable(if entry.kind == MEMBERSHIP { Bytes::new() } else { entry.data })
                     .map_err(|reason| format!("entry {} {reason}", at.index))
                     .and_then(|data| new.add_entry(at, data).map_err(|error| error.to_string()));
             }

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::{Options, OsFile, Store, View};
-use etcd::{Beginning, Identity, NewLog, Position};
-use snapshot::{Claims, Saving};
+use etcd::{Beginning, Cluster, Identity, NewLog, Position};
+use snapshot::{Claims, LeaseTimes, Saving};
 
 use self::log::Log;
 use self::target::Target;
@@ -36,6 +36,11 @@ not get.",
         Flag::new("wal-dir", Kind::Text(""), "directory of its log, where it was started with --wal-dir"),
         Flag::new("to", Kind::Text(""), "data directory to make"),
         Flag::new("etcd-version", Kind::Text("3.7"), "version of the etcd that is to start on it (3.5, 3.6, 3.7)"),
+        Flag::new(
+            "force-new-cluster",
+            Kind::Bool(false),
+            "take the member out of a cluster of several: the etcd goes on alone, with all that this member's log has",
+        ),
     ],
     arguments: Arguments::Refused,
     action: Action::Run(run),
@@ -53,7 +58,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
             "--etcd-version must be one of {known}, and is {version:?}"
         )));
     }
-    let revision = export(&data_dir, path("wal-dir").as_deref(), &to, &format!("{version}.0"))
+    let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
+    let revision = export(&data_dir, path("wal-dir").as_deref(), &to, &format!("{version}.0"), cluster)
         .map_err(|error| Exit::new(Code::Error, error))?;
     write_err(&format!(
         "exported {} up to revision {revision}, and what its log has after that, into {}\n",
@@ -64,7 +70,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 /// Returns the newest revision that the database has.
-fn export(data_dir: &Path, wal_dir: Option<&Path>, to: &Path, version: &str) -> Result<i64, String> {
+fn export(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    to: &Path,
+    version: &str,
+    cluster: Cluster,
+) -> Result<i64, String> {
     let mut findings = Vec::new();
     let member = DataDir::open(data_dir, wal_dir, &mut findings)?;
     if let Some(wrong) = findings.iter().find(|finding| finding.severity > Severity::Note) {
@@ -75,10 +87,12 @@ fn export(data_dir: &Path, wal_dir: Option<&Path>, to: &Path, version: &str) -> 
     let revision = view.revision();
     let mut claims = Claims::of(&view).map_err(|error| error.to_string())?;
     claims.version = version.to_owned();
+    claims.leases = LeaseTimes::Whole;
     let log = Log::read(&member.wal, claims.applied)?;
+    claims.members = vec![log.sole_member(&claims.members, cluster)?];
     if claims.applied.index == 0 {
-        // Nothing has a place before the first entry in etcd's files; that one says who the first members are.
-        (claims.applied, claims.members) = log.first_members()?;
+        // Nothing has a place before the first entry in etcd's files; that one adds a member.
+        claims.applied = log.first_entry()?;
     }
     let at = Position { index: claims.applied.index, term: claims.applied.term };
     let beginning = Beginning {

@@ -1,6 +1,7 @@
 //! The cluster that a restored member is of, from flags that mean what they mean to a member that begins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::ToSocketAddrs as _;
 
 use api::graven::MemberRecord;
 use replication::{Identity, InitialMember};
@@ -8,58 +9,94 @@ use snapshot::Beginning;
 
 /// Refuses what etcd refuses, in its order and words.
 pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) -> Result<Beginning, String> {
-    let advertised = advertised.split(',').map(peer_url).collect::<Result<BTreeSet<String>, _>>()?;
-    let mut members = BTreeMap::<&str, BTreeSet<String>>::new();
-    let mut count = 0;
+    let mut advertised = advertised.split(',').map(peer_url).collect::<Result<Vec<_>, _>>()?;
+    advertised.sort();
+    let mut members = BTreeMap::<&str, Vec<String>>::new();
     for member in initial.split(',').filter(|member| !member.is_empty()) {
         let (name, url) = member.split_once('=').unwrap_or((member, ""));
-        members.entry(name).or_default().insert(peer_url(url)?);
-        count += 1;
+        members.entry(name).or_default().push(peer_url(url)?);
     }
+    members.values_mut().for_each(|urls| urls.sort());
     let own = members.get(name).ok_or_else(|| {
         format!(
             "couldn't find local name {} in the initial cluster configuration",
             text::quote(name.as_bytes())
         )
     })?;
-    let named = |urls: &mut dyn Iterator<Item = &String>| {
-        urls.map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+    check_advertised(name, own, &advertised)?;
+    let mut seen = BTreeSet::new();
+    if !members.values().flatten().all(|url| seen.insert(url)) {
+        let all: Vec<_> = members.iter().map(|(name, urls)| named(name, urls)).collect();
+        return Err(format!("initial cluster {} has duplicate url", all.join(",")));
+    }
+    let member_id = snapshot::member_id(own, token, None);
+    let initial = |(name, peer_urls): (&str, Vec<String>)| {
+        let id = snapshot::member_id(&peer_urls, token, None);
+        let record = MemberRecord { id, name: name.to_owned(), peer_urls, ..MemberRecord::default() };
+        InitialMember { id, context: snapshot::context_of(&record) }
     };
-    if own.difference(&advertised).next().is_some() {
-        let missing = named(&mut own.difference(&advertised));
-        let advertised = advertised.iter().cloned().collect::<Vec<_>>().join(",");
-        return Err(format!(
-            "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised}"
-        ));
-    }
-    if let Some(missing) = advertised.difference(own).next() {
-        let all = named(&mut advertised.iter());
-        return Err(format!(
-            "--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={all}"
-        ));
-    }
-    if members.values().flatten().collect::<BTreeSet<_>>().len() < count {
-        return Err(format!("initial cluster {initial} has duplicate url"));
-    }
-    if members.len() > 1 {
-        return Err(
-            "--initial-cluster names more than one member: clusters of several are not supported yet".into(),
-        );
-    }
-    let urls: Vec<String> = own.iter().cloned().collect();
-    let member_id = snapshot::member_id(&urls, token, None);
-    let record = MemberRecord { id: member_id, peer_urls: urls, ..MemberRecord::default() };
-    Ok(Beginning {
-        identity: Identity { cluster_id: snapshot::cluster_id(&[member_id]), member_id },
-        members: vec![InitialMember { id: member_id, context: snapshot::context_of(&record) }],
-        requests: Vec::new(),
+    // Each member writes the first entries of the log by itself: they must be the same everywhere.
+    let mut members: Vec<_> = members.into_iter().map(initial).collect();
+    members.sort_by_key(|member| member.id);
+    let cluster_id = snapshot::cluster_id(&members.iter().map(|member| member.id).collect::<Vec<_>>());
+    Ok(Beginning { identity: Identity { cluster_id, member_id }, members, requests: Vec::new() })
+}
+
+/// The member's URLs in `--initial-cluster` are those it advertises, or lead to the same addresses.
+fn check_advertised(name: &str, own: &[String], advertised: &[String]) -> Result<(), String> {
+    let Some(why) = difference(advertised, own) else { return Ok(()) };
+    let without = |all: &[String], some: &[String]| -> Vec<String> {
+        all.iter().filter(|url| !some.contains(url)).cloned().collect()
+    };
+    let (unadvertised, unnamed) =
+        (named(name, &without(own, advertised)), without(advertised, own).join(","));
+    let (listed, all) = (advertised.join(","), named(name, advertised));
+    Err(if !unadvertised.is_empty() {
+        format!(
+            "--initial-cluster has {unadvertised} but missing from --initial-advertise-peer-urls={listed} ({why})"
+        )
+    } else if !unnamed.is_empty() {
+        format!("--initial-advertise-peer-urls has {unnamed} but missing from --initial-cluster={all}")
+    } else {
+        format!("failed to resolve {listed} to match --initial-cluster={all} ({why})")
     })
+}
+
+fn difference(left: &[String], right: &[String]) -> Option<String> {
+    if left == right {
+        return None;
+    }
+    if left.len() != right.len() {
+        return Some(format!("len([\"{}\"]) != len([\"{}\"])", left.join("\" \""), right.join("\" \"")));
+    }
+    let [left, right] = [left, right].map(|urls| {
+        let mut urls: Vec<_> = urls.iter().map(|url| resolved(url).unwrap_or_else(|| url.clone())).collect();
+        urls.sort();
+        urls
+    });
+    let (left, right) = left.iter().zip(&right).find(|(left, right)| left != right)?;
+    Some(format!("resolved urls: {left:?} != {right:?}"))
+}
+
+/// With an address in place of the host, one of IPv4 if it has any.
+fn resolved(url: &str) -> Option<String> {
+    let (scheme, host) = url
+        .split_once("://")
+        .filter(|(scheme, host)| scheme.starts_with("http") && !host.starts_with("localhost:"))?;
+    Some(format!("{scheme}://{}", host.to_socket_addrs().ok()?.min()?))
+}
+
+fn named(name: &str, urls: &[String]) -> String {
+    urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
 }
 
 fn peer_url(url: &str) -> Result<String, String> {
     let url = url.trim();
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let rest = rest.ok_or_else(|| format!("URL scheme must be http or https: {url}"))?;
+    let rest = match url.split_once("://") {
+        Some(("http" | "https", rest)) => rest,
+        Some(("unix" | "unixs", _)) => return Ok(url.to_owned()),
+        _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {url}")),
+    };
     let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let port = address.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']'));
     if port.is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
@@ -81,6 +118,16 @@ mod tests {
     }
 
     #[test]
+    fn all_members_begin_the_same_log_in_whichever_order_they_are_named() {
+        let a = cluster("a", "a=http://a:1,b=http://b:1,c=http://c:1", "t", "http://a:1").unwrap();
+        let c = cluster("c", "c=http://c:1,b=http://b:1,a=http://a:1", "t", "http://c:1").unwrap();
+        assert_eq!(a.members.len(), 3);
+        assert_eq!(format!("{:?}", a.members), format!("{:?}", c.members));
+        assert_eq!(a.identity.cluster_id, c.identity.cluster_id);
+        assert_ne!(a.identity.member_id, c.identity.member_id);
+    }
+
+    #[test]
     fn flags_that_contradict_each_other_are_refused() {
         let url = "http://a:1";
         for (name, initial, advertised, expected) in [
@@ -92,24 +139,19 @@ mod tests {
             ),
             ("m", "m=http://a:1/x", url, "URL must not contain a path: http://a:1/x"),
             ("m", "m=http://a", url, "URL address does not have the form \"host:port\": http://a"),
-            ("m", "m=a:1", url, "URL scheme must be http or https: a:1"),
+            ("m", "m=a:1", url, "URL scheme must be http, https, unix, or unixs: a:1"),
             (
                 "m",
-                "m=http://a:1,m=http://a:1",
+                "m=http://a:1,n=http://a:1",
                 url,
-                "initial cluster m=http://a:1,m=http://a:1 has duplicate url",
-            ),
-            (
-                "m",
-                "m=http://a:1,n=http://b:1",
-                url,
-                "--initial-cluster names more than one member: clusters of several are not supported yet",
+                "initial cluster m=http://a:1,n=http://a:1 has duplicate url",
             ),
             (
                 "m",
                 "m=http://a:1,m=http://b:1",
                 url,
-                "--initial-cluster has m=http://b:1 but missing from --initial-advertise-peer-urls=http://a:1",
+                "--initial-cluster has m=http://b:1 but missing from --initial-advertise-peer-urls=http://a:1 \
+                 (len([\"http://a:1\"]) != len([\"http://a:1\" \"http://b:1\"]))",
             ),
             (
                 "m",

@@ -7,15 +7,18 @@ mod status;
 mod summary;
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io;
+use std::os::unix::fs::FileExt as _;
 
 use sha2::{Digest as _, Sha256};
 
 use crate::cli::tree::{Action, Command};
 
+pub(super) use restore::ETCDS_MAP_SIZE;
+
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
-    short: "Manages snapshots of etcd's and Graven's members",
+    short: "Manages etcd node snapshots",
     subcommands: &[&restore::RESTORE, &status::STATUS],
     action: Action::Overview,
     ..Command::EMPTY
@@ -28,21 +31,25 @@ const LEAST_PAGE_BYTES: u64 = 512;
 
 type Hash = [u8; HASH_BYTES as usize];
 
-/// The hash in a snapshot, and the one of what is before it. `None` in a file without one: a copy of a member's database.
-fn hashes(file: &mut File) -> io::Result<Option<(Hash, Hash)>> {
+/// Bytes that are hashed at once: they stay in the processor's cache between being read and that.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Where the hash is. `None` in a file without one: a copy of a member's database.
+fn hash_offset(file: &File) -> io::Result<Option<u64>> {
     let length = file.metadata()?.len();
-    if length % LEAST_PAGE_BYTES != HASH_BYTES {
-        return Ok(None);
+    Ok((length % LEAST_PAGE_BYTES == HASH_BYTES).then(|| length - HASH_BYTES))
+}
+
+/// The hash in a snapshot and the one of what is before it, if there is one and they differ.
+fn wrong_hash(file: &File) -> io::Result<Option<(Hash, Hash)>> {
+    let Some(end) = hash_offset(file)? else { return Ok(None) };
+    let (mut piece, mut hash) = (vec![0; PIECE_BYTES], Sha256::new());
+    for offset in (0..end).step_by(PIECE_BYTES) {
+        piece.truncate(usize::try_from(end - offset).unwrap_or(PIECE_BYTES));
+        file.read_exact_at(&mut piece, offset)?;
+        hash.update(&piece);
     }
-    file.seek(SeekFrom::Start(0))?;
-    let (mut left, mut piece, mut hash) = (length - HASH_BYTES, vec![0; 1 << 20], Sha256::new());
-    while left > 0 {
-        let next = usize::try_from(left).map_or(piece.len(), |left| left.min(piece.len()));
-        file.read_exact(&mut piece[..next])?;
-        hash.update(&piece[..next]);
-        left -= next as u64;
-    }
-    let mut stored = Hash::default();
-    file.read_exact(&mut stored)?;
-    Ok(Some((stored, hash.finalize().into())))
+    let (mut stored, found) = (Hash::default(), Hash::from(hash.finalize()));
+    file.read_exact_at(&mut stored, end)?;
+    Ok((stored != found).then_some((stored, found)))
 }

@@ -4,21 +4,24 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use bolt::Reader;
 use snapshot::{Beginning, Compacted, NewMember};
 
 use super::cluster::cluster;
-use super::hashes;
+use super::{hash_offset, wrong_hash};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation, Manner};
-use crate::utl::data_dir::{regular, said};
+use crate::utl::data_dir::{opened, said};
+
+pub(in crate::utl) const ETCDS_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 
 pub(super) static RESTORE: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
-    short: "Restores a snapshot of etcd's or Graven's into the data directory of a new member",
+    short: "Restores an etcd member snapshot to an etcd directory",
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "Path to the output data directory"),
         Flag::new("wal-dir", Kind::Text(""), "Path to the WAL directory (use --data-dir if none given)"),
@@ -43,7 +46,7 @@ pub(super) static RESTORE: Command = Command {
             Kind::Bool(false),
             "Ignore snapshot integrity hash value (required if copied from data directory)",
         ),
-        Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), "Accepted without effect"),
+        Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCDS_MAP_SIZE),
         Flag::new("bump-revision", Kind::Uint(0), "How much to increase the latest revision after restore"),
         Flag::new(
             "mark-compacted",
@@ -68,6 +71,10 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
     let (name, data_dir, wal_dir) = (flags.text("name"), flags.text("data-dir"), flags.text("wal-dir"));
+    if data_dir.is_empty() && name.contains('/') {
+        let name = text::quote(name.as_bytes());
+        return Err(Exit::bad_args(format!("--name {name} leads out of this directory: give --data-dir")));
+    }
     // Where a member of that name looks when it is not told.
     let ending = if invocation.manner() == Manner::Own { "graven" } else { "etcd" };
     let data_dir = if data_dir.is_empty() { format!("{name}.{ending}") } else { data_dir.to_owned() };
@@ -99,25 +106,31 @@ fn restore(
     beginning: Beginning,
     compacted: Compacted,
 ) -> Result<i64, String> {
-    let mut file = regular(snapshot).map_err(|error| said(snapshot, &error))?;
-    if !skip_hash_check {
-        check_hash(&mut file).map_err(|error| format!("{}: {error}", snapshot.display()))?;
-    }
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
     let mut new = NewMember::begin(data_dir, wal_dir).map_err(|error| error.to_string())?;
-    let reader = Reader::open(file).map_err(|error| failed(&error))?;
-    snapshot::take(&reader, new.store(), compacted).map_err(|error| failed(&error))?;
+    let file = opened("open", snapshot)?;
+    if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
+        return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
+    }
+    // Both at once: nothing in the file is trusted anyway, and no member starts on the directory before it is complete.
+    thread::scope(|scope| {
+        let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
+        let checked = thread::Builder::new().spawn_scoped(scope, check).map_err(|error| failed(&error))?;
+        let reader = Reader::open(file.try_clone().map_err(|error| failed(&error))?);
+        let taken =
+            reader.map_err(Into::into).and_then(|reader| snapshot::take(&reader, new.store(), compacted));
+        // A wrong hash explains whatever else is wrong.
+        checked.join().expect("hashing does not panic")?;
+        taken.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
+    })?;
     new.complete(beginning).map_err(|error| error.to_string())
 }
 
-fn check_hash(file: &mut File) -> Result<(), String> {
-    match hashes(file).map_err(|error| error.to_string())? {
-        None => Err("snapshot missing hash but --skip-hash-check=false".to_owned()),
-        Some((stored, found)) if stored != found => {
-            // As Go prints bytes.
-            let numbers = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
-            Err(format!("expected sha256 [{}], got [{}]", numbers(stored), numbers(found)))
-        }
-        Some(_) => Ok(()),
-    }
+fn check_hash(snapshot: &Path, file: &File) -> Result<(), String> {
+    let Some((stored, found)) = wrong_hash(file).map_err(|error| said(snapshot, &error))? else {
+        return Ok(());
+    };
+    // As Go prints bytes.
+    let numbers = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
+    Err(format!("expected sha256 [{}], got [{}]", numbers(stored), numbers(found)))
 }

@@ -1,18 +1,19 @@
 //! `snapshot status`
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
 use text::byte_size;
 
-use super::hashes;
 use super::summary::{Summary, summary};
+use super::wrong_hash;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
 use crate::cli::tree::{Action, Command, Invocation, Manner};
+use crate::utl::data_dir::opened;
+use crate::utl::lock::{Patience, SHARED};
 
 pub(super) static STATUS: Command = Command {
     usage: "status <filename>",
@@ -32,26 +33,20 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let failed = |error: &dyn std::fmt::Display| Exit::new(Code::Error, error);
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    let file = crate::utl::data_dir::regular(&path)
-        .map_err(|error| failed(&crate::utl::data_dir::said(&path, &error)))?;
+    let file = opened("stat", &path).map_err(|error| failed(&error))?;
     let print = printer(invocation.flags.text("write-out"))?;
-    if invocation.manner() == Manner::Own {
-        check_hash(&file).map_err(|error| failed(&error))?;
+    Patience::of(&invocation).lock(&path, &file, &path, SHARED).map_err(|error| failed(&error))?;
+    // etcdutl looks at it only when it restores.
+    if invocation.manner() == Manner::Own && wrong_hash(&file).map_err(|error| failed(&error))?.is_some() {
+        return Err(failed(&"the file is not what was saved: its SHA-256 is not the one at its end"));
     }
-    let summary = summary(file).map_err(|error| failed(&error))?;
+    let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.manner()) {
+        (bolt::Error::Foreign(_), Manner::Etcds) => failed(&"invalid database"),
+        (error, _) => failed(&error),
+    })?;
+    let summary = summary(&reader).map_err(|error| failed(&error))?;
     write_out(print(&summary).as_bytes());
     Ok(())
-}
-
-/// etcdutl looks at it only when it restores.
-fn check_hash(file: &File) -> Result<(), String> {
-    let mut file = file.try_clone().map_err(|error| error.to_string())?;
-    match hashes(&mut file).map_err(|error| error.to_string())? {
-        Some((stored, found)) if stored != found => {
-            Err("the file is not what was saved: its SHA-256 is not the one at its end".to_owned())
-        }
-        _ => Ok(()),
-    }
 }
 
 fn printer(format: &str) -> Result<fn(&Summary) -> String, Exit> {

@@ -43,8 +43,7 @@ impl Keys {
 }
 
 /// Reads everything twice: to know that the file is whole, and to sum it up.
-pub(super) fn summary(file: File) -> Result<Summary, String> {
-    let reader = Reader::open(file).map_err(|error| error.to_string())?;
+pub(super) fn summary(reader: &Reader<File>) -> Result<Summary, String> {
     reader
         .check()
         .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{error}"))?;
@@ -55,7 +54,7 @@ pub(super) fn summary(file: File) -> Result<Summary, String> {
     while let Some(entry) = names.next().map_err(|error| error.to_string())? {
         let Entry::Bucket { name, bucket } = entry else { continue };
         summary.hash = crc32c::crc32c_append(summary.hash, name);
-        summary.add(&reader, name, bucket, &mut keys)?;
+        summary.add(reader, name, bucket, &mut keys)?;
     }
     summary.total_key = keys.seen.len();
     Ok(summary)
