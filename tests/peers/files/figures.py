@@ -1,0 +1,78 @@
+"""Measures restoring against copying, and what puts suffer while a snapshot is saved. Needs no etcd.
+
+GRAVEN_RESTORED_MB   size of the snapshot that is restored, by default 1000
+GRAVEN_SAVED_MB      size of the one that is saved, by default 4000
+GRAVEN_VALUE_BYTES   size of their values, by default 1900
+GRAVEN_PUTS          puts a second, by default 5000
+TMPDIR               where: it takes twice the larger size
+"""
+
+import json
+import os
+import re
+import shutil
+import statistics
+import time
+from pathlib import Path
+
+from stage import GRAVEN, GRAVENCTL, GRAVENUTL, Member, member, run, scratch
+
+RESTORED_MB = int(os.environ.get("GRAVEN_RESTORED_MB", "1000"))
+SAVED_MB = int(os.environ.get("GRAVEN_SAVED_MB", "4000"))
+VALUE_BYTES = int(os.environ.get("GRAVEN_VALUE_BYTES", "1900"))
+TURNS = 3
+PUTS_A_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
+FLAGS = f"--quota-backend-bytes={1 << 40}"
+
+
+def seconds(*words: object) -> float:
+    begun = time.monotonic()
+    run(*words)
+    return time.monotonic() - begun
+
+
+def restoring(saved: Path, target: Path) -> None:
+    """In turns, each until all is durable."""
+    copies, restores = [], []
+    for _ in range(TURNS):
+        copies.append(seconds("cp", "--reflink=never", saved, target) + seconds("sync", target))
+        target.unlink()
+        restores.append(seconds(GRAVENUTL, "snapshot", "restore", saved, "--data-dir", target))
+        shutil.rmtree(target)
+    copy, restore = statistics.median(copies), statistics.median(restores)
+    print(f"{saved.stat().st_size / 1e6:.0f} MB: copied in {copy:.2f} s, restored in {restore:.2f} s, "
+          f"{restore / copy:.2f} times as long (goal: 2)")
+
+
+def p99(table: str, row: str) -> float:
+    """In seconds."""
+    cells = next(line for line in table.splitlines() if line.startswith(f"| {row}")).split("|")
+    number, unit = cells[7].split()
+    return float(number) * {"us": 1e-6, "ms": 1e-3, "s": 1}[unit]
+
+
+def saving(graven: Member, report: Path) -> None:
+    """Memory is the member's own: pages of the mapped database are the kernel's cache."""
+    pid = graven.program.child.pid
+    idle = int(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) << 10
+    table = graven.bench("snapshot", f"--puts={PUTS_A_SECOND}", "--connections=8", "--alone=10s", "--duration=20s",
+                         f"--pid={pid}", f"--json={report}")
+    print(table)
+    results = json.loads(report.read_text())["results"]
+    print(f"p99 of puts: {p99(table, 'put beside') / p99(table, 'put alone'):.2f} times that before (goal: 1.5)")
+    print(f"memory: {(results['process']['peak_rss_anon_bytes'] - idle) >> 20} MiB above idle, puts included (goal: 64)")
+
+
+def main(work: Path) -> None:
+    with member(GRAVEN, work / "member", FLAGS) as graven:
+        graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
+        run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
+        graven.fill(max(100, (SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES), VALUE_BYTES)
+    restoring(work / "saved", work / "target")
+    with member(GRAVEN, work / "member", FLAGS) as graven:
+        saving(graven, work / "report.json")
+
+
+if __name__ == "__main__":
+    with scratch() as folder:
+        main(folder)
