@@ -233,7 +233,7 @@ fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
     let dir = dir.path().display();
     let line = format!("snapshot save {dir}/db --endpoints unix://{dir}/nobody --dial-timeout 5100ms");
     let (_, err, code) = texts(&run(&line, &[], ""));
-    assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s\n", 5));
+    assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s", 5));
 }
 
 #[test]

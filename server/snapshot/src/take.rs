@@ -105,9 +105,10 @@ fn take_history<S: Source>(snapshot: &Reader<S>, store: &mut Store) -> Result<()
         }
         store.take_record(EtcdRecord { revision, tombstone, stored })?;
         spill.keep_up(store)
-    })?;
+    });
+    // A failed write first: it is why the store has refused whatever came after.
     spill.wait(store)?;
-    if found { Ok(()) } else { Err(Error::Foreign("it has no bucket \"key\"".into())) }
+    if found? { Ok(()) } else { Err(Error::Foreign("it has no bucket \"key\"".into())) }
 }
 
 fn take_bucket<S: Source>(

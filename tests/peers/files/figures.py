@@ -25,6 +25,12 @@ PUTS_A_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
 FLAGS = f"--quota-backend-bytes={1 << 40}"
 
 
+def fill(graven: Member, megabytes: int, seed: int) -> None:
+    """Each transaction puts a hundred neighboring keys at a random place."""
+    graven.bench("txn-put", "--operations=100", f"--total={max(1, megabytes * 10**4 // VALUE_BYTES)}", f"--seed={seed}",
+                 f"--key-space={10**11}", f"--value-size={VALUE_BYTES}", "--warm-up=0", "--clients=2")
+
+
 def seconds(*words: object) -> float:
     begun = time.monotonic()
     run(*words)
@@ -65,9 +71,9 @@ def saving(graven: Member, report: Path) -> None:
 
 def main(work: Path) -> None:
     with member(GRAVEN, work / "member", FLAGS) as graven:
-        graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
+        fill(graven, RESTORED_MB, seed=1)
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
-        graven.fill(max(100, (SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES), VALUE_BYTES)
+        fill(graven, SAVED_MB - RESTORED_MB, seed=2)
     restoring(work / "saved", work / "target")
     with member(GRAVEN, work / "member", FLAGS) as graven:
         saving(graven, work / "report.json")

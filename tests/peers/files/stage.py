@@ -71,11 +71,6 @@ class Member:
     def bench(self, *words: object) -> str:
         return run(BENCH, *words, f"--endpoints={self.endpoint}")
 
-    def fill(self, keys: int, value_bytes: int) -> None:
-        """Puts so many keys, from key-000000000000 on, a hundred in each transaction."""
-        self.bench("txn-put", "--operations=100", f"--total={keys // 100}", f"--key-space={keys}", "--warm-up=0",
-                   "--distribution=sequential", f"--value-size={value_bytes}", "--clients=4")
-
 
 def environments(bins: Path, count: int) -> list[dict[str, str]]:
     """Have members listen where nobody else does, and clients ask there."""
