@@ -1,15 +1,20 @@
 //! A file system for each member, which can run full.
 
-use std::fs::{self, File};
-use std::io;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use anyhow::ensure;
-use cluster_tests::Member;
+use anyhow::{Context, ensure};
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use cluster_tests::{Member, eventually};
+use tokio::time::timeout;
 
-/// Of each, in memory: room for etcd's log.
-const SIZE: &str = "size=768m";
+/// Of each, in memory that is taken as it is needed.
+const SIZE: &str = "size=2g";
+
+/// More than the segments that Graven keeps ready in the trials.
+const BALLAST_MIB: usize = 24;
 
 /// The mounted ones. They are unmounted when this is dropped.
 #[derive(Default)]
@@ -18,26 +23,46 @@ pub(crate) struct Disks(Vec<PathBuf>);
 impl Disks {
     /// Before the member's first start.
     pub(crate) fn mount(&mut self, member: &Member) -> anyhow::Result<()> {
-        let status =
-            Command::new("mount").args(["-t", "tmpfs", "-o", SIZE, "tmpfs"]).arg(member.dir()).status()?;
-        ensure!(status.success(), "--full-disks needs a mount namespace: unshare --map-root-user --mount");
+        mount(member, SIZE)
+            .context("--full-disks needs a mount namespace: unshare --map-root-user --mount")?;
         self.0.push(member.dir());
         Ok(())
     }
 
-    /// Takes all space that is left.
+    /// Shrinks the disk to what it holds, and uses up the room that the log has set aside.
     pub(crate) async fn fill(&self, member: &Member) -> anyhow::Result<()> {
         assert!(self.0.contains(&member.dir()), "only a disk of our own is filled");
-        let mut ballast = File::create(member.dir().join("ballast"))?;
-        match tokio::task::spawn_blocking(move || io::copy(&mut io::repeat(0), &mut ballast)).await? {
-            Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error.into()),
-            _ => Ok(()),
+        // Refused if the member has written more in between.
+        eventually("a disk shrinks", async || {
+            let disk = rustix::fs::statvfs(member.dir())?;
+            mount(member, &format!("remount,nr_blocks={}", (disk.f_blocks - disk.f_bfree).max(1)))
+        })
+        .await?;
+        // In the branch that is not taken, so that the history need not know.
+        let put = PutRequest { key: "ballast".into(), value: vec![0; 1 << 20].into(), ..Default::default() };
+        let txn = TxnRequest {
+            failure: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
+            ..Default::default()
+        };
+        let mut kv = member.client().kv();
+        for _ in 0..BALLAST_MIB {
+            if !matches!(timeout(Duration::from_secs(3), kv.txn(txn.clone())).await, Ok(Ok(_))) {
+                break;
+            }
         }
+        Ok(())
     }
 
-    pub(crate) fn free(&self, member: &Member) -> io::Result<()> {
-        fs::remove_file(member.dir().join("ballast"))
+    pub(crate) fn free(&self, member: &Member) -> anyhow::Result<()> {
+        mount(member, &format!("remount,{SIZE}"))
     }
+}
+
+fn mount(member: &Member, options: &str) -> anyhow::Result<()> {
+    let done =
+        Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(member.dir()).output()?;
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    Ok(())
 }
 
 impl Drop for Disks {

@@ -69,6 +69,8 @@ async fn state(client: &Client) -> anyhow::Result<State> {
     for role in auth.role_list(AuthRoleListRequest {}).await?.into_inner().roles {
         roles.insert(role.clone(), auth.role_get(AuthRoleGetRequest { role }).await?.into_inner().perm);
     }
+    // Root may do everything; only some versions say so.
+    roles.remove(NAMES[0]);
     let auth_revision = auth.auth_status(AuthStatusRequest {}).await?.into_inner().auth_revision;
     let leases = client.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases;
     Ok(State { leases: leases.iter().map(|lease| lease.id).collect(), auth_revision, users, roles })
