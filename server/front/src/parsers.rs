@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::request::Parts;
+pub use spans::is_trace_parent;
 
 use crate::grpc::{Code, Deframer, Encoding, Services, parse_head};
 

@@ -70,6 +70,11 @@ impl Context {
     }
 }
 
+/// Whether the value of a `traceparent` header names a span.
+pub fn is_trace_parent(text: &[u8]) -> bool {
+    parse(text).is_some()
+}
+
 /// `traceparent`, as the parent of a new span: `00-TRACE-SPAN-FLAGS`, in small hexadecimal digits. Later versions may have
 /// more behind that.
 fn parse(text: &[u8]) -> Option<Context> {

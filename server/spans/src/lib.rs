@@ -16,5 +16,6 @@ mod otlp;
 mod queue;
 mod span;
 
+pub use context::is_trace_parent;
 pub use exporter::{Exporter, Options};
 pub use span::{Attributes, Failure, Span, Tracer, Value};

@@ -1,7 +1,8 @@
 //! What a collector of traces gets to hear, and that nobody has to wait for it.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 
@@ -203,19 +204,8 @@ fn put(key: &'static [u8]) -> PutRequest {
     PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() }
 }
 
-#[test]
-fn a_put_is_told_as_a_part_of_its_callers_trace() {
-    let dir = tempfile::tempdir().unwrap();
-    let (address, requests) = collect();
-    let mut member = traced(dir.path(), address);
-    with_client(&mut member, async |mut kv| {
-        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
-        kv.put(put(b"silent")).await.unwrap();
-        kv.put(followed(put(b"silent"), "00")).await.unwrap();
-        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
-        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
-    });
+/// Stops the member, which sends what it still has.
+fn spans_at_the_end(mut member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
     member.signal("TERM");
     member.ended();
 
@@ -230,6 +220,46 @@ fn a_put_is_told_as_a_part_of_its_callers_trace() {
         spans.extend(all(resource, 2).flat_map(|scope| all(scope.bytes(), 2).map(|span| told(span.bytes()))));
     }
     assert!(spans.iter().all(|span| span.trace == TRACE), "{spans:#?}");
+    spans
+}
+
+#[test]
+fn calls_through_the_gateway_are_told_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let address = member.address();
+    for name in ["Grpc-Metadata-Traceparent", "traceparent", "unrelated"] {
+        let head = format!("POST /v3/kv/put HTTP/1.0\r\n{name}: 00-{TRACE}-{CALLER}-01");
+        let (mut socket, body) = (TcpStream::connect(address).unwrap(), r#"{"key":"aw=="}"#);
+        write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        socket.read_to_end(&mut Vec::new()).unwrap();
+    }
+    let spans = spans_at_the_end(member, &requests);
+    let (calls, work): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span.parent == CALLER);
+    assert_eq!((calls.len(), work.len()), (2, 2), "{spans:#?}");
+    for call in calls {
+        assert_eq!(call.name, "etcdserverpb.KV/Put");
+        assert_eq!(call.attributes["rpc.response.status_code"], "OK");
+        assert_eq!(call.attributes["server.port"], address.port().to_string());
+        assert!(work.iter().any(|work| work.name == "put" && work.parent == call.id), "{spans:#?}");
+    }
+}
+
+#[test]
+fn a_put_is_told_as_a_part_of_its_callers_trace() {
+    let dir = tempfile::tempdir().unwrap();
+    let (address, requests) = collect();
+    let mut member = traced(dir.path(), address);
+    with_client(&mut member, async |mut kv| {
+        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
+        kv.put(put(b"silent")).await.unwrap();
+        kv.put(followed(put(b"silent"), "00")).await.unwrap();
+        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
+        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+    });
+    let spans = spans_at_the_end(member, &requests);
     let named = |name: &str| spans.iter().filter(move |span| span.name == name).collect::<Vec<_>>();
     let [work] = named("put")[..] else { panic!("one put has come to its handler: {spans:#?}") };
     let calls = named("etcdserverpb.KV/Put");

@@ -117,7 +117,7 @@ pub(crate) struct Connection {
     pub(super) timed_until: Option<Instant>,
     pub(super) origin: Origin,
     /// Where it has arrived, if traces are to say that.
-    place: Option<Place>,
+    pub(super) place: Option<Place>,
     h2: server::Connection<H2Half, Payload>,
     h2_waker: Waker,
     socket: Rc<Socket>,

@@ -41,7 +41,7 @@ mod timeout;
 mod unary;
 mod wakers;
 
-pub(crate) use begun::{Begun, GONE};
+pub(crate) use begun::{Begun, GONE, span};
 pub(crate) use connection::serve;
 pub(crate) use frame::PREFIX;
 pub(crate) use lone_client::LoneClient;

@@ -19,6 +19,7 @@ use super::payload::{Account, Payload};
 use super::request::is_grpc;
 use crate::http::{Asking, Exchange, HttpAnswer, HttpRequest, http_date};
 use crate::loops::{EventLoop, Origin};
+use crate::wire::Place;
 
 /// Whether a request is for a page and not for an RPC.
 pub(super) fn is_page(parts: &Parts) -> bool {
@@ -30,7 +31,8 @@ impl Connection {
     /// Answers in a task of its own: pages are rare, and nothing else waits for them.
     pub(super) fn open_page(&mut self, parts: Parts, body: RecvStream, respond: SendResponse<Payload>) {
         let (event_loop, address) = (self.event_loop.clone(), self.origin.address);
-        let page = Page { event_loop, address, account: self.account.clone(), respond };
+        let page =
+            Page { event_loop, address, place: self.place.clone(), account: self.account.clone(), respond };
         let request = request(&parts, &self.origin);
         self.policy.answered();
         tokio::task::spawn_local(async move {
@@ -44,15 +46,16 @@ impl Connection {
 struct Page {
     event_loop: Rc<EventLoop>,
     address: Option<IpAddr>,
+    place: Option<Place>,
     account: Rc<Account>,
     respond: SendResponse<Payload>,
 }
 
 impl Page {
     async fn serve(mut self, mut request: HttpRequest, mut body: RecvStream) -> Result<(), h2::Error> {
-        let asking = Asking::new(self.event_loop.clone(), self.address);
+        let asking = Asking::new(self.event_loop.clone(), self.address, self.place.take());
         if let Some(rpc) = self.event_loop.services.rpc(&request) {
-            let exchange = Exchange::open(&asking, rpc, request.common_name);
+            let exchange = Exchange::open(&asking, rpc, &request);
             return Foreign::new(exchange, body, self.respond, self.account).run().await;
         }
         let options = self.event_loop.options.clone();

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{HttpAnswer, HttpOutcome, HttpRequest};
 use crate::grpc::{CallId, ConnectionWaker, Frame, Status};
 use crate::loops::{EventLoop, Mailbox};
+use crate::wire::Place;
 
 /// An address for answers, and one request at a time that may wait for one.
 pub(crate) struct Asking {
@@ -19,12 +20,14 @@ pub(crate) struct Asking {
     pub(super) waker: Arc<ConnectionWaker>,
     /// Where whoever asks is.
     pub(super) address: Option<IpAddr>,
+    /// Where they have arrived, if traces are to say that.
+    pub(super) place: Option<Place>,
 }
 
 impl Asking {
-    pub(crate) fn new(event_loop: Rc<EventLoop>, address: Option<IpAddr>) -> Asking {
+    pub(crate) fn new(event_loop: Rc<EventLoop>, address: Option<IpAddr>, place: Option<Place>) -> Asking {
         let waker = Arc::new(ConnectionWaker::default());
-        Asking { mailbox: event_loop.register(Arc::clone(&waker)), event_loop, waker, address }
+        Asking { mailbox: event_loop.register(Arc::clone(&waker)), event_loop, waker, address, place }
     }
 
     /// For what is asked next.

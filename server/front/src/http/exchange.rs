@@ -13,15 +13,16 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::{Sleep, sleep, sleep_until};
 
-use super::HttpAnswer;
 use super::asking::Asking;
 use super::rpc::{Form, Rpc};
+use super::{HttpAnswer, HttpRequest};
 use crate::counters::ClientCounter;
 use crate::grpc::{
     Begun, Call, CallId, Code, DEADLINE, Frame, GONE, Kind, Laps, Metadata, Method, Outcome, PREFIX, STOPPED,
-    Status, Stream, StreamOut, StreamState, StreamWaker,
+    Status, Stream, StreamOut, StreamState, StreamWaker, span,
 };
 use crate::loops::WakeTarget;
 use crate::unsent::{STEP, Unsent};
@@ -42,6 +43,8 @@ pub(crate) struct Exchange<'a> {
     method: Method,
     metadata: Metadata,
     common_name: Option<Arc<str>>,
+    /// What the client says of its trace.
+    trace: HeaderMap,
     form: Box<dyn Form>,
     headers: Vec<(&'static str, String)>,
     input: BytesMut,
@@ -80,7 +83,7 @@ enum Work {
 }
 
 impl<'a> Exchange<'a> {
-    pub(crate) fn open(asking: &'a Asking, rpc: Rpc, common_name: Option<Arc<str>>) -> Exchange<'a> {
+    pub(crate) fn open(asking: &'a Asking, rpc: Rpc, head: &HttpRequest) -> Exchange<'a> {
         let Rpc { method, metadata, form, headers } = rpc;
         let event_loop = &asking.event_loop;
         let now = Instant::now();
@@ -89,7 +92,8 @@ impl<'a> Exchange<'a> {
             asking,
             method,
             metadata,
-            common_name,
+            common_name: head.common_name.clone(),
+            trace: trace_of(head),
             form,
             headers,
             input: BytesMut::new(),
@@ -119,7 +123,11 @@ impl<'a> Exchange<'a> {
         let asking = self.asking;
         let event_loop = &asking.event_loop;
         event_loop.grpc().started(self.method);
-        self.begun = Some(Begun { method: self.method, at: Instant::now(), span: None });
+        let at = Instant::now();
+        if let Some(tracer) = &event_loop.options.tracer {
+            self.metadata.span = span(tracer, self.method, &self.trace, asking.place.as_ref(), at);
+        }
+        self.begun = Some(Begun { method: self.method, at, span: self.metadata.span.clone() });
         match ClientCounter::of(&mut None, &self.metadata, &event_loop.counters) {
             Ok(counter) => counter.count(self.method.kind().is_stream()),
             Err(status) => self.state.finish = Some(status),
@@ -419,6 +427,16 @@ impl Exchange<'_> {
         let waits = !self.heard && self.method.kind() != Kind::BidiStream;
         waits.then(|| (self.given + options.head_timeout).min(self.opened + options.idle_timeout))
     }
+}
+
+/// The headers of W3C's trace context: as grpc-gateway wants them, or else as HTTP clients send them.
+fn trace_of(head: &HttpRequest) -> HeaderMap {
+    let names = [("grpc-metadata-traceparent", "traceparent"), ("grpc-metadata-tracestate", "tracestate")];
+    let header = |(wrapped, plain): (&str, &'static str)| {
+        let value = head.header(wrapped).or_else(|| head.header(plain))?;
+        Some((HeaderName::from_static(plain), HeaderValue::from_bytes(value).ok()?))
+    };
+    names.into_iter().filter_map(header).collect()
 }
 
 impl Drop for Exchange<'_> {

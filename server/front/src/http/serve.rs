@@ -30,7 +30,8 @@ pub(crate) async fn serve(
     deadline: Instant,
     origin: Origin,
 ) {
-    let asking = Asking::new(event_loop.clone(), origin.address);
+    let place = event_loop.options.tracer.as_ref().and_then(|_| stream.place());
+    let asking = Asking::new(event_loop.clone(), origin.address, place);
     let unsent = Unsent::of(&event_loop);
     let mut connection = Connection { event_loop, asking, stream, buffer, origin, unsent };
     if let Err(error) = connection.run(deadline).await {
@@ -183,8 +184,8 @@ impl Connection {
 
     /// Answers an RPC. Whether another request may follow.
     async fn exchange(&mut self, head: Head, rpc: Rpc) -> io::Result<bool> {
-        let Connection { event_loop, asking, stream, buffer, origin, .. } = self;
-        let exchange = Exchange::open(asking, rpc, origin.common_name.clone());
+        let Connection { event_loop, asking, stream, buffer, .. } = self;
+        let exchange = Exchange::open(asking, rpc, &head.request);
         let mut out = BytesMut::new();
         if head.wants_continue && buffer.is_empty() {
             out.extend_from_slice(CONTINUE);
@@ -204,8 +205,8 @@ impl Connection {
             Err(refusal) => return self.refuse(refusal).await,
         };
         self.write(accepted.as_bytes()).await?;
-        let Connection { event_loop, asking, stream, buffer, origin, .. } = self;
-        let exchange = Exchange::open(asking, rpc, origin.common_name.clone());
+        let Connection { event_loop, asking, stream, buffer, .. } = self;
+        let exchange = Exchange::open(asking, rpc, head);
         let max = event_loop.options.max_http_body;
         Chat::open(exchange, stream, std::mem::take(buffer), max).await.run().await?;
         self.stream.shutdown().await

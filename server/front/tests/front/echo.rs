@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 use front::Counters;
 use front::grpc::{
-    Call, CallId, Code, Frame, Method, Outcome, PERMISSION_DENIED, Patience, Services, Status, Stream,
-    StreamOut, StreamWaker, TIMEOUT,
+    Call, CallId, Code, Frame, Metadata, Method, Outcome, PERMISSION_DENIED, Patience, Services, Status,
+    Stream, StreamOut, StreamWaker, TIMEOUT,
 };
-use front::http::{HttpAnswer, HttpOutcome, HttpRequest};
+use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
 use front::loops::{
     CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, Security, Serves,
 };
 use prost::Message;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::unread::Lines;
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
@@ -227,6 +229,11 @@ impl Services for Echo {
             flood: 0,
             flooded: self.flooded.clone(),
         }))
+    }
+
+    fn rpc(&self, head: &HttpRequest) -> Option<Rpc> {
+        let (method, metadata) = (Method::Watch, Metadata::default());
+        (head.path == "/lines").then(|| Rpc { method, metadata, form: Box::new(Lines), headers: Vec::new() })
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {

@@ -14,3 +14,4 @@ mod shared;
 mod stop;
 mod streams;
 mod typed;
+mod unread;
