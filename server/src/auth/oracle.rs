@@ -181,7 +181,7 @@ fn s05_rules_decide_as_a_look_at_every_key_does() {
                 _ if world.txn(name, &request) && *name != "nobody" => Ok(()),
                 _ => Err(PERMISSION_DENIED),
             };
-            let decided = world.rules.decide(Who { name, revision }, Access::Txn(&txn), store.contents());
+            let decided = world.rules.decide(Who { name, revision }, Access::Txn(&txn), &|| store.contents());
             let decided = decided.map_err(|failure| match failure {
                 Failure::Refused(status) => status,
                 Failure::Damaged(error) => panic!("{error}"),

@@ -1,5 +1,6 @@
 //! Whoever sends a request, told by a token or a certificate, and whether they may do it.
 
+use std::cell::LazyCell;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use super::access::Access;
 use super::jwt::{Jwt, KeyError};
 use super::passwords::Passwords;
 use super::rules::{ROOT, Rules, Who};
-use super::tokens::{Login, Tokens};
+use super::tokens::{Pass, Tokens};
 use crate::config::{Auth, AuthTokens};
 use crate::kv::{Failure, Header};
 use crate::lease::Clock;
@@ -33,6 +34,8 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 pub struct Rights {
     is_on: AtomicBool,
     losses: AtomicU64,
+    /// Of the rules, and never behind them.
+    revision: AtomicU64,
     rules: ArcSwap<Rules>,
     kind: Kind,
     tokens: Tokens,
@@ -74,15 +77,25 @@ pub struct Caller(Option<Known>);
 
 #[derive(Clone, Debug)]
 struct Known {
-    name: Arc<str>,
+    by: Proof,
     revision: u64,
-    /// With a token.
-    login: Option<Arc<Login>>,
+}
+
+#[derive(Clone, Debug)]
+enum Proof {
+    Token(Arc<Pass>),
+    /// That of a certificate, or the member's own.
+    Name(Arc<str>),
 }
 
 impl Caller {
     fn who(&self) -> Who<'_> {
-        self.0.as_ref().map(|known| Who { name: &known.name, revision: known.revision }).unwrap_or_default()
+        let Some(Known { by, revision }) = &self.0 else { return Who::default() };
+        let name = match by {
+            Proof::Token(pass) => &pass.0.login.user,
+            Proof::Name(name) => name,
+        };
+        Who { name, revision: *revision }
     }
 
     /// Whether it is known who they are.
@@ -108,6 +121,7 @@ impl Rights {
         Ok(Rights {
             is_on: AtomicBool::new(false),
             losses: AtomicU64::new(0),
+            revision: AtomicU64::new(Rules::default().revision),
             rules: ArcSwap::default(),
             kind,
             tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
@@ -123,6 +137,7 @@ impl Rights {
     /// From here on these hold. True if somebody may have lost a right: who reads all the time has to be asked again.
     pub(crate) fn publish(&self, rules: Arc<Rules>) -> bool {
         let (is_on, losses) = (rules.enabled, rules.losses);
+        self.revision.store(rules.revision, Ordering::Release);
         self.rules.store(rules);
         self.is_on.store(is_on, Ordering::Release);
         self.losses.swap(losses, Ordering::Release) != losses
@@ -145,7 +160,8 @@ impl Rights {
         }
         let rules = self.rules.load();
         let caller = self.identify(&rules, sender)?;
-        rules.decide(caller.who(), access, reader.view().contents())?;
+        let view = LazyCell::new(|| reader.view());
+        rules.decide(caller.who(), access, &|| view.contents())?;
         Ok(caller)
     }
 
@@ -161,19 +177,21 @@ impl Rights {
         if !rules.enabled {
             return Ok(());
         }
-        let login = caller.0.as_ref().and_then(|known| known.login.as_ref());
-        if login.is_some_and(|login| login.is_over()) {
+        if matches!(&caller.0, Some(Known { by: Proof::Token(pass), .. }) if pass.0.login.is_over()) {
             return Err(grpc::INVALID_AUTH_TOKEN.into());
         }
         let who = caller.who();
         let who = if who == Who::default() { who } else { Who { revision: rules.revision, ..who } };
-        rules.decide(who, access, reader.view().contents())
+        let view = reader.view();
+        rules.decide(who, access, &|| view.contents())
     }
 
     /// To be asked when an answer is ready: what was read may be newer than the rules under which it was allowed.
     pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
         match &caller.0 {
-            Some(known) if known.revision != self.rules.load().revision => Err(grpc::AUTH_OLD_REVISION),
+            Some(known) if known.revision != self.revision.load(Ordering::Acquire) => {
+                Err(grpc::AUTH_OLD_REVISION)
+            }
             _ => Ok(()),
         }
     }
@@ -184,7 +202,7 @@ impl Rights {
             return Caller::default();
         }
         let rules = self.rules.load();
-        Caller(Some(Known { name: rules.name(ROOT), revision: rules.revision, login: None }))
+        Caller(Some(Known { by: Proof::Name(rules.name(ROOT)), revision: rules.revision }))
     }
 
     /// A token says who somebody is, and else a certificate: never both.
@@ -195,16 +213,16 @@ impl Rights {
                 Kind::Jwt(jwt) => jwt.read(text),
                 Kind::Simple | Kind::None => None,
             };
-            let Some(token) = self.tokens.find(text, at, now, read) else {
+            let Some(pass) = self.tokens.find(text, at, now, read) else {
                 tracing::warn!("invalid auth token");
                 return Err(grpc::INVALID_AUTH_TOKEN);
             };
-            let (name, revision) = (Arc::clone(&token.login.user), token.revision.unwrap_or(rules.revision));
-            return Ok(Caller(Some(Known { name, revision, login: Some(Arc::clone(&token.login)) })));
+            let revision = pass.0.revision.unwrap_or(rules.revision);
+            return Ok(Caller(Some(Known { by: Proof::Token(pass), revision })));
         }
         // The gateway's own certificate says nothing of whoever sent the request through it.
         let name = common_name.filter(|_| !metadata.from_gateway());
-        Ok(Caller(name.map(|name| Known { name: rules.name(name), revision: rules.revision, login: None })))
+        Ok(Caller(name.map(|name| Known { by: Proof::Name(rules.name(name)), revision: rules.revision })))
     }
 
     /// What a login begins with, if tokens are given out through the log.
@@ -270,7 +288,7 @@ pub(crate) fn decide(
     contents: Contents<'_>,
 ) -> Result<(), Failure> {
     let who = Who { name: header.username, revision: header.auth_revision };
-    rules.decide(who, access, contents)
+    rules.decide(who, access, &|| contents)
 }
 
 impl fmt::Debug for Rights {

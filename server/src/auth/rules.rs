@@ -28,6 +28,9 @@ pub(super) const REVISION: &[u8] = b"authRevision";
 /// The revision of a store in which nobody was ever granted anything.
 const FIRST_REVISION: u64 = 1;
 
+/// The store, asked for only where a lease is concerned: a view costs more than the rest of a decision.
+type Stored<'a, 'v> = &'a dyn Fn() -> Contents<'v>;
+
 /// Users and roles at one moment.
 #[derive(Clone, Debug)]
 pub struct Rules {
@@ -152,7 +155,7 @@ impl Rules {
         &self,
         who: Who<'_>,
         access: Access<'_>,
-        contents: Contents<'_>,
+        contents: Stored<'_, '_>,
     ) -> Result<(), Failure> {
         if !self.enabled {
             return Ok(());
@@ -188,7 +191,7 @@ impl Rules {
             }
             Access::AllLeases => {
                 somebody(who)?;
-                for (id, _) in contents.system_range(SystemBucket::Lease)? {
+                for (id, _) in contents().system_range(SystemBucket::Lease)? {
                     let Ok(id) = id[..].try_into() else { continue };
                     self.lease(who, i64::from_be_bytes(id), Right::Read, contents)?;
                 }
@@ -198,7 +201,7 @@ impl Rules {
     }
 
     /// Every compare and every operation of both branches, at any depth.
-    fn txn(&self, who: Who<'_>, txn: &Txn, contents: Contents<'_>) -> Result<(), Failure> {
+    fn txn(&self, who: Who<'_>, txn: &Txn, contents: Stored<'_, '_>) -> Result<(), Failure> {
         // One that touches nothing is open to everybody.
         let mut known = None;
         for part in txn.parts() {
@@ -225,11 +228,11 @@ impl Rules {
     }
 
     /// Every key attached to a lease. Without any, or for root, the revision does not matter.
-    fn lease(&self, who: Who<'_>, lease: i64, right: Right, contents: Contents<'_>) -> Result<(), Failure> {
+    fn lease(&self, who: Who<'_>, lease: i64, right: Right, contents: Stored<'_, '_>) -> Result<(), Failure> {
         if self.admin(who).is_ok() {
             return Ok(());
         }
-        for key in contents.lease_keys(lease)? {
+        for key in contents().lease_keys(lease)? {
             self.caller(who)?.may(right, &key, b"")?;
         }
         Ok(())
@@ -312,13 +315,13 @@ impl Caller<'_> {
     }
 
     /// Whoever could not revoke a lease may not attach a key to it either.
-    fn put(self, put: &api::etcdserverpb::PutRequest, contents: Contents<'_>) -> Result<(), Failure> {
+    fn put(self, put: &api::etcdserverpb::PutRequest, contents: Stored<'_, '_>) -> Result<(), Failure> {
         self.write(&put.key, b"")?;
         if put.prev_kv {
             self.read(&put.key, b"")?;
         }
         if put.lease != 0 && self.reach.is_some() {
-            for key in contents.lease_keys(put.lease)? {
+            for key in contents().lease_keys(put.lease)? {
                 self.write(&key, b"")?;
             }
         }

@@ -70,7 +70,22 @@ pub(super) struct Tokens {
     hasher: RandomState,
     all: Mutex<All>,
     /// Each only ever locked on its own loop.
-    loops: Box<[Mutex<ByHash>]>,
+    loops: Box<[Mutex<Seen>]>,
+}
+
+/// A token as one loop hands it to requests. Counting references to the token itself would have all cores write to one line
+/// of memory; the alignment keeps the counts of different loops apart.
+#[derive(Debug)]
+#[repr(align(64))]
+pub(super) struct Pass(pub(super) Arc<Token>);
+
+/// What one loop remembers, in lines of memory that no other writes to.
+#[derive(Default)]
+#[repr(align(128))]
+struct Seen {
+    /// Requests come in runs of one connection: most need no hash.
+    last: Option<Arc<Pass>>,
+    passes: HashMap<u64, Arc<Pass>>,
 }
 
 #[derive(Default)]
@@ -137,19 +152,36 @@ impl Tokens {
         at: LoopId,
         now: Instant,
         read: impl FnOnce() -> Option<(Token, Duration)>,
-    ) -> Option<Arc<Token>> {
-        let (key, now) = (self.hasher.hash_one(text), self.millis(now));
-        let mut seen =
-            self.loops.get(at.index()).map(|seen| seen.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some(token) = seen.as_ref().and_then(|seen| seen.get(&key))
-            && token.is(text)
-        {
-            if self.renew(token, now) {
-                return Some(Arc::clone(token));
-            }
-            // One that says itself when it ends may have been let in for less.
-            seen.as_mut().and_then(|seen| seen.remove(&key));
+    ) -> Option<Arc<Pass>> {
+        let now = self.millis(now);
+        let Some(seen) = self.loops.get(at.index()) else { return self.issue(text, now, read) };
+        let Seen { last, passes } = &mut *seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let holds = |pass: &&Arc<Pass>| pass.0.is(text) && self.renew(&pass.0, now);
+        if let Some(pass) = last.as_ref().filter(holds) {
+            return Some(Arc::clone(pass));
         }
+        let key = self.hasher.hash_one(text);
+        if let Some(pass) = passes.get(&key).filter(holds) {
+            return Some(Arc::clone(last.insert(Arc::clone(pass))));
+        }
+        // One that says itself when it ends may have been let in for less.
+        passes.remove(&key);
+        let pass = self.issue(text, now, read)?;
+        if passes.len() >= MOST_SEEN {
+            passes.clear();
+        }
+        passes.insert(key, Arc::clone(&pass));
+        Some(pass)
+    }
+
+    /// As `find`, for a token that the loop does not remember.
+    fn issue(
+        &self,
+        text: &[u8],
+        now: u64,
+        read: impl FnOnce() -> Option<(Token, Duration)>,
+    ) -> Option<Arc<Pass>> {
+        let key = self.hasher.hash_one(text);
         let known = self.all().tokens.get(&key).filter(|token| token.is(text)).map(Arc::clone);
         let token = match known {
             Some(token) => self.renew(&token, now).then_some(token)?,
@@ -159,13 +191,7 @@ impl Tokens {
                 Arc::new(token)
             }
         };
-        if let Some(seen) = &mut seen {
-            if seen.len() >= MOST_SEEN {
-                seen.clear();
-            }
-            seen.insert(key, Arc::clone(&token));
-        }
-        Some(token)
+        Some(Arc::new(Pass(token)))
     }
 
     /// Whether the token holds. If so, and if it doesn't say itself when it ends, it holds for longer from here on.
@@ -196,7 +222,9 @@ impl Token {
     }
 
     fn is(&self, text: &[u8]) -> bool {
-        self.text.ct_eq(text).into()
+        // One barrier for the optimizer at the end: `ct_eq` of slices has a call for each byte.
+        let differences = self.text.iter().zip(text).fold(0, |sum, (own, other)| sum | (own ^ other));
+        self.text.len() == text.len() && bool::from(differences.ct_eq(&0))
     }
 }
 
@@ -250,7 +278,7 @@ mod tests {
 
         fn user_on(&self, at: LoopId, text: &str) -> Option<String> {
             let now = *self.now.lock().unwrap();
-            self.tokens.find(text.as_bytes(), at, now, || None).map(|token| token.login.user.to_string())
+            self.tokens.find(text.as_bytes(), at, now, || None).map(|pass| pass.0.login.user.to_string())
         }
 
         fn user(&self, text: &str) -> Option<String> {
