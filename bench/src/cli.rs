@@ -35,6 +35,8 @@ enum Command {
     Mixed(Box<Load<load::MixedArguments>>),
     /// Leases: granted, kept alive, revoked.
     Lease(Box<Load<load::LeaseArguments>>),
+    /// Logins as the user of --user, with the right password or with wrong ones.
+    Login(Box<Load<load::LoginArguments>>),
     /// Optimistic transactions: read, compare, write, again after a conflict.
     Stm(Box<Load<load::StmArguments>>),
     /// The whole database as a stream, beside puts if asked for.
@@ -111,6 +113,7 @@ pub fn run() -> ExitCode {
         Command::Lease(load) => {
             run_load(Ok(Kind::Lease(load::LeaseLoad::from(&load.own))), &load.shared, false)
         }
+        Command::Login(load) => run_load(Ok(Kind::Login { wrong: load.own.wrong }), &load.shared, false),
         Command::Stm(load) => Plan::stm(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Snapshot(load) => Plan::snapshot(&load.own, &load.shared).and_then(|plan| load::run(&plan)),
         Command::Watch(load) => run_load(Ok(Kind::Watch(load.own.watching.clone())), &load.shared, false),

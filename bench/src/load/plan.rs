@@ -47,6 +47,10 @@ pub(crate) enum Kind {
         what: What,
     },
     Lease(LeaseLoad),
+    Login {
+        /// Guesses.
+        wrong: bool,
+    },
     Stm(StmLoad),
     Snapshot(SnapshotLoad),
     Watch(Watching),
@@ -75,6 +79,7 @@ impl Kind {
             Kind::TxnMixed { .. } => "txn-mixed",
             Kind::Mixed { .. } => "mixed",
             Kind::Lease(_) => "lease",
+            Kind::Login { .. } => "login",
             Kind::Stm(_) => "stm",
             Kind::Snapshot(_) => Kind::SNAPSHOT,
             Kind::Watch(_) => "watch",
@@ -87,6 +92,7 @@ impl Kind {
     /// What throughput is told in.
     pub(crate) fn counted(&self) -> &'static str {
         match self {
+            Kind::Login { .. } => "logins",
             Kind::Stm(_) => "transactions",
             Kind::Snapshot(_) => "snapshots",
             Kind::Watch(_) | Kind::WatchLatency(_) => "events",
@@ -107,6 +113,9 @@ impl Kind {
             }
             Kind::Mixed { reads: share, what } => (vec![reads(*share)], Some(what)),
             Kind::Lease(load) => (load.details(), None),
+            Kind::Login { wrong } => {
+                (wrong.then(|| "wrong passwords".to_owned()).into_iter().collect(), None)
+            }
             Kind::Stm(load) => (load.details(), None),
             Kind::Snapshot(load) => (load.details(), None),
             Kind::Watch(watching) | Kind::WatchLatency(watching) => (vec![watching.details()], None),
@@ -291,6 +300,9 @@ impl Plan {
             process.check_listens(&ports)?;
         }
         match &plan.kind {
+            Kind::Login { .. } if plan.credentials.is_none() => {
+                return usage("whose logins? give --user NAME:PASSWORD");
+            }
             Kind::Watch(watching) | Kind::WatchLatency(watching) | Kind::WatchGet { watching, .. } => {
                 watching.check(&plan)?;
             }

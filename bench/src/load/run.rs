@@ -13,6 +13,7 @@ use super::keys::Spread;
 use super::kubernetes::ControlPlane;
 use super::lease::Leases;
 use super::live::Live;
+use super::login::Logins;
 use super::plan::{End, Files, Kind, Pace, Plan};
 use super::process::Watched;
 use super::schedule;
@@ -302,6 +303,10 @@ fn thread(
             stop,
             shown,
         ),
+        Kind::Login { wrong } => {
+            let credentials = plan.credentials.clone().expect("the plan asks for them");
+            drive(client, Logins::new(credentials, *wrong, number), part, clock, stop, shown)
+        }
         Kind::Stm(load) => {
             drive(client, Stm::new(*load, source(), clients, clock.start), part, clock, stop, shown)
         }

@@ -101,6 +101,20 @@ fn every_load_asks_for_what_it_should_and_counts_it() {
     assert!(keys.iter().any(|key| &key[..] == b"key-000000000499"));
 }
 
+/// Guesses are told apart by what the server says of them.
+#[test]
+fn logins_and_guesses() {
+    let fake = Fake::start(Faults { wants_token: true, ..Faults::default() });
+    let user = ["login", "--user", "root:right:one", "--total", "50", "--clients", "4"];
+    let (document, _) = measured(load(&fake, &user), 0);
+    assert_eq!((&document["results"]["requests"], failures(&document).len()), (&50.into(), 0));
+    let (document, _) = measured(load(&fake, &[&user[..], &["--wrong"]].concat()), 0);
+    let kinds = &document["results"]["kinds"];
+    assert_eq!((&kinds[0]["name"], &kinds[0]["count"]), (&"compared".into(), &50.into()), "{kinds}");
+    let output = load(&fake, &["login"]).output().unwrap();
+    assert!(text(&output.stderr).contains("--user NAME:PASSWORD"), "{}", text(&output.stderr));
+}
+
 /// A server that has none of the keys is fast at finding nothing.
 #[test]
 fn reads_of_nothing_are_told() {

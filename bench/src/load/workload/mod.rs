@@ -105,8 +105,8 @@ pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<
             Box::new(TxnMixed::new(source, *operations, *reads, what.clone()))
         }
         Kind::Mixed { reads, what } => Box::new(Mixed::new(source, *reads, what.clone())),
-        Kind::Lease(_) | Kind::Stm(_) | Kind::Snapshot(_) => {
-            unreachable!("these are made of more than single calls")
+        Kind::Lease(_) | Kind::Login { .. } | Kind::Stm(_) | Kind::Snapshot(_) => {
+            unreachable!("these have work of their own")
         }
         Kind::Watch(_) | Kind::WatchLatency(_) | Kind::WatchGet { .. } | Kind::Kubernetes(_) => {
             unreachable!("these have streams")
