@@ -16,6 +16,7 @@ mod member;
 mod progress;
 mod quota;
 mod rights;
+mod routes;
 mod upkeep;
 mod users;
 mod watched;

@@ -9,6 +9,8 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
+use api::v3electionpb::{LeaderKey, LeaderRequest, ResignRequest};
+use api::v3lockpb::LockRequest;
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
     Call, Code, Frame, INVALID_AUTH_TOKEN, Laps, Metadata, Method, Outcome, PERMISSION_DENIED, Services,
@@ -29,7 +31,7 @@ const WRITE: i32 = 1;
 
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Needs {
+pub(crate) enum Needs {
     /// Not even a token that is valid.
     Nothing,
     /// No token, or a valid one.
@@ -39,13 +41,12 @@ enum Needs {
     /// To read the keys, or to write them.
     Reading,
     Writing,
+    ReadingAndWriting,
     Root,
-    /// Whatever the requests need that it is made of.
-    Parts,
 }
 
 /// etcd's rules.
-const NEEDS: &[(Method, Needs)] = &[
+pub(crate) const NEEDS: &[(Method, Needs)] = &[
     (Method::Range, Needs::Reading),
     (Method::Put, Needs::Writing),
     (Method::Txn, Needs::Writing),
@@ -87,13 +88,13 @@ const NEEDS: &[(Method, Needs)] = &[
     (Method::RoleDelete, Needs::Root),
     (Method::RoleGrantPermission, Needs::Root),
     (Method::RoleRevokePermission, Needs::Root),
-    (Method::Lock, Needs::Parts),
-    (Method::Unlock, Needs::Parts),
-    (Method::Campaign, Needs::Parts),
-    (Method::Proclaim, Needs::Parts),
-    (Method::Leader, Needs::Parts),
-    (Method::Observe, Needs::Parts),
-    (Method::Resign, Needs::Parts),
+    (Method::Lock, Needs::ReadingAndWriting),
+    (Method::Unlock, Needs::Writing),
+    (Method::Campaign, Needs::ReadingAndWriting),
+    (Method::Proclaim, Needs::ReadingAndWriting),
+    (Method::Leader, Needs::Reading),
+    (Method::Observe, Needs::Reading),
+    (Method::Resign, Needs::ReadingAndWriting),
     (Method::HealthCheck, Needs::Nothing),
     (Method::HealthList, Needs::Nothing),
     (Method::HealthWatch, Needs::Nothing),
@@ -103,7 +104,7 @@ const NEEDS: &[(Method, Needs)] = &[
 
 /// Whoever asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asker {
+pub(crate) enum Asker {
     Nobody,
     BadToken,
     OldToken,
@@ -114,7 +115,7 @@ enum Asker {
 }
 
 /// What they are told who may not.
-fn refusal(needs: Needs, asker: Asker) -> Option<Status> {
+pub(crate) fn refusal(needs: Needs, asker: Asker) -> Option<Status> {
     match (needs, asker) {
         (Needs::Nothing, _) => None,
         (_, Asker::BadToken | Asker::OldToken) => Some(INVALID_AUTH_TOKEN),
@@ -125,11 +126,34 @@ fn refusal(needs: Needs, asker: Asker) -> Option<Status> {
     }
 }
 
+/// The refusal for lack of rights that a text contains.
+pub(crate) fn refusal_in(text: &str) -> Option<Status> {
+    [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN]
+        .into_iter()
+        .find(|status| text.contains(&*status.message))
+}
+
+/// Everybody with their token, and what they ask about: two leases, and the office `l`.
+pub(crate) async fn askers(users: &mut Users, old: String) -> [(Asker, Option<String>); 7] {
+    users.lease(7, &["l/7"]).await;
+    users.lease(8, &["leased"]).await;
+    users.add("nobody").await;
+    [
+        (Asker::Nobody, None),
+        (Asker::BadToken, Some("abcdefghijklmnop.7".to_owned())),
+        (Asker::OldToken, Some(old)),
+        (Asker::WithoutRole, Some(users.log_in("nobody").await)),
+        (Asker::Reader, Some(users.with("reader", READ, "k", "m").await)),
+        (Asker::Writer, Some(users.with("writer", WRITE, "k", "m").await)),
+        (Asker::Root, Some(users.root.clone())),
+    ]
+}
+
 /// A request about the key `k`, or a lease that has it, that every check lets pass.
 pub(crate) fn request(method: Method) -> Vec<u8> {
     match method {
         // Of all of these the key is the first field.
-        Method::Range | Method::RangeStream | Method::Put | Method::DeleteRange => {
+        Method::Range | Method::RangeStream | Method::Put | Method::DeleteRange | Method::Unlock => {
             RangeRequest { key: "k".into(), ..RangeRequest::default() }.encode_to_vec()
         }
         Method::Txn => {
@@ -142,6 +166,12 @@ pub(crate) fn request(method: Method) -> Vec<u8> {
         Method::LeaseRevoke => LeaseRevokeRequest { id: 8 }.encode_to_vec(),
         Method::LeaseKeepAlive => LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
         Method::LeaseTimeToLive => LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
+        Method::Lock | Method::Campaign => LockRequest { name: "k".into(), lease: 7 }.encode_to_vec(),
+        Method::Proclaim | Method::Resign => {
+            let leader = Some(LeaderKey { name: "k".into(), key: "k".into(), rev: 1, lease: 7 });
+            ResignRequest { leader }.encode_to_vec()
+        }
+        Method::Leader | Method::Observe => LeaderRequest { name: "l".into() }.encode_to_vec(),
         _ => Vec::new(),
     }
 }
@@ -174,7 +204,7 @@ fn answer_to(
     let (id, laps, buffer) = (call(0), &Laps::default(), &mut buffer);
     let call = Call { method, id, metadata, common_name, address: None, now, alone: false, laps, buffer };
     let request = Bytes::copy_from_slice(request);
-    if !method.kind().is_stream() {
+    if !method.runs_as_stream() {
         return match services.unary(call, request) {
             Outcome::Ready(Ok(frame)) => (vec![frame.message()], Some(Status::OK)),
             Outcome::Ready(Err(status)) => (Vec::new(), Some(status)),
@@ -207,29 +237,15 @@ fn s04_every_method_in_everybodys_name() {
             assert!(!refused.contains(&ended), "{method:?}");
         }
         let mut users = Users::begin(&member).await;
-        users.lease(7, &["leased"]).await;
-        users.lease(8, &["leased, too"]).await;
-        let reader = users.with("reader", READ, "k", "m").await;
-        let writer = users.with("writer", WRITE, "k", "m").await;
-        users.add("nobody").await;
-        let without_role = users.log_in("nobody").await;
-        let askers = [
-            (Asker::Nobody, None),
-            (Asker::BadToken, Some("abcdefghijklmnop.7")),
-            (Asker::OldToken, Some(users.root.as_str())),
-            (Asker::WithoutRole, Some(&without_role)),
-            (Asker::Reader, Some(&reader)),
-            (Asker::Writer, Some(&writer)),
-            (Asker::Root, Some(&users.root)),
-        ];
-        for (asker, token) in askers {
-            let token = token.map(|token| HeaderValue::from_str(token).unwrap());
+        let root = users.root.clone();
+        for (asker, token) in askers(&mut users, root).await {
+            let token = token.map(|token| HeaderValue::from_str(&token).unwrap());
             let metadata = token.map_or_else(Metadata::default, Metadata::with_token);
             let later = if asker == Asker::OldToken { Duration::from_secs(301) } else { Duration::ZERO };
             for &(method, needs) in NEEDS {
                 let now = Instant::now() + later;
                 let (messages, ended) = answer(&member.services, method, &request(method), &metadata, now);
-                if !is_served(ended.as_ref()) || needs == Needs::Parts {
+                if !is_served(ended.as_ref()) {
                     continue;
                 }
                 let expected = refusal(needs, asker);
@@ -241,9 +257,16 @@ fn s04_every_method_in_everybodys_name() {
                     assert_eq!((response.canceled, &response.cancel_reason), (!reason.is_empty(), &reason));
                     continue;
                 }
-                let refused = [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN]
-                    .into_iter()
-                    .find(|status| ended.as_ref() == Some(status));
+                if method == Method::Observe {
+                    // It ends without a word, as in etcd.
+                    assert_eq!(messages.is_empty() && ended.is_some(), expected.is_some(), "{asker:?}");
+                    continue;
+                }
+                // Locks and elections pass on the text alone.
+                let is_recipe = method.service().starts_with("v3");
+                let refused = ended.and_then(|ended| {
+                    refusal_in(&ended.message).filter(|known| is_recipe || *known == ended)
+                });
                 assert_eq!(refused, expected, "{asker:?} asks for {method:?}");
             }
         }

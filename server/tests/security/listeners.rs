@@ -91,6 +91,7 @@ async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Ide
         && (answer[3] == 4 || answer.ends_with(b" 200"))
 }
 
+/// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation holds on each of them.
 #[tokio::test]
 async fn s12_every_listener_asks_callers_for_the_same() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());

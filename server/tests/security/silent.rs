@@ -1,21 +1,24 @@
 //! Clients that connect and then say nothing, or too little, or don't read: they cost little, they are let go, and
 //! nobody else notices them.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
 use crate::client::Client;
 use crate::member::{Member, address_in, graven};
 use crate::process::{descriptors, memory};
 
-/// As many as one member has to stand, if the system lets this test and the member have so many descriptors.
-const MOST: usize = 20_000;
-/// For whatever else this process has open, and for the member's own files.
-const SPARE: usize = 1500;
+/// As many as one member has to stand. What it has no descriptors for, it turns away.
+const SILENT: usize = 20_000;
+/// Connections of one client process: fewer than the usual limit of descriptors.
+const A_CROWD: usize = 1000;
+/// Makes this test program such a process; holds the member's addresses.
+const CROWD: &str = "GRAVEN_TEST_CROWD";
+const CONNECTED: &str = "all are connected";
 /// Clients that take no answer hold a whole buffer of the kernel each.
 const UNREAD: usize = 50;
 
@@ -48,8 +51,36 @@ const BEGINNINGS: [Beginning; 7] = [
     Beginning { under_tls: false, says: b"POST /health HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n" },
 ];
 
+/// A process whose connections are all made, and stay until its stdin is closed.
+fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["s14_silent_connections", "--nocapture"]).env(CROWD, format!("{plain} {secure}"));
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().ends_with(CONNECTED)));
+    child
+}
+
+fn be_a_crowd(addresses: &str) {
+    let (plain, secure) = addresses.split_once(' ').unwrap();
+    let begin = |number: usize| {
+        let Beginning { under_tls, says } = BEGINNINGS[number % BEGINNINGS.len()];
+        let mut client = connect(number, if under_tls { secure } else { plain }.parse().unwrap());
+        // It may have been turned away already.
+        let _ = client.write_all(says);
+        client
+    };
+    let _silent: Vec<_> = (0..A_CROWD).map(begin).collect();
+    println!("{CONNECTED}");
+    std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
+}
+
+/// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a handshake has a deadline too.
 #[tokio::test]
 async fn s14_silent_connections_cost_little_and_are_let_go() {
+    if let Ok(addresses) = std::env::var(CROWD) {
+        return be_a_crowd(&addresses);
+    }
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(&dir.path().join("data"));
     command.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
@@ -60,21 +91,14 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
     good.put("k", "before").await.unwrap();
     let (files, held) = (descriptors(&member), memory(&member));
 
-    let limit = getrlimit(Resource::Nofile).current.map_or(MOST, |limit| limit as usize);
-    let count = MOST.min(limit.saturating_sub(SPARE));
-    println!("{count} connections, of {MOST}");
-    let mut silent = Vec::with_capacity(count);
-    for number in 0..count {
-        let Beginning { under_tls, says } = BEGINNINGS[number % BEGINNINGS.len()];
-        let mut client = connect(number, if under_tls { secure } else { plain });
-        client.write_all(says).unwrap();
-        silent.push(client);
-        if number % 1000 == 0 {
-            good.put("k", "meanwhile").await.unwrap();
-        }
+    let (mut crowds, mut most, mut more) = (Vec::new(), 0, 0);
+    for _ in 0..SILENT / A_CROWD {
+        crowds.push(crowd(plain, secure));
+        good.put("k", "meanwhile").await.unwrap();
+        most = descriptors(&member).saturating_sub(files).max(most);
+        more = memory(&member).saturating_sub(held).max(more);
     }
-    let more = memory(&member).saturating_sub(held);
-    println!("{} bytes of memory for each", more / count as u64);
+    println!("{most} of {SILENT} connections at once, in {} MiB", more >> 20);
     assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
 
     // The member ends them all by itself, and serves meanwhile.
@@ -82,7 +106,9 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
         good.put("k", "meanwhile").await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    drop(silent);
+    for mut crowd in crowds {
+        assert!(crowd.wait().unwrap().success());
+    }
     good.put("k", "after").await.unwrap();
 }
 
