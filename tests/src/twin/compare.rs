@@ -72,7 +72,7 @@ pub(super) fn mask(request: &Request, answer: &mut Answer) {
         Answer::Watch(responses) => {
             responses.iter_mut().for_each(|response| mask_header(&mut response.header))
         }
-        Answer::Refused(..) => {}
+        Answer::Other(_) | Answer::Refused(..) => {}
     }
 }
 

@@ -10,15 +10,38 @@ use api::etcdserverpb::{
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 
+use super::gateway;
 use super::request::{Answer, Request};
+use super::step::{Step, Told, told};
 use super::watching::WatchStream;
-use crate::Clients;
+use crate::{Clients, connect, raw};
 
 /// No single answer takes longer, on however busy a machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Where steps are sent.
+pub(super) struct Side {
+    address: String,
+    pub(super) channel: Channel,
+}
+
+impl Side {
+    pub(super) async fn connect(address: &str) -> anyhow::Result<Side> {
+        Ok(Side { address: address.to_owned(), channel: connect(address).await? })
+    }
+
+    pub(super) async fn ask(&self, step: &Step, token: Option<&str>) -> anyhow::Result<Told> {
+        if step.is_json {
+            return tokio::time::timeout(PATIENCE, gateway::ask(&self.address, step, token)).await?;
+        }
+        told(step, raw::ask(&self.channel, step.path, step.request.clone(), token).await)
+    }
+}
+
 pub(super) struct Endpoint {
+    side: Side,
     clients: Clients,
     keep_alive: mpsc::Sender<LeaseKeepAliveRequest>,
     kept: Streaming<LeaseKeepAliveResponse>,
@@ -27,7 +50,8 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     pub(super) async fn connect(endpoint: &str, first: &[WatchCreateRequest]) -> anyhow::Result<Self> {
-        let mut clients = Clients::connect(endpoint).await?;
+        let side = Side::connect(endpoint).await?;
+        let mut clients = Clients::over(side.channel.clone());
         let (keep_alive, requests) = mpsc::channel(16);
         // etcd answers with headers only when there is a first message.
         keep_alive.send(LeaseKeepAliveRequest { id: 0x7fff_ffff_ffff }).await?;
@@ -37,11 +61,14 @@ impl Endpoint {
         for request in first {
             opened.push(WatchStream::open(&mut clients.watch, request.clone()).await?);
         }
-        Ok(Self { clients, keep_alive, kept, streams: opened })
+        Ok(Self { side, clients, keep_alive, kept, streams: opened })
     }
 
     /// Sends everything but watches.
     pub(super) async fn answer(&mut self, request: &Request) -> anyhow::Result<Answer> {
+        if let Request::Other(step) = request {
+            return self.side.ask(step, None).await.map(Answer::Other);
+        }
         match tokio::time::timeout(PATIENCE, self.send(request)).await {
             Ok(answer) => Ok(answer.unwrap_or_else(Answer::from)),
             Err(_) => anyhow::bail!("no answer after {PATIENCE:?}"),
@@ -72,8 +99,12 @@ impl Endpoint {
             Request::LeaseKeepAlive(id) => Answer::LeaseKeepAlive(self.keep(id).await?),
             Request::HashKv(r) => Answer::HashKv(maintenance.hash_kv(r).await?.into_inner()),
             Request::Alarm(r) => Answer::Alarm(maintenance.alarm(r).await?.into_inner()),
-            Request::UnderAlarms(..) | Request::Watch(..) | Request::CancelWatch(..) | Request::Progress => {
-                unreachable!("these are several, or go through their streams")
+            Request::Other(_)
+            | Request::UnderAlarms(..)
+            | Request::Watch(..)
+            | Request::CancelWatch(..)
+            | Request::Progress => {
+                unreachable!("these are several, or go another way")
             }
         })
     }

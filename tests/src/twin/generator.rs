@@ -21,7 +21,7 @@ pub(super) const PRESENT: usize = 2;
 
 /// No more watchers than this on a stream.
 const WATCHERS: usize = 40;
-const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678_9abc, i64::MAX];
+pub(super) const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678_9abc, i64::MAX];
 
 /// What the generator knows of the state the servers are in.
 #[derive(Debug, Default)]
@@ -37,6 +37,9 @@ pub(super) struct Known {
 impl Known {
     /// Takes what an answer says of the state.
     pub(super) fn learn(&mut self, request: &Request, answer: &Answer) {
+        if let Answer::Other(told) = answer {
+            self.revision = self.revision.max(told.revision);
+        }
         let header = match answer {
             Answer::Range(a) => &a.header,
             Answer::Put(a) => &a.header,

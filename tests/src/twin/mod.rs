@@ -11,14 +11,19 @@
 //! got must be exactly what the log says it should have got: right range, filters, start and previous values, in order,
 //! no revision torn apart. Before each compaction there is a barrier, so that no watcher loses history it was due.
 //!
+//! Locks, elections, maintenance and changes of users are mixed in, and some requests go through the JSON gateway.
+//!
 //! The hash of the keys ([`HashKV`](api::etcdserverpb::HashKvRequest)) is compared at each compaction and at the end.
 
 mod compare;
 mod endpoint;
+mod gateway;
 mod generator;
 mod lie;
+mod mixer;
 mod request;
 mod run;
+mod step;
 mod users;
 mod watching;
 mod work;
@@ -27,5 +32,6 @@ pub use compare::difference;
 pub use lie::Lie;
 pub use request::{Answer, Request};
 pub use run::{Options, Report, run};
+pub use step::{Step, Told};
 pub use users::run as run_users;
 pub use work::work;

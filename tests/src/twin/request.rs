@@ -8,6 +8,8 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
 
+use super::step::{Step, Told};
+
 /// One step of a twin run.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "named as etcd's RPCs")]
@@ -27,6 +29,8 @@ pub enum Request {
     LeaseKeepAlive(i64),
     HashKv(HashKvRequest),
     Alarm(AlarmRequest),
+    /// Of any other method.
+    Other(Step),
     /// Raises alarms, sends requests that have one answer each, and clears the alarms.
     UnderAlarms(Vec<AlarmMember>, Vec<Request>),
     /// On the watch stream of that number.
@@ -55,6 +59,7 @@ pub enum Answer {
     LeaseKeepAlive(Option<LeaseKeepAliveResponse>),
     HashKv(HashKvResponse),
     Alarm(AlarmResponse),
+    Other(Told),
     /// Everything that is not an event.
     Watch(Vec<WatchResponse>),
     /// An error: code and text.
@@ -80,6 +85,7 @@ impl Request {
             Self::LeaseKeepAlive(_) => "LeaseKeepAlive",
             Self::HashKv(_) => "HashKV",
             Self::Alarm(_) => "Alarm",
+            Self::Other(step) => step.name(),
             Self::UnderAlarms(..) => "Alarm, others, Alarm",
             Self::Watch(..) => "Watch create",
             Self::CancelWatch(..) => "Watch cancel",

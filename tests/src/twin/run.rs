@@ -14,8 +14,9 @@ use api::mvccpb::Event;
 
 use super::compare::{difference, mask};
 use super::endpoint::{Endpoint, PATIENCE};
-use super::generator::{ANY, Generator, Known, LOG, PRESENT};
+use super::generator::{ANY, Known, LOG, PRESENT};
 use super::lie::Lie;
+use super::mixer::Mixer;
 use super::request::{Answer, Request};
 use super::watching::Promise;
 
@@ -45,6 +46,8 @@ pub struct Options {
 pub struct Report {
     /// Requests by kind: all, and those that were refused.
     pub requests: BTreeMap<&'static str, (usize, usize)>,
+    /// Those that went through the JSON gateway.
+    pub in_json: usize,
     /// Refusals by text.
     pub errors: BTreeMap<String, usize>,
     /// Events in the history.
@@ -67,6 +70,7 @@ impl fmt::Display for Report {
         for (name, (all, refused)) in &self.requests {
             writeln!(f, "{all:>10} {name} ({refused})")?;
         }
+        writeln!(f, "{:>8} through the JSON gateway", self.in_json)?;
         writeln!(f, "{:>8} different errors", self.errors.len())?;
         for (text, count) in &self.errors {
             writeln!(f, "{count:>10} {text}")?;
@@ -109,9 +113,9 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
     for (stream, request) in first.into_iter().enumerate() {
         run.created(stream, request).await?;
     }
-    let mut generator = Generator::new(options.seed);
+    let mut mixer = Mixer::new(options.seed);
     for number in 1..=options.requests {
-        let request = generator.next(&run.known);
+        let request = mixer.next(&run.known);
         run.step(&request).await.with_context(|| {
             let mut text = format!("{request:?}");
             text.truncate(text.floor_char_boundary(3000));
@@ -188,11 +192,14 @@ impl Run {
             ensure!(shaped, "header, more and count came before the last chunk");
         }
         self.known.learn(request, &reference);
-        if let Answer::Refused(code, text) = reference {
-            *self.report.errors.entry(format!("{code}: {text}")).or_default() += 1;
-            return Ok(true);
-        }
-        Ok(false)
+        self.report.in_json += usize::from(matches!(request, Request::Other(step) if step.is_json));
+        let refusal = match reference {
+            Answer::Refused(code, text) => format!("{code}: {text}"),
+            Answer::Other(told) if told.is_refusal() => told.text,
+            _ => return Ok(false),
+        };
+        *self.report.errors.entry(refusal).or_default() += 1;
+        Ok(true)
     }
 
     /// Plants the fault of this run where it fits first.

@@ -1,23 +1,22 @@
 //! The twin run for users and roles: the same logins, changes and requests, sent to both servers in everybody's name.
 //!
 //! First each kind of request in the name of each caller, then as many as wanted in whatever order the dice say. Answers are
-//! compared byte by byte without their headers' ids; of tokens, sizes and hashes it only counts that they are there.
+//! compared byte by byte without their headers' ids; of tokens, sizes and times it only counts that they are there. A
+//! quarter of the requests goes through the gateway, whose answers are compared as JSON.
 
-use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use api::authpb::{Permission, UserAddOptions};
+use api::authpb::Permission;
 use api::etcdserverpb::request_op::Request as Op;
-use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use prost::Message;
-use tonic::Status;
-use tonic::transport::Channel;
 
+use super::endpoint::Side;
 use super::run::{Options, Report};
-use crate::{Dice, connect, raw};
+use super::step::*;
+use crate::{Dice, raw};
 
 const USERS: [&str; 6] = ["root", "ann", "bob", "cat", "dan", ""];
 const ROLES: [&str; 5] = ["root", "one", "two", "three", ""];
@@ -27,33 +26,10 @@ const ENDS: [&str; 9] = ["", "", "", "b", "c", "d", "f", "g", "\0"];
 const LEASES: [i64; 4] = [11, 12, 13, 14];
 /// Sessions that are kept, of all users together.
 const SESSIONS: usize = 12;
-/// How long a login is tried again, and what asks for that.
+/// How long a login is tried again, how soon, and what asks for that.
 const LOGIN: Duration = Duration::from_secs(10);
+const BACKOFF: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "etcdserver: too many requests";
-
-/// One request: a method, its message, and what of the answer is compared.
-#[derive(Clone, Debug)]
-struct Step {
-    path: &'static str,
-    request: Bytes,
-    compared: Compared,
-    text: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Compared {
-    Answer,
-    /// The revision of the header, and that there is one.
-    Success,
-    /// Of a lease: its keys.
-    Keys,
-    /// Every byte: there is no header.
-    Whole,
-}
-
-fn step(path: &'static str, request: &(impl Message + std::fmt::Debug), compared: Compared) -> Step {
-    Step { path, request: request.encode_to_vec().into(), compared, text: format!("{request:?}") }
-}
 
 /// A login, as both servers know it.
 #[derive(Clone, Debug)]
@@ -63,7 +39,7 @@ struct Session {
 }
 
 struct Run {
-    channels: [Channel; 2],
+    sides: [Side; 2],
     dice: Dice,
     sessions: Vec<Session>,
     report: Report,
@@ -73,10 +49,10 @@ struct Run {
 
 /// Runs to the end, or to the first difference, which is the error. Both servers must be fresh.
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
-    let channels = [connect(&options.reference).await?, connect(&options.subject).await?];
+    let sides = [Side::connect(&options.reference).await?, Side::connect(&options.subject).await?];
     let (dice, report) = (Dice::new(options.seed), Report::default());
     let (sessions, differences, lies) = (Vec::new(), Vec::new(), options.lie.is_some());
-    let mut run = Run { channels, dice, sessions, report, differences, lies };
+    let mut run = Run { sides, dice, sessions, report, differences, lies };
     run.begin().await.with_context(|| format!("at the beginning of seed {}", options.seed))?;
     run.settle()?;
     for number in 1..=options.requests {
@@ -132,13 +108,14 @@ impl Run {
         for caller in &callers {
             for step in &every {
                 self.exchange(caller.as_ref(), step).await?;
+                self.exchange(caller.as_ref(), &step.clone().in_json()).await?;
             }
         }
         Ok(())
     }
 
     async fn next(&mut self) -> anyhow::Result<()> {
-        if self.dice.once_in(25) || self.sessions.is_empty() {
+        if self.dice.once_in(40) || self.sessions.is_empty() {
             let name = *self.dice.pick(&USERS);
             // Mostly the password that `user_add` gives.
             let password = if self.dice.once_in(5) { "new" } else { name };
@@ -150,8 +127,28 @@ impl Run {
             (_, 2) if self.dice.once_in(4) => None,
             _ => Some(self.dice.pick(&self.sessions).clone()),
         };
+        if self.dice.once_in(60) {
+            return self.hold_office(caller.as_ref()).await;
+        }
         let step = self.any();
-        self.exchange(caller.as_ref(), &step).await
+        self.exchange_either_way(caller.as_ref(), step).await.map(drop)
+    }
+
+    /// From the campaign to the resignation, which steps chosen one by one hardly ever come to.
+    async fn hold_office(&mut self, caller: Option<&Session>) -> anyhow::Result<()> {
+        let lease = *self.dice.pick(&LEASES);
+        let won = self.exchange_either_way(caller, campaign(lease, "one")).await?;
+        if !won.is_refusal() {
+            for step in [proclaim(lease, won.revision, "two"), observe(lease), resign(lease, won.revision)] {
+                self.exchange_either_way(caller, step).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn exchange_either_way(&mut self, caller: Option<&Session>, step: Step) -> anyhow::Result<Told> {
+        let step = if self.dice.once_in(4) { step.in_json() } else { step };
+        self.exchange(caller, &step).await
     }
 
     fn any(&mut self) -> Step {
@@ -159,7 +156,7 @@ impl Run {
         let (user, role) = (*dice.pick(&USERS), *dice.pick(&ROLES));
         let (key, end) = keys(dice);
         let (lease, kind) = (*dice.pick(&LEASES), dice.below(3) as i32);
-        match dice.weighted(&[2, 1, 3, 1, 2, 1, 6, 3, 1, 1, 40, 12]) {
+        match dice.weighted(&[2, 1, 3, 1, 2, 1, 6, 3, 1, 1, 40, 8, 3, 12]) {
             0 => add(user, user, dice.once_in(6)),
             1 if user != "root" => user_delete(user),
             2 => grant_role(user, role),
@@ -178,12 +175,10 @@ impl Run {
             }
             10 => match dice.below(5) {
                 0 => range(key, end),
-                1 => Step {
-                    request: put_request(key, if dice.once_in(3) { lease } else { 0 }, dice.once_in(3))
-                        .encode_to_vec()
-                        .into(),
-                    ..put(key, 0)
-                },
+                1 => {
+                    let request = put_request(key, if dice.once_in(3) { lease } else { 0 }, dice.once_in(3));
+                    step("/etcdserverpb.KV/Put", &request, Compared::Answer)
+                }
                 2 => delete(key, end, dice.once_in(2)),
                 3 => watch(key, end),
                 _ => {
@@ -192,6 +187,9 @@ impl Run {
                     step("/etcdserverpb.KV/Txn", &txn, Compared::Answer)
                 }
             },
+            11 => any_turn(dice, lease, self.report.revision),
+            // Mostly taken back again soon.
+            12 => alarm(if dice.once_in(10) { 1 } else { 2 }, dice.between(1, 2) as i32),
             _ => {
                 let all = every_kind();
                 dice.pick(&all).clone()
@@ -202,11 +200,13 @@ impl Run {
     async fn log_in(&mut self, name: &str, password: &str) -> anyhow::Result<()> {
         let request = AuthenticateRequest { name: name.into(), password: password.into() };
         let asked = step("/etcdserverpb.Auth/Authenticate", &request, Compared::Success);
-        let mut answers = self.ask(None, &asked).await;
+        let ask = |at: usize| raw::ask(&self.sides[at].channel, asked.path, asked.request.clone(), None);
+        let mut answers = [ask(0).await, ask(1).await];
         // The subject looks at so many wrong passwords a second, and no more.
         let by = Instant::now() + LOGIN;
         while Instant::now() < by && answers[1].as_ref().is_err_and(|status| status.message() == TOO_MANY) {
-            answers[1] = raw::ask(&self.channels[1], asked.path, asked.request.clone(), None).await;
+            tokio::time::sleep(BACKOFF).await;
+            answers[1] = ask(1).await;
         }
         if let [Ok(one), Ok(other)] = &answers {
             let token =
@@ -225,47 +225,40 @@ impl Run {
             }
             self.sessions.push(Session { name: name.into(), tokens });
         }
-        self.compare(None, &asked, answers)
+        let [reference, subject] = answers;
+        self.compare(None, &asked, &told(&asked, reference)?, told(&asked, subject)?);
+        Ok(())
     }
 
-    async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<()> {
-        let answers = self.ask(caller, step).await;
-        self.compare(caller, step, answers)
+    /// Returns what the reference said.
+    async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<Told> {
+        let ask = |at: usize| self.sides[at].ask(step, caller.map(|caller| caller.tokens[at].as_str()));
+        let (reference, subject) = tokio::try_join!(ask(0), ask(1)).with_context(|| format!("{step:?}"))?;
+        self.compare(caller, step, &reference, subject);
+        Ok(reference)
     }
 
-    async fn ask(&self, caller: Option<&Session>, step: &Step) -> [Result<Bytes, Status>; 2] {
-        let ask = |at: usize| {
-            let token = caller.map(|caller| caller.tokens[at].as_str());
-            raw::ask(&self.channels[at], step.path, step.request.clone(), token)
-        };
-        tokio::join!(ask(0), ask(1)).into()
-    }
-
-    fn compare(
-        &mut self,
-        caller: Option<&Session>,
-        step: &Step,
-        [reference, subject]: [Result<Bytes, Status>; 2],
-    ) -> anyhow::Result<()> {
-        let reference = told(step, reference)?;
-        let mut subject = told(step, subject)?;
-        if self.lies && subject.starts_with("PermissionDenied") {
-            subject.push('!');
+    fn compare(&mut self, caller: Option<&Session>, step: &Step, reference: &Told, mut subject: Told) {
+        if self.lies && subject.text.starts_with("PermissionDenied") {
+            subject.text.push('!');
         }
-        let count = self.report.requests.entry(step.path.rsplit('/').next().unwrap_or_default()).or_default();
+        self.report.in_json += usize::from(step.is_json);
+        self.report.revision = self.report.revision.max(reference.revision);
+        let count = self.report.requests.entry(step.name()).or_default();
         count.0 += 1;
-        let refused = !reference.starts_with("Ok");
+        let refused = reference.is_refusal();
         count.1 += usize::from(refused);
         if refused {
-            *self.report.errors.entry(reference.clone()).or_default() += 1;
+            *self.report.errors.entry(reference.text.clone()).or_default() += 1;
         }
-        if reference != subject {
+        if *reference != subject {
             let name = caller.map_or("nobody", |caller| &caller.name);
             let (path, text) = (step.path, &step.text);
-            self.differences
-                .push(format!("{name} asks {path} {text}\nreference {reference}\n  subject {subject}"));
+            self.differences.push(format!(
+                "{name} asks {path} {text}\nreference {}\n  subject {}",
+                reference.text, subject.text
+            ));
         }
-        Ok(())
     }
 
     /// The error is all that differed since the last time: the table of the beginning is told as a whole.
@@ -275,46 +268,6 @@ impl Run {
             count => bail!("{count} answers differ\n{}", self.differences.join("\n")),
         }
     }
-}
-
-/// What is compared of an answer.
-fn told(step: &Step, answer: Result<Bytes, Status>) -> anyhow::Result<String> {
-    let answer = match answer {
-        Ok(answer) => answer,
-        Err(status) => return Ok(format!("{:?}: {}", status.code(), status.message())),
-    };
-    let mut text = String::from("Ok");
-    if step.compared == Compared::Whole {
-        write!(text, ", {answer:?}")?;
-        return Ok(text);
-    }
-    let (header, rest) = without_header(answer.clone())?;
-    // Time goes on between the two.
-    if let Some(header) = header {
-        write!(text, ", revision {}", header.revision)?;
-    }
-    match step.compared {
-        Compared::Success | Compared::Whole => {}
-        Compared::Answer => write!(text, ", {:?}", Bytes::from(rest))?,
-        Compared::Keys => {
-            let mut keys = LeaseTimeToLiveResponse::decode(answer)?.keys;
-            keys.sort();
-            write!(text, ", {keys:?}")?;
-        }
-    }
-    Ok(text)
-}
-
-/// Field 1 of every response is its header.
-fn without_header(mut answer: Bytes) -> anyhow::Result<(Option<ResponseHeader>, Vec<u8>)> {
-    #[derive(Clone, PartialEq, Message)]
-    struct Headed {
-        #[prost(message, optional, tag = "1")]
-        header: Option<ResponseHeader>,
-    }
-    let header = Headed::decode(answer.clone())?.header;
-    let length = header.as_ref().map_or(0, |header| Headed { header: Some(*header) }.encoded_len());
-    Ok((header, answer.split_off(length).to_vec()))
 }
 
 /// Each kind of request at least once, in an order in which none spoils the next.
@@ -345,13 +298,13 @@ fn every_kind() -> Vec<Step> {
         step("/etcdserverpb.KV/Txn", &TxnRequest::default(), Answer),
         step("/etcdserverpb.KV/Compact", &CompactionRequest { revision: 1 << 40, physical: false }, Answer),
         step("/etcdserverpb.Cluster/MemberList", &MemberListRequest::default(), Success),
-        step("/etcdserverpb.Maintenance/Status", &StatusRequest {}, Success),
-        step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default(), Answer),
+        status(),
+        alarm(0, 0),
         step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest { action: 1, ..Default::default() }, Answer),
         step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest { action: 2, member_id: 5, alarm: 1 }, Answer),
         step("/etcdserverpb.Maintenance/Hash", &HashRequest {}, Success),
-        step("/etcdserverpb.Maintenance/HashKV", &HashKvRequest { revision: 0 }, Success),
-        step("/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}, Success),
+        step("/etcdserverpb.Maintenance/HashKV", &HashKvRequest { revision: 0 }, Answer),
+        defragment(),
         step("/grpc.health.v1.Health/Check", &api::health::HealthCheckRequest::default(), Whole),
         step("/etcdserverpb.Lease/LeaseTimeToLive", &LeaseTimeToLiveRequest { id: 11, keys: false }, Keys),
         step("/etcdserverpb.Lease/LeaseTimeToLive", &lease(11), Keys),
@@ -446,95 +399,4 @@ fn op(dice: &mut Dice, depth: usize) -> Op {
         2 => Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: dice.once_in(2) }),
         _ => Op::RequestTxn(txn(dice, depth - 1)),
     }
-}
-
-fn range(key: &'static str, end: &'static str) -> Step {
-    let request = RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
-    step("/etcdserverpb.KV/Range", &request, Compared::Answer)
-}
-
-fn put_request(key: &'static str, lease: i64, prev_kv: bool) -> PutRequest {
-    PutRequest { key: key.into(), value: "v".into(), lease, prev_kv, ..PutRequest::default() }
-}
-
-fn put(key: &'static str, lease: i64) -> Step {
-    step("/etcdserverpb.KV/Put", &put_request(key, lease, false), Compared::Answer)
-}
-
-fn delete(key: &'static str, end: &'static str, prev_kv: bool) -> Step {
-    let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv };
-    step("/etcdserverpb.KV/DeleteRange", &request, Compared::Answer)
-}
-
-fn watch(key: &'static str, end: &'static str) -> Step {
-    let create = WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
-    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    step("/etcdserverpb.Watch/Watch", &request, Compared::Answer)
-}
-
-fn auth_enable() -> Step {
-    step("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}, Compared::Answer)
-}
-
-fn auth_disable() -> Step {
-    step("/etcdserverpb.Auth/AuthDisable", &AuthDisableRequest {}, Compared::Answer)
-}
-
-fn user_add(name: &str, password: &str) -> Step {
-    add(name, password, false)
-}
-
-fn add(name: &str, password: &str, no_password: bool) -> Step {
-    let options = Some(UserAddOptions { no_password });
-    let (name, password) = (name.into(), password.into());
-    let request = AuthUserAddRequest { name, password, options, hashed_password: String::new() };
-    step("/etcdserverpb.Auth/UserAdd", &request, Compared::Answer)
-}
-
-fn user_get(name: &str) -> Step {
-    step("/etcdserverpb.Auth/UserGet", &AuthUserGetRequest { name: name.into() }, Compared::Answer)
-}
-
-fn user_delete(name: &str) -> Step {
-    step("/etcdserverpb.Auth/UserDelete", &AuthUserDeleteRequest { name: name.into() }, Compared::Answer)
-}
-
-fn change_password(name: &str, password: &str) -> Step {
-    let (name, password) = (name.into(), password.into());
-    let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
-    step("/etcdserverpb.Auth/UserChangePassword", &request, Compared::Answer)
-}
-
-fn grant_role(user: &str, role: &str) -> Step {
-    let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-    step("/etcdserverpb.Auth/UserGrantRole", &request, Compared::Answer)
-}
-
-fn revoke_role(name: &str, role: &str) -> Step {
-    let request = AuthUserRevokeRoleRequest { name: name.into(), role: role.into() };
-    step("/etcdserverpb.Auth/UserRevokeRole", &request, Compared::Answer)
-}
-
-fn role_add(name: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleAdd", &AuthRoleAddRequest { name: name.into() }, Compared::Answer)
-}
-
-fn role_get(role: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleGet", &AuthRoleGetRequest { role: role.into() }, Compared::Answer)
-}
-
-fn role_delete(role: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleDelete", &AuthRoleDeleteRequest { role: role.into() }, Compared::Answer)
-}
-
-fn grant(role: &str, perm_type: i32, key: &'static str, end: &'static str) -> Step {
-    let perm = Some(Permission { perm_type, key: key.into(), range_end: end.into() });
-    let request = AuthRoleGrantPermissionRequest { name: role.into(), perm };
-    step("/etcdserverpb.Auth/RoleGrantPermission", &request, Compared::Answer)
-}
-
-fn revoke(role: &str, key: &'static str, end: &'static str) -> Step {
-    let request =
-        AuthRoleRevokePermissionRequest { role: role.into(), key: key.into(), range_end: end.into() };
-    step("/etcdserverpb.Auth/RoleRevokePermission", &request, Compared::Answer)
 }

@@ -1,0 +1,105 @@
+//! A step through the JSON gateway. It shares no code with the gateway that is tested.
+
+use anyhow::Context;
+use api::schema::{CALLS, Kind, Message};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::step::{Compared, Step, Told};
+
+/// Sends the step as JSON. Of a stream, the first message counts.
+pub(super) async fn ask(address: &str, step: &Step, token: Option<&str>) -> anyhow::Result<Told> {
+    let call = CALLS.iter().find(|call| call.path == step.path).context("a method without a schema")?;
+    let body = json_of(&step.request, call.request)?.to_string();
+    let token = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
+    let head = format!("POST /v3/{} HTTP/1.0\r\n{token}Content-Length: {}\r\n\r\n", route(step), body.len());
+    let mut socket = TcpStream::connect(address).await?;
+    socket.write_all((head + &body).as_bytes()).await?;
+    let mut lines = BufReader::new(socket).lines();
+    let first = lines.next_line().await?.context("no answer")?;
+    let status = first.split(' ').nth(1).context("no status")?;
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
+    let answer = match lines.next_line().await? {
+        Some(line) => serde_json::from_str(&line).context(line)?,
+        None => Value::Null,
+    };
+    anyhow::ensure!(answer["message"] != "Not Found", "there is no path {}", route(step));
+    Ok(match status {
+        "200" => told(step.compared, answer),
+        _ => Told { text: format!("HTTP {status}: {answer}"), revision: 0 },
+    })
+}
+
+fn told(compared: Compared, mut answer: Value) -> Told {
+    mask(&mut answer);
+    let header = &answer.get("result").unwrap_or(&answer)["header"];
+    let revision = header["revision"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let text = match compared {
+        Compared::Success => format!("Ok, {header}"),
+        Compared::Keys => format!("Ok, {header}, {}", answer["keys"]),
+        Compared::Answer | Compared::Alarms | Compared::Whole => format!("Ok, {answer}"),
+    };
+    Told { text, revision }
+}
+
+/// Hides what each cluster has of its own, and sorts lists that have no order.
+fn mask(value: &mut Value) {
+    for (name, field) in value.as_object_mut().into_iter().flatten() {
+        match (name.as_str(), field) {
+            ("cluster_id" | "member_id" | "raft_term", Value::String(text)) => text.clear(),
+            ("keys" | "alarms", Value::Array(list)) => list.sort_by_key(Value::to_string),
+            (_, Value::Array(list)) => list.iter_mut().for_each(mask),
+            (_, other) => mask(other),
+        }
+    }
+}
+
+/// The path below `/v3/`: mostly the service and the method.
+fn route(step: &Step) -> String {
+    let route = step.path.rsplit('.').next().unwrap_or_default().to_lowercase();
+    let shorter = [
+        ("watch/watch", "watch"),
+        ("compact", "compaction"),
+        ("lease/lease", "lease/"),
+        ("auth/auth", "auth/"),
+        ("/member", "/member/"),
+        ("/user", "/user/"),
+        ("/role", "/role/"),
+        ("changepassword", "changepw"),
+        ("grantrole", "grant"),
+        ("revokerole", "revoke"),
+        ("permission", ""),
+    ];
+    shorter.iter().fold(route, |route, (from, to)| route.replace(from, to))
+}
+
+/// A request without lists of numbers, from its bytes.
+fn json_of(mut bytes: &[u8], of: &Message) -> anyhow::Result<Value> {
+    let mut object = json!({});
+    while !bytes.is_empty() {
+        let (tag, wire) = decode_key(&mut bytes)?;
+        let field = of.fields.iter().find(|field| field.number == tag).context("an unknown field")?;
+        let number = decode_varint(&mut bytes)?;
+        let length = if wire == WireType::LengthDelimited { usize::try_from(number)? } else { 0 };
+        let content = bytes.split_off(..length).context("a field is cut short")?;
+        let value = match field.kind {
+            Kind::Bool => json!(number != 0),
+            Kind::Int32 | Kind::Uint32 | Kind::Enum(_) => json!(number.cast_signed()),
+            Kind::Int64 => json!(number.cast_signed().to_string()),
+            Kind::Uint64 => json!(number.to_string()),
+            Kind::String => json!(std::str::from_utf8(content)?),
+            Kind::Bytes => json!(STANDARD.encode(content)),
+            Kind::Message(inner) => json_of(content, inner)?,
+        };
+        match &mut object[field.name] {
+            Value::Array(list) => list.push(value),
+            place if field.repeated => *place = json!([value]),
+            place => *place = value,
+        }
+    }
+    Ok(object)
+}

@@ -1,0 +1,62 @@
+//! Mixes locks, elections, maintenance, users and the gateway into the requests about keys and leases.
+
+use super::generator::{Generator, Known, LEASES};
+use super::request::Request;
+use super::step::{self, Compared, Step};
+use crate::Dice;
+
+pub(super) struct Mixer {
+    generator: Generator,
+    dice: Dice,
+}
+
+impl Mixer {
+    pub(super) fn new(seed: u64) -> Mixer {
+        Mixer { generator: Generator::new(seed), dice: Dice::new(!seed) }
+    }
+
+    pub(super) fn next(&mut self, known: &Known) -> Request {
+        if self.dice.once_in(8) {
+            return self.other(known);
+        }
+        match self.generator.next(known) {
+            Request::UnderAlarms(alarms, mut requests) => {
+                requests.push(self.other(known));
+                Request::UnderAlarms(alarms, requests)
+            }
+            Request::Put(put) if self.dice.once_in(8) => {
+                Request::Other(step::step("/etcdserverpb.KV/Put", &put, Compared::Answer).in_json())
+            }
+            request => request,
+        }
+    }
+
+    fn other(&mut self, known: &Known) -> Request {
+        let step = self.step(known);
+        Request::Other(if self.dice.once_in(3) { step.in_json() } else { step })
+    }
+
+    /// Authentication stays off: there is no user root.
+    fn step(&mut self, known: &Known) -> Step {
+        let dice = &mut self.dice;
+        let (user, role) = (*dice.pick(&["ann", "bob", ""]), *dice.pick(&["one", "two", "root", ""]));
+        let (end, lease) = (*dice.pick(&["", "b", "\0"]), *dice.pick(&LEASES));
+        match dice.below(28) {
+            0 => step::status(),
+            1 if dice.once_in(10) => step::defragment(),
+            2 => step::add(user, "", true),
+            3 => step::user_get(user),
+            4 => step::user_delete(user),
+            5 => step::role_add(role),
+            6 => step::role_get(role),
+            7 => step::role_delete(role),
+            8 => step::grant(role, dice.between(0, 2) as i32, "a", end),
+            9 => step::revoke(role, "a", end),
+            10 => step::grant_role(user, role),
+            11 => step::revoke_role(user, role),
+            12 => step::auth_enable(),
+            13 => step::auth_disable(),
+            _ => step::any_turn(dice, lease, known.revision),
+        }
+    }
+}

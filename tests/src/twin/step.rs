@@ -1,0 +1,290 @@
+//! Requests of any method, by what of their answers is compared.
+
+use std::fmt::Write;
+
+use api::authpb::{Permission, UserAddOptions};
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::*;
+use api::schema::CALLS;
+use api::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
+use api::v3lockpb::{LockRequest, UnlockRequest};
+use bytes::Bytes;
+use prost::Message;
+use tonic::Status;
+
+use crate::Dice;
+
+/// One request: a method, its message, and what of the answer is compared.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    pub(super) path: &'static str,
+    pub(super) request: Bytes,
+    pub(super) compared: Compared,
+    pub(super) text: String,
+    /// It goes through the gateway.
+    pub(super) is_json: bool,
+}
+
+impl Step {
+    /// The same through the gateway, if that has a path for it.
+    pub(super) fn in_json(self) -> Step {
+        Step { is_json: CALLS.iter().any(|call| call.path == self.path), ..self }
+    }
+
+    /// The name of the RPC.
+    pub(super) fn name(&self) -> &'static str {
+        self.path.rsplit('/').next().unwrap_or_default()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compared {
+    Answer,
+    /// The revision of the header, and that there is one.
+    Success,
+    /// Of a lease: its keys.
+    Keys,
+    /// The alarms, in any order.
+    Alarms,
+    /// Every byte: there is no header.
+    Whole,
+}
+
+pub(super) fn step(
+    path: &'static str,
+    request: &(impl Message + std::fmt::Debug),
+    compared: Compared,
+) -> Step {
+    Step {
+        path,
+        request: request.encode_to_vec().into(),
+        compared,
+        text: format!("{request:?}"),
+        is_json: false,
+    }
+}
+
+/// What is compared of an answer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Told {
+    pub(super) text: String,
+    /// Of its header, or 0.
+    pub(super) revision: i64,
+}
+
+impl Told {
+    pub(super) fn is_refusal(&self) -> bool {
+        !self.text.starts_with("Ok")
+    }
+}
+
+pub(super) fn told(step: &Step, answer: Result<Bytes, Status>) -> anyhow::Result<Told> {
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(status) => {
+            return Ok(Told { text: format!("{:?}: {}", status.code(), status.message()), revision: 0 });
+        }
+    };
+    let mut text = String::from("Ok");
+    let mut revision = 0;
+    if step.compared == Compared::Whole {
+        write!(text, ", {answer:?}")?;
+        return Ok(Told { text, revision });
+    }
+    let (header, rest) = without_header(answer.clone())?;
+    if let Some(header) = header {
+        revision = header.revision;
+        write!(text, ", revision {revision}")?;
+    }
+    match step.compared {
+        Compared::Success | Compared::Whole => {}
+        Compared::Answer => write!(text, ", {:?}", Bytes::from(rest))?,
+        Compared::Alarms => {
+            let mut alarms = AlarmResponse::decode(answer)?.alarms;
+            alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
+            write!(text, ", {alarms:?}")?;
+        }
+        Compared::Keys => {
+            let mut keys = LeaseTimeToLiveResponse::decode(answer)?.keys;
+            keys.sort();
+            write!(text, ", {keys:?}")?;
+        }
+    }
+    Ok(Told { text, revision })
+}
+
+/// Field 1 of every response is its header.
+fn without_header(mut answer: Bytes) -> anyhow::Result<(Option<ResponseHeader>, Vec<u8>)> {
+    #[derive(Clone, PartialEq, Message)]
+    struct Headed {
+        #[prost(message, optional, tag = "1")]
+        header: Option<ResponseHeader>,
+    }
+    let header = Headed::decode(answer.clone())?.header;
+    let length = header.as_ref().map_or(0, |header| Headed { header: Some(*header) }.encoded_len());
+    Ok((header, answer.split_off(length).to_vec()))
+}
+
+pub(super) fn range(key: &'static str, end: &'static str) -> Step {
+    let request = RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
+    step("/etcdserverpb.KV/Range", &request, Compared::Answer)
+}
+
+pub(super) fn put_request(key: &'static str, lease: i64, prev_kv: bool) -> PutRequest {
+    PutRequest { key: key.into(), value: "v".into(), lease, prev_kv, ..PutRequest::default() }
+}
+
+pub(super) fn put(key: &'static str, lease: i64) -> Step {
+    step("/etcdserverpb.KV/Put", &put_request(key, lease, false), Compared::Answer)
+}
+
+pub(super) fn delete(key: &'static str, end: &'static str, prev_kv: bool) -> Step {
+    let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv };
+    step("/etcdserverpb.KV/DeleteRange", &request, Compared::Answer)
+}
+
+pub(super) fn watch(key: &'static str, end: &'static str) -> Step {
+    let create = WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    step("/etcdserverpb.Watch/Watch", &request, Compared::Answer)
+}
+
+pub(super) fn auth_enable() -> Step {
+    step("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}, Compared::Answer)
+}
+
+pub(super) fn auth_disable() -> Step {
+    step("/etcdserverpb.Auth/AuthDisable", &AuthDisableRequest {}, Compared::Answer)
+}
+
+pub(super) fn user_add(name: &str, password: &str) -> Step {
+    add(name, password, false)
+}
+
+pub(super) fn add(name: &str, password: &str, no_password: bool) -> Step {
+    let options = Some(UserAddOptions { no_password });
+    let (name, password) = (name.into(), password.into());
+    let request = AuthUserAddRequest { name, password, options, hashed_password: String::new() };
+    step("/etcdserverpb.Auth/UserAdd", &request, Compared::Answer)
+}
+
+pub(super) fn user_get(name: &str) -> Step {
+    step("/etcdserverpb.Auth/UserGet", &AuthUserGetRequest { name: name.into() }, Compared::Answer)
+}
+
+pub(super) fn user_delete(name: &str) -> Step {
+    step("/etcdserverpb.Auth/UserDelete", &AuthUserDeleteRequest { name: name.into() }, Compared::Answer)
+}
+
+pub(super) fn change_password(name: &str, password: &str) -> Step {
+    let (name, password) = (name.into(), password.into());
+    let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
+    step("/etcdserverpb.Auth/UserChangePassword", &request, Compared::Answer)
+}
+
+pub(super) fn grant_role(user: &str, role: &str) -> Step {
+    let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
+    step("/etcdserverpb.Auth/UserGrantRole", &request, Compared::Answer)
+}
+
+pub(super) fn revoke_role(name: &str, role: &str) -> Step {
+    let request = AuthUserRevokeRoleRequest { name: name.into(), role: role.into() };
+    step("/etcdserverpb.Auth/UserRevokeRole", &request, Compared::Answer)
+}
+
+pub(super) fn role_add(name: &str) -> Step {
+    step("/etcdserverpb.Auth/RoleAdd", &AuthRoleAddRequest { name: name.into() }, Compared::Answer)
+}
+
+pub(super) fn role_get(role: &str) -> Step {
+    step("/etcdserverpb.Auth/RoleGet", &AuthRoleGetRequest { role: role.into() }, Compared::Answer)
+}
+
+pub(super) fn role_delete(role: &str) -> Step {
+    step("/etcdserverpb.Auth/RoleDelete", &AuthRoleDeleteRequest { role: role.into() }, Compared::Answer)
+}
+
+pub(super) fn grant(role: &str, perm_type: i32, key: &'static str, end: &'static str) -> Step {
+    let perm = Some(Permission { perm_type, key: key.into(), range_end: end.into() });
+    let request = AuthRoleGrantPermissionRequest { name: role.into(), perm };
+    step("/etcdserverpb.Auth/RoleGrantPermission", &request, Compared::Answer)
+}
+
+pub(super) fn revoke(role: &str, key: &'static str, end: &'static str) -> Step {
+    let request =
+        AuthRoleRevokePermissionRequest { role: role.into(), key: key.into(), range_end: end.into() };
+    step("/etcdserverpb.Auth/RoleRevokePermission", &request, Compared::Answer)
+}
+
+pub(super) fn alarm(action: i32, kind: i32) -> Step {
+    let request = AlarmRequest { action, member_id: 5, alarm: kind };
+    step("/etcdserverpb.Maintenance/Alarm", &request, Compared::Alarms)
+}
+
+pub(super) fn status() -> Step {
+    step("/etcdserverpb.Maintenance/Status", &StatusRequest {}, Compared::Success)
+}
+
+pub(super) fn defragment() -> Step {
+    step("/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}, Compared::Success)
+}
+
+/// A lock or an office, of somebody who has this lease and may have had it since one of the newest revisions.
+pub(super) fn any_turn(dice: &mut Dice, lease: i64, newest: i64) -> Step {
+    let revision = newest - dice.between(0, 5);
+    let value = *dice.pick(&["", "one", "two"]);
+    match dice.below(8) {
+        0 | 1 => lock(lease),
+        2 => unlock(lease),
+        3 | 4 => campaign(lease, value),
+        5 => leader(lease),
+        6 => proclaim(lease, revision, value),
+        _ => resign(lease, revision),
+    }
+}
+
+/// A name that only this lease asks for, so that nobody has to wait.
+fn turn(lease: i64) -> Bytes {
+    format!("turn{lease}").into()
+}
+
+fn key_of(lease: i64) -> Bytes {
+    format!("turn{lease}/{lease:x}").into()
+}
+
+fn lock(lease: i64) -> Step {
+    step("/v3lockpb.Lock/Lock", &LockRequest { name: turn(lease), lease }, Compared::Answer)
+}
+
+fn unlock(lease: i64) -> Step {
+    step("/v3lockpb.Lock/Unlock", &UnlockRequest { key: key_of(lease) }, Compared::Answer)
+}
+
+pub(super) fn campaign(lease: i64, value: &'static str) -> Step {
+    let request = CampaignRequest { name: turn(lease), lease, value: value.into() };
+    step("/v3electionpb.Election/Campaign", &request, Compared::Answer)
+}
+
+fn leader(lease: i64) -> Step {
+    step("/v3electionpb.Election/Leader", &LeaderRequest { name: turn(lease) }, Compared::Answer)
+}
+
+/// Waits while nobody has the office.
+pub(super) fn observe(lease: i64) -> Step {
+    step("/v3electionpb.Election/Observe", &LeaderRequest { name: turn(lease) }, Compared::Answer)
+}
+
+/// Who may have been elected at a revision.
+fn elected(lease: i64, rev: i64) -> Option<LeaderKey> {
+    Some(LeaderKey { name: turn(lease), key: key_of(lease), rev, lease })
+}
+
+pub(super) fn proclaim(lease: i64, rev: i64, value: &'static str) -> Step {
+    let request = ProclaimRequest { leader: elected(lease, rev), value: value.into() };
+    step("/v3electionpb.Election/Proclaim", &request, Compared::Answer)
+}
+
+pub(super) fn resign(lease: i64, rev: i64) -> Step {
+    let request = ResignRequest { leader: elected(lease, rev) };
+    step("/v3electionpb.Election/Resign", &request, Compared::Answer)
+}
