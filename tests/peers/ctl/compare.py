@@ -61,7 +61,8 @@ class Case:
             text = words[-1].encode().decode("unicode_escape").encode("latin-1")
             self.stdin = re.sub(rb"\{(\d+)\}", lambda count: b"x" * int(count[1]), text)
             words = words[:-2]
-        if words[-2:-1] == ["<tty"]:
+        self.at_once = words[-2:-1] == ["<keys"]
+        if self.at_once or words[-2:-1] == ["<tty"]:
             self.typed = words[-1].encode().decode("unicode_escape").encode("latin-1").splitlines(True)
             words = words[:-2]
         self.words = [word.encode().decode("unicode_escape") if "\\x" in word else word for word in words]
@@ -169,7 +170,7 @@ class Side:
         program = self.etcdctl if case.by_etcdctl else program
         words = [program] + [os.fsencode(w) if w.isascii() else w.encode("latin-1") for w in words]
         if case.typed is not None:
-            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT)
+            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT, case.at_once, case.stop_after)
             return self.normal(shown, b"") + (code,)
         process = subprocess.Popen(words, env=env, stdin=subprocess.PIPE,
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
