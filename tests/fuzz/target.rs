@@ -1,14 +1,29 @@
-//! One program for each parser: its name says which.
+//! The target for libFuzzer. `GRAVEN_PARSER` says which parser it feeds; `GRAVEN_CORPUS` names a folder for its examples.
 
 #![no_main]
 
+#[expect(dead_code, reason = "libFuzzer decides on the number of rounds")]
+#[allow(clippy::unwrap_used, reason = "a parser fails by panicking")]
 mod bodies;
 
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
-static FEED: LazyLock<fn(&[u8])> = LazyLock::new(|| {
-    let body = bodies::ALL.iter().find(|body| body.name == env!("CARGO_BIN_NAME"));
-    body.expect("a program for each of them").feed
+use bodies::{ALL, Body};
+
+static BODY: LazyLock<&Body> = LazyLock::new(|| {
+    let name = std::env::var("GRAVEN_PARSER").unwrap_or_default();
+    let names: Vec<_> = ALL.iter().map(|body| body.name).collect();
+    let body = ALL.iter().find(|body| body.name == name);
+    body.unwrap_or_else(|| panic!("no parser is called {name:?}; there are {}", names.join(", ")))
 });
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| FEED(input));
+fn write_examples() {
+    let examples = (BODY.examples)();
+    let Some(corpus) = std::env::var_os("GRAVEN_CORPUS").map(PathBuf::from) else { return };
+    for (number, example) in examples.iter().enumerate() {
+        std::fs::write(corpus.join(format!("example-{number}")), example).expect("the corpus can be written");
+    }
+}
+
+libfuzzer_sys::fuzz_target!(init: write_examples(), |input: &[u8]| (BODY.feed)(input));

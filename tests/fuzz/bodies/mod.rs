@@ -2,7 +2,7 @@
 //! wrong, and good input to begin with.
 //!
 //! `tests/tests/parsers.rs` runs them all with bytes that follow from a seed. `cargo fuzz` runs one of them for as long as
-//! one likes (`tests/fuzz/Cargo.toml` says how).
+//! one likes (`tests/fuzz/run`).
 
 mod client;
 mod database;
@@ -13,6 +13,7 @@ mod scripts;
 mod settings;
 mod text;
 mod tls;
+mod traces;
 
 /// One parser.
 pub(crate) struct Body {
@@ -33,6 +34,7 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
     Body { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
     Body { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
+    Body { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
     Body { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },
     Body { name: "config_file", feed: settings::file, examples: settings::files, rounds: 20_000 },
     Body { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
