@@ -16,7 +16,7 @@ use crate::echo::{Event, Server};
 /// Asks for more messages than all buffers on the way can hold.
 const FLOOD: &str = "#1000000\n";
 
-/// A line is a request, and responses are sent as they are.
+/// A line is a request. Responses grow, so that the first turn alone leaves megabytes unsent: who holds little may stay.
 pub(crate) struct Lines;
 
 impl Form for Lines {
@@ -26,7 +26,7 @@ impl Form for Lines {
     }
 
     fn response(&mut self, message: &Frame) -> HttpAnswer {
-        HttpAnswer::text(200, message.message())
+        HttpAnswer::text(200, message.message().repeat(32))
     }
 
     fn end(&mut self, status: &Status) -> HttpAnswer {
