@@ -29,7 +29,7 @@ struct Flags {
     defragment: bool,
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { reference, subject, seed, requests, lie, users, defragment } = Flags::parse();

@@ -115,7 +115,10 @@ impl Run {
     }
 
     async fn next(&mut self) -> anyhow::Result<()> {
-        if self.dice.once_in(40) || self.sessions.is_empty() {
+        if self.dice.once_in(150) {
+            return self.restore().await;
+        }
+        if self.dice.once_in(80) || self.sessions.is_empty() {
             let name = *self.dice.pick(&USERS);
             // Mostly the password that `user_add` gives.
             let password = if self.dice.once_in(5) { "new" } else { name };
@@ -132,6 +135,18 @@ impl Run {
         }
         let step = self.any();
         self.exchange_either_way(caller.as_ref(), step).await.map(drop)
+    }
+
+    /// Left to the dice, authentication would be off most of the time, and most tokens void.
+    async fn restore(&mut self) -> anyhow::Result<()> {
+        for step in [user_add("root", "root"), grant_role("root", "root"), auth_enable()] {
+            self.exchange(None, &step).await?;
+        }
+        self.sessions.drain(..self.sessions.len().saturating_sub(2));
+        for name in ["ann", "bob", "root"] {
+            self.log_in(name, name).await?;
+        }
+        Ok(())
     }
 
     /// From the campaign to the resignation, which steps chosen one by one hardly ever come to.
@@ -157,7 +172,7 @@ impl Run {
         let (key, end) = keys(dice);
         let (lease, kind) = (*dice.pick(&LEASES), dice.below(3) as i32);
         match dice.weighted(&[2, 1, 3, 1, 2, 1, 6, 3, 1, 1, 40, 8, 3, 12]) {
-            0 => add(user, user, dice.once_in(6)),
+            0 => add(user, user, user != "root" && dice.once_in(6)),
             1 if user != "root" => user_delete(user),
             2 => grant_role(user, role),
             3 => revoke_role(user, role),
