@@ -41,9 +41,9 @@ mod wire;
 
 pub use config::table as flag_table;
 pub use config::{
-    Address, Auth, AuthTokens, AutoCompaction, Browsers, Clients, Cluster, Config, ConfigError, FlagError,
-    Flags, Gate, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, Names, Parsed, Past,
-    Remark, Rotation, SHADOWED, Security, SelfSigned, Slow, Storage, Tls, help,
+    Address, Auth, AuthTokens, AutoCompaction, Backup, Browsers, Clients, Cluster, Config, ConfigError,
+    FlagError, Flags, Gate, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, Names,
+    Parsed, Past, Remark, Rotation, SHADOWED, Security, SelfSigned, Slow, Storage, Tls, help,
 };
 pub use data_dir::{DataDir, DataDirError};
 pub use descriptors::raise_limit as raise_descriptor_limit;

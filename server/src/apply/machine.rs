@@ -511,6 +511,7 @@ impl StateMachine for Machine {
             return;
         }
         let lost = self.publish() | std::mem::take(&mut self.lost);
+        self.store.batch_ended();
         if self.membership_changed {
             self.membership_changed = false;
             match Membership::load(self.store.contents()) {

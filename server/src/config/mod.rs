@@ -9,6 +9,7 @@
 //! [`Cluster::initial`].
 
 mod auth;
+mod backup;
 mod browsers;
 mod clients;
 mod cluster;
@@ -30,6 +31,7 @@ mod values;
 use std::time::Duration;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
+pub use backup::Backup;
 pub use browsers::{Browsers, Names};
 pub use clients::Clients;
 pub use cluster::{Cluster, InitialMember, Past};
@@ -83,6 +85,8 @@ pub struct Config {
     pub peer_tls: Tls,
     /// Where data lives.
     pub storage: Storage,
+    /// The continuous backup, if there is one.
+    pub backup: Option<Backup>,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
     /// Where the log goes.
@@ -133,6 +137,7 @@ impl Config {
             cluster,
             client_tls,
             peer_tls,
+            backup: Backup::from_flags(flags, &storage.data_dir)?,
             storage,
             auto_compaction,
             logging,

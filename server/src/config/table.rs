@@ -313,6 +313,27 @@ pub const FLAGS: &[Flag] = &[
         "Keep the database's file within 1.3 times of what it holds, or 16 MiB, in the background.",
     ),
     own(
+        "backup-url",
+        Text,
+        "",
+        "Folder, s3://, gs:// or az:// URL to back up to continuously; off when empty.",
+    ),
+    own("backup-key-file", Text, "", "File of 64 hexadecimal digits that the backup is encrypted with."),
+    own("backup-max-lag", Duration, "10s", "How far the backup may be behind."),
+    own("backup-retention", Duration, "168h0m0s", "How far back every moment can be restored."),
+    own(
+        "backup-checkpoint-interval",
+        Duration,
+        "6h0m0s",
+        "Longest time between two full copies in the backup.",
+    ),
+    own(
+        "backup-buffer-bytes",
+        Uint,
+        "67108864",
+        "Memory for changes that are not backed up yet; beyond it the backup has a gap.",
+    ),
+    own(
         "scrub-interval",
         Duration,
         "24h0m0s",

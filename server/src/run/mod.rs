@@ -1,5 +1,6 @@
 //! A member put together: storage, state machine and driver, then clients; and taken apart in the opposite order.
 
+mod archiving;
 mod assembly;
 mod quota;
 mod secrets;
@@ -29,6 +30,7 @@ use crate::systemd::Pulse;
 use crate::upkeep::{Defragments, Watchdog};
 use crate::version::ETCD_VERSION;
 
+use archiving::Archiving;
 use assembly::Assembled;
 use secrets::Secrets;
 use sockets::{Sockets, Told};
@@ -37,6 +39,7 @@ use sockets::{Sockets, Told};
 pub struct Server {
     // In the order in which they must end.
     loops: Loops,
+    backup: Option<backup::Backup>,
     errands: Errands,
     driver: Driver<Machine>,
     watchdog: Option<Watchdog>,
@@ -59,11 +62,14 @@ impl Server {
         let metrics = Metrics::new(config.clients.loops, ETCD_VERSION)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        let opened = storage::open(config, &initial, &metrics)?;
+        let mut archiving = Archiving::prepare(config)?;
+        let mut opened = storage::open(config, &initial, &metrics)?;
+        archiving.attach(&mut opened.store);
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
         let assembled = assembly::assemble(config, opened, Arc::new(rights), metrics)?;
-        Server::listen(config, sockets, &secrets, assembled)
+        let backup = archiving.start(config, &assembled.member)?;
+        Ok(Server { backup, ..Server::listen(config, sockets, &secrets, assembled)? })
     }
 
     fn listen(config: &Config, sockets: Sockets, secrets: &Secrets, assembled: Assembled) -> Result<Server> {
@@ -88,6 +94,7 @@ impl Server {
         let grace = Duration::from_secs(5) + 2 * config.cluster.election;
         Ok(Server {
             loops,
+            backup: None,
             errands,
             driver,
             watchdog,
@@ -116,6 +123,7 @@ impl Server {
         // May take minutes, and nobody is to wait for it now.
         self.defragments.close();
         self.loops.stop(self.grace);
+        drop(self.backup);
         drop(self.errands);
         self.driver.stop()?;
         drop(self.watchdog);

@@ -39,6 +39,7 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
     Body { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
     Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
+    Body { name: "backup", feed: backup::parsers::feed, examples: backup::parsers::examples, rounds: 30_000 },
     Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
     Body { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
     Body { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },

@@ -5,6 +5,7 @@ mod defrag;
 mod hashkv;
 mod inspect;
 mod migrate;
+mod restore;
 mod version;
 
 use std::ffi::OsString;
@@ -49,6 +50,7 @@ pub(super) static ROOT: Command = Command {
         &EXPORT,
         &IMPORT,
         &inspect::INSPECT,
+        &restore::RESTORE,
         &SNAPSHOT,
         &version::VERSION,
     ],

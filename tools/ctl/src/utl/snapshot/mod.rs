@@ -2,6 +2,7 @@
 //! Graven's are the same to both.
 
 mod cluster;
+pub(super) mod destination;
 mod restore;
 mod status;
 mod summary;

@@ -1,0 +1,117 @@
+//! Pieces, keys and settings that are not what they should be.
+
+use std::fs;
+
+use super::*;
+use crate::location::Cloud;
+use crate::piece;
+use crate::settings::Settings;
+
+#[test]
+fn each_damaged_missing_or_swapped_piece_is_named() {
+    let (site, mut data) = (Site::new(), Data::new());
+    (0..5).for_each(|_| data.put("long", &vec![7; 1 << 20], 0));
+    let mut member = site.sole(data);
+    (0..2).for_each(|_| member.work(1));
+    let names = site.names("/");
+    assert_eq!(names.len(), 5, "two parts, the head, two of the log");
+    for (name, other) in names.iter().zip(names.iter().cycle().skip(1)) {
+        let path = site.folder().join(name);
+        let (good, swapped) = (fs::read(&path).unwrap(), fs::read(site.folder().join(other)).unwrap());
+        assert!(good.len() < 4096, "compressed");
+        for (bytes, fault) in
+            [(&good[..good.len() - 1], "is damaged"), (&swapped[..], "is in the wrong place")]
+        {
+            fs::write(&path, bytes).unwrap();
+            site.refuses(Target::Newest, &format!("piece {name} {fault}"));
+        }
+        fs::write(&path, good).unwrap();
+        without(&path, || {
+            site.refuses(Target::Newest, &format!("piece {}", name.split("-t").next().unwrap()))
+        });
+    }
+    assert_eq!(site.picture(Target::Newest), member.data.picture());
+}
+
+#[test]
+fn only_the_right_key_opens_a_piece_and_no_byte_of_it_can_change() {
+    let (key, other) = (Key::parse(&[b'a'; 64]), Key::parse(&[b'b'; 64]));
+    let [plain, sealed] = [&None, &key].map(|key| piece::seal("n", b"secret", key.as_ref()).unwrap());
+    assert_eq!(
+        [&plain, &sealed].map(|piece| piece.windows(6).any(|bytes| bytes == b"secret")),
+        [true, false]
+    );
+    assert_eq!(piece::open("n", &sealed, key.as_ref()).unwrap(), b"secret");
+    for (piece, key, words) in
+        [(&sealed, &other, "another key"), (&sealed, &None, "name its key"), (&plain, &key, "not encrypted")]
+    {
+        assert!(piece::open("n", piece, key.as_ref()).unwrap_err().to_string().contains(words));
+    }
+    let changed = |piece: &[u8], at: usize| [&piece[..at], &[piece[at] ^ 1], &piece[at + 1..]].concat();
+    assert!((0..plain.len()).all(|at| piece::open("n", &changed(&plain, at), None).is_err()));
+    let summed = &sealed[..sealed.len() - 32];
+    assert!((0..summed.len()).all(|at| piece::unwrap("n", &changed(summed, at), key.as_ref()).is_err()));
+}
+
+#[test]
+fn keys_are_read_as_people_save_them() {
+    let (digits, id) = ("0aF9".repeat(16), |saved: &[u8]| Key::parse(saved).map(|key| key.id()));
+    let marked = format!("\u{feff}{digits}\r\n");
+    let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!([id(marked.as_bytes()), id(&wide)], [Some(id(digits.as_bytes()).unwrap()); 2]);
+    for bad in ["", &digits[1..], &digits[2..], &digits.replace('a', "g"), &digits.repeat(2)] {
+        assert_eq!(id(bad.as_bytes()), None, "{bad}");
+    }
+}
+
+#[test]
+fn urls_and_times() {
+    for good in ["backups", "../b", "./a:b", "file:///a%20b", "s3://b", "s3://b/p/q/", "gs://b/p", "az://c/p"]
+    {
+        good.parse::<Location>().unwrap();
+    }
+    for bad in [
+        "s3://id:hush@b",
+        "az://c?sig=hush",
+        "s3:/b",
+        "s3://",
+        "s3://h:1/b",
+        "s3://b/../p",
+        "ftp://b",
+        "file://b/c",
+        "b\r",
+    ] {
+        assert!(!bad.parse::<Location>().unwrap_err().to_string().contains("hush"));
+    }
+    for same in
+        ["2026-01-31T14:05:00.5Z", "2026-01-31 15:05:00.500+01:00", "2026-01-31T14:05:00,500000000+00:00"]
+    {
+        assert_eq!(same.parse::<Time>().unwrap().to_string(), "2026-01-31T14:05:00.500000Z");
+    }
+    assert!(
+        ["", "yesterday", "2026-01-31T14:05:00", "2026-02-30T00:00:00Z"]
+            .iter()
+            .all(|bad| bad.parse::<Time>().is_err())
+    );
+}
+
+#[test]
+fn variables_are_checked_and_their_secrets_never_repeated() {
+    let settings = |last: (&str, &str)| {
+        let all = [
+            ("AWS_ENDPOINT", "http://127.0.0.1:1"),
+            ("AWS_ACCESS_KEY_ID", "id\n"),
+            ("AWS_SECRET_ACCESS_KEY", "hush"),
+            last,
+        ];
+        Settings::of(Cloud::S3, all.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())))
+    };
+    for bad in [("AWS_ENDPOINT", "127.0.0.1:1"), ("AWS_REGION", "a b"), ("AWS_SESSION_TOKEN", "hush\nhush")] {
+        let error = settings(bad).connect(Cloud::S3, "bucket").unwrap_err().to_string();
+        assert!(error.contains(bad.0) && !error.contains("hush"), "{error}");
+    }
+    let said = std::io::Error::other(
+        "PUT /b?sig=s with hush:\n<Error><Code>InvalidToken</Code><Token>t</Token></Error>",
+    );
+    assert_eq!(settings(("", "")).describe(&said), "PUT /b with $AWS_SECRET_ACCESS_KEY: InvalidToken");
+}

@@ -1,0 +1,121 @@
+//! Several members, and several clusters, at one location.
+
+use super::*;
+
+/// Member 1 leads and has written up to revision 3; the other has read along.
+fn pair(site: &Site) -> [Running; 2] {
+    let mut members = [1, 2].map(|id| site.start(id, Data::new()));
+    for member in &mut members {
+        member.elected(1);
+        member.rounds();
+        member.work(2);
+    }
+    members
+}
+
+#[test]
+fn the_next_leader_sends_what_the_last_one_could_not() {
+    let site = Site::new();
+    let [_, mut second] = pair(&site);
+    let health = second.shared.health();
+    assert_eq!((health.written_bytes, health.buffered_bytes, health.restorable.unwrap().revision), (0, 0, 3));
+    second.data.work(2);
+    let (time, unsent) = (instant(), second.data.picture());
+    second.elected(2);
+    second.work(1);
+    assert_eq!((site.stretches(), second.shared.health().checkpoints), (vec![(1, 6, false)], 0));
+    assert_eq!(site.picture(Target::Time(time)), unsent);
+}
+
+#[test]
+fn a_follower_that_stops_sends_what_it_has_without_disturbing_the_leader() {
+    let site = Site::new();
+    let [mut first, mut second] = pair(&site);
+    second.data.work(2);
+    second.shipper.finish().unwrap();
+    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    first.work(3);
+    assert_eq!(site.picture(Target::Newest), first.data.picture());
+}
+
+#[test]
+fn two_that_believe_they_lead_write_one_history() {
+    let site = Site::new();
+    let [mut first, mut second] = pair(&site);
+    let head = site.folder().join(first.history()).join("head");
+    let read_before = std::fs::read(&head).unwrap();
+    first.data.work(2);
+    second.data.work(3);
+    second.elected(2);
+    second.work(1);
+    // The first had read the head before it was replaced, and writes afterwards.
+    std::fs::write(&head, read_before).unwrap();
+    first.rounds();
+    assert_eq!(site.picture(Target::Newest), second.data.picture());
+    second.work(1);
+    first.rounds();
+    assert!(!first.shared.health().is_writer);
+    assert_eq!(site.stretches(), [(1, 8, false)]);
+    assert_eq!(site.picture(Target::Revision(5)), first.data.picture());
+    assert_eq!(site.picture(Target::Newest), second.data.picture());
+}
+
+#[test]
+fn a_member_that_was_given_a_snapshot_takes_over_without_a_gap() {
+    let site = Site::new();
+    let [mut first, mut second] = pair(&site);
+    first.work(3);
+    first.data.work(3);
+    second.data.store.install(first.data.store);
+    second.elected(2);
+    second.work(1);
+    assert_eq!(site.stretches(), [(1, 10, false)]);
+    assert_eq!(site.picture(Target::Newest), second.data.picture());
+}
+
+#[test]
+fn another_cluster_with_equal_ids_and_numbers_has_a_history_of_its_own() {
+    let site = Site::new();
+    let histories = [(1, b"one"), (1, b"two"), (2, b"six")].map(|(id, value)| {
+        let mut member = site.start(id, Data::new());
+        member.elected(9);
+        member.data.put("key", value, 0);
+        member.data.work(2);
+        (0..id).for_each(|_| member.elected(id));
+        member.rounds();
+        (member.history(), member.data.picture(), instant())
+    });
+    site.refuses(Target::Newest, "choose one with --history");
+    site.refuses(Target::Revision(4), "choose one with --history");
+    for (history, picture, _) in histories {
+        assert_eq!(site.restore(Some(&history), Target::Newest).unwrap().0.picture(), picture);
+    }
+}
+
+#[test]
+fn a_copy_of_a_data_directory_and_its_original_part_ways() {
+    for original_goes_first in [true, false] {
+        let site = Site { doubt: Duration::ZERO, ..Site::new() };
+        let [mut original, copy] = pair(&site);
+        original.data.put("key", b"original", 0);
+        if original_goes_first {
+            original.rounds();
+        }
+        let mut copy = site.sole(copy.data);
+        copy.data.put("key", b"copy", 0);
+        copy.work(1);
+        original.work(1);
+        for member in [original, copy] {
+            let (restored, _) = site.restore(Some(&member.history()), Target::Newest).unwrap();
+            assert_eq!(restored.picture(), member.data.picture());
+        }
+    }
+}
+
+#[test]
+fn another_key_begins_another_history() {
+    let site = Site::new();
+    let member = site.sole(Data::new());
+    let (before, site) = (member.history(), Site { key: Key::parse(&[b'a'; 64]), ..site });
+    assert_ne!(site.sole(member.data).history(), before);
+}

@@ -1,0 +1,53 @@
+//! Where a continuous backup goes, if anywhere.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use backup::{Location, MOST_BUFFER_BYTES, Options};
+
+use super::{ConfigError, Flags, refuse};
+
+const LEAST_BUFFER_BYTES: usize = 64 << 10;
+
+/// `--backup-url` and what belongs to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    /// Where, how often and for how long.
+    pub options: Options,
+    /// The key that it is encrypted with, if it is.
+    pub key_file: Option<PathBuf>,
+    /// Memory for changes that are not stored there yet.
+    pub buffer_bytes: usize,
+}
+
+impl Backup {
+    pub(super) fn from_flags(flags: &Flags, data_dir: &Path) -> Result<Option<Backup>, ConfigError> {
+        let key_file = Some(flags.text("backup-key-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
+        let location: Location = match flags.text("backup-url") {
+            "" if key_file.is_some() => return refuse("--backup-key-file needs --backup-url"),
+            "" => return Ok(None),
+            url => url.parse().or_else(|error| refuse(format!("--backup-url: {error}")))?,
+        };
+        let data_dir = std::path::absolute(data_dir).ok();
+        if location.folder().zip(data_dir).is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
+            return refuse("--backup-url must not lie in the data directory");
+        }
+        let buffer_bytes = usize::try_from(flags.uint("backup-buffer-bytes")).unwrap_or(usize::MAX);
+        if !(LEAST_BUFFER_BYTES..=MOST_BUFFER_BYTES).contains(&buffer_bytes) {
+            return refuse(format!(
+                "--backup-buffer-bytes must be from {LEAST_BUFFER_BYTES} to {MOST_BUFFER_BYTES} (set to {buffer_bytes})"
+            ));
+        }
+        let at_least = |name, least: Duration| match flags.duration(name) {
+            given if given >= least => Ok(given),
+            _ => refuse(format!("--{name} must be at least {least:?} (set to {})", flags.text(name))),
+        };
+        let options = Options {
+            location,
+            max_lag: at_least("backup-max-lag", Duration::from_millis(100))?,
+            checkpoint_interval: at_least("backup-checkpoint-interval", Duration::from_secs(1))?,
+            retention: at_least("backup-retention", Duration::from_secs(1))?,
+        };
+        Ok(Some(Backup { options, key_file, buffer_bytes }))
+    }
+}

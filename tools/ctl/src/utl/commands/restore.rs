@@ -1,0 +1,124 @@
+//! `restore`: a moment of a continuous backup becomes a member's data directory.
+
+use backup::{Archive, Key, Mark, Restored, Stretch, Target};
+use serde_json::json;
+use snapshot::{Compacted, NewMember};
+
+use crate::cli::exit::{Code, Exit};
+use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::{write_err, write_out};
+use crate::cli::table;
+use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::utl::snapshot::destination::{self, Destination};
+
+pub(super) static RESTORE: Command = Command {
+    usage: "restore --backup-url {url} --data-dir {new directory} [--to-revision {n} | --to-time {time}] [options]",
+    short: "Restores any moment of a continuous backup into the data directory of a new member",
+    long: "Restores from what members with --backup-url have written: the newest state, or the one at a revision or a time.
+--list shows which there are. The backup is only read. For a file of `snapshot save`, see `snapshot restore`.",
+    flags: &[
+        Flag::new("backup-url", Kind::Text(""), "Folder or URL of the backup, as the members were given it"),
+        Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup"),
+        Flag::new("list", Kind::Bool(false), "Show which moments can be restored, and restore nothing"),
+        Flag::new("history", Kind::Text(""), "Which history to restore from, where --list shows several"),
+        Flag::new("to-revision", Kind::Int(0), "Restore the state at this revision"),
+        Flag::new("to-time", Kind::Text(""), "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
+        destination::DATA_DIR,
+        destination::WAL_DIR,
+        destination::CLUSTER,
+        destination::TOKEN,
+        destination::PEER_URLS,
+        destination::NAME,
+        destination::BUMP,
+        destination::MARK_COMPACTED,
+    ],
+    arguments: Arguments::Refused,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    let target = target(&invocation)?;
+    if invocation.flags.bool("list") {
+        return list(&open(&invocation)?, invocation.flags.text("write-out"));
+    }
+    let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
+    if target == Target::Newest && beginning.members.len() > 1 {
+        return Err(Exit::bad_args(
+            "all members must be restored to the same moment: give --to-revision or --to-time",
+        ));
+    }
+    let archive = open(&invocation)?;
+    let plan = archive.plan(target).map_err(failed)?;
+    let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(failed)?;
+    let raise_by = if let Compacted::AfterRaisingBy(more) = compacted { Some(more) } else { None };
+    let Restored { revision, only_keys_after } = plan.restore(new.store(), raise_by).map_err(failed)?;
+    let raised = new.complete(beginning).map_err(failed)?;
+    if let Some(after) = only_keys_after {
+        write_err(&format!(
+            "note: around revision {revision} only keys were recorded; users, roles and alarms are those of revision {after}, \
+             and leases may differ\n"
+        ));
+    }
+    let raised = if raised == revision { String::new() } else { format!(", raised to {raised},") };
+    write_err(&format!(
+        "restored revision {revision} of history {}{raised} into {}\n",
+        plan.history(),
+        data_dir.display()
+    ));
+    Ok(())
+}
+
+fn target(invocation: &Invocation<'_>) -> Result<Target, Exit> {
+    let flags = &invocation.flags;
+    match (flags.is_changed("to-revision"), flags.is_changed("to-time"), flags.bool("list")) {
+        (false, false, _) => Ok(Target::Newest),
+        (true, false, false) => match flags.int("to-revision") {
+            revision @ 1.. => Ok(Target::Revision(revision)),
+            _ => Err(Exit::bad_args("--to-revision must be at least 1")),
+        },
+        (false, true, false) => flags.text("to-time").parse().map(Target::Time).map_err(refused("to-time")),
+        _ => Err(Exit::bad_args("give only one of --to-revision, --to-time and --list")),
+    }
+}
+
+fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
+    let given = |name| Some(invocation.flags.text(name)).filter(|text| !text.is_empty());
+    let url = given("backup-url").ok_or_else(|| Exit::bad_args("restore needs --backup-url"))?;
+    let location = url.parse().map_err(refused("backup-url"))?;
+    let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
+    Archive::open(location, key.map_err(refused("backup-key-file"))?, given("history")).map_err(failed)
+}
+
+fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
+    let stretches = archive.stretches().into_iter();
+    let text = match format {
+        "json" => {
+            let moment = |mark: Mark| json!({ "revision": mark.revision, "time": mark.time.to_string() });
+            let rows = stretches.map(|Stretch { history, from, to, is_gap }| {
+                json!({ "history": history, "from": moment(from), "to": moment(to), "gap": is_gap })
+            });
+            format!("{}\n", rows.collect::<serde_json::Value>())
+        }
+        "simple" | "table" => {
+            let rows = stretches.map(|Stretch { history, from, to, is_gap }| {
+                let revisions = format!("{} to {}", from.revision, to.revision);
+                let state = if is_gap { "GAP" } else { "restorable" };
+                vec![history, revisions, from.time.to_string(), to.time.to_string(), state.to_owned()]
+            });
+            table::draw(&["history", "revisions", "from", "to", "state"], &rows.collect::<Vec<_>>())
+        }
+        _ => return Err(Exit::bad_args("unsupported output format")),
+    };
+    write_out(text.as_bytes());
+    archive.faults().for_each(|fault| write_err(&format!("note: {fault}\n")));
+    Ok(())
+}
+
+fn refused(flag: &str) -> impl Fn(backup::Error) -> Exit {
+    move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
+}
+
+fn failed(error: impl std::fmt::Display) -> Exit {
+    Exit::new(Code::Error, error)
+}
