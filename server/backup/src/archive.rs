@@ -3,6 +3,7 @@
 use std::fmt;
 
 use engine::Store;
+use snapshot::Compacted;
 
 use crate::catalog::{Catalog, Listed, histories};
 use crate::head::Head;
@@ -137,9 +138,8 @@ impl Plan<'_> {
         self.history
     }
 
-    /// Brings the moment into a store that has nothing, durably. With `raise_by`, the revision is then raised and all history
-    /// compacted. After an error the store is of no use.
-    pub fn restore(&self, store: &mut Store, raise_by: Option<i64>) -> Result<Restored, Error> {
+    /// Brings the moment into a store that has nothing, durably. After an error the store is of no use.
+    pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored, Error> {
         let (mut replay, mut left) = (Replay::new(store, self.target), &self.pieces[..]);
         while !left.is_empty() {
             let rooms = left
@@ -153,7 +153,7 @@ impl Plan<'_> {
             }
             left = later;
         }
-        replay.finish(raise_by)
+        replay.finish(compacted)
     }
 }
 

@@ -30,6 +30,9 @@ pub enum Error {
     /// The database that is backed up or restored.
     #[error(transparent)]
     Store(#[from] engine::Error),
+    /// The store that is being restored.
+    #[error(transparent)]
+    Restored(#[from] snapshot::Error),
     /// No thread, or no descriptor.
     #[error(transparent)]
     System(#[from] std::io::Error),

@@ -5,15 +5,12 @@ use std::collections::BTreeSet;
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
+use snapshot::Compacted;
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
 use crate::{Error, Mark, Target};
 
-/// Changes are written to disk whenever so many bytes of them are in memory.
-const MOST_DIRTY_BYTES: usize = 128 << 20;
-/// Records that a compaction visits between two looks at that.
-const SLICE_RECORDS: usize = 4096;
 /// Of a lease that came and went within a recalled stretch, so that nobody knows its own.
 const UNKNOWN_TTL_SECONDS: i64 = 60;
 
@@ -62,17 +59,12 @@ impl<'s> Replay<'s> {
                 }
             }
         }
-        self.keep_if_many()
+        Ok(snapshot::keep_if_many(self.store)?)
     }
 
-    pub(crate) fn finish(mut self, raise_by: Option<i64>) -> Result<Restored, Error> {
+    pub(crate) fn finish(self, compacted: Compacted) -> Result<Restored, Error> {
         let revision = self.store.revision();
-        if let Some(more) = raise_by {
-            let raised = revision.checked_add(more).filter(|raised| *raised < i64::MAX);
-            self.compact(raised.ok_or_else(|| {
-                Error::Setting(format!("--bump-revision: there are no {more} revisions after {revision}"))
-            })?)?;
-        }
+        snapshot::compact(self.store, self.store.compact_revision(), compacted)?;
         self.store.store_all()?;
         Ok(Restored { revision, only_keys_after: (revision > self.at.revision).then_some(self.at.revision) })
     }
@@ -170,25 +162,7 @@ impl<'s> Replay<'s> {
                 }
             }
             Effect::Compact(revision) if revision > newest => return Err(self.garbled()),
-            Effect::Compact(revision) => self.compact(revision)?,
-        }
-        Ok(())
-    }
-
-    fn compact(&mut self, revision: i64) -> Result<(), Error> {
-        self.store.raise_revision(revision);
-        // Refused where a recalled stretch repeats the compaction from before it.
-        let _ = self.store.compact(revision);
-        while self.store.compaction_pending() {
-            self.store.compact_slice(SLICE_RECORDS)?;
-            self.keep_if_many()?;
-        }
-        Ok(())
-    }
-
-    fn keep_if_many(&mut self) -> Result<(), Error> {
-        if self.store.checkpoint_due().dirty_bytes >= MOST_DIRTY_BYTES {
-            self.store.store_all()?;
+            Effect::Compact(revision) => snapshot::compact(self.store, revision, Compacted::AsSaved)?,
         }
         Ok(())
     }

@@ -32,7 +32,8 @@ pub use member::{context_of, member_in};
 pub use name_key::name_key;
 pub use new_member::{Beginning, NewMember};
 pub use save::Saving;
-pub use take::{Compacted, take};
+pub use spill::keep_if_many;
+pub use take::{Compacted, compact, take};
 
 /// The cluster's version in the bucket `cluster`, here and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";

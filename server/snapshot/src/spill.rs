@@ -53,7 +53,7 @@ impl Spill {
 }
 
 /// Writes everything if much has gathered.
-pub(crate) fn keep_if_many(store: &mut Store) -> Result<(), Error> {
+pub fn keep_if_many(store: &mut Store) -> Result<(), Error> {
     if store.checkpoint_due().dirty_bytes >= MOST_DIRTY_BYTES {
         store.store_all()?;
     }

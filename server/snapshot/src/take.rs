@@ -44,25 +44,31 @@ pub fn take<S: Source>(snapshot: &Reader<S>, store: &mut Store, compacted: Compa
     ] {
         take_bucket(snapshot, store, name, bucket, check)?;
     }
+    compact(store, compact_revision, compacted)?;
+    Ok(store.store_all()?)
+}
+
+/// Compacts a store that is being restored, to the end: at `compact_revision`, unless it is that far or `compacted` says otherwise.
+pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
     let compact_revision = match compacted {
         Compacted::AsSaved => compact_revision,
         Compacted::AfterRaisingBy(revisions) => {
             let newest = store.revision().max(compact_revision).checked_add(revisions);
             newest.ok_or_else(|| {
-                Error::Foreign(format!("there are no {revisions} revisions after its last one"))
+                Error::Target(format!("there are no {revisions} revisions after its last one"))
             })?
         }
     };
-    if compact_revision >= 0 {
+    if compact_revision > store.compact_revision() {
         // Compaction may have dropped all that was written last.
         store.raise_revision(compact_revision);
-        store.compact(compact_revision).expect("a store that was never compacted has this revision");
+        store.compact(compact_revision).expect("it is neither compacted nor in the future");
         while store.compaction_pending() {
             store.compact_slice(SLICE_RECORDS)?;
             keep_if_many(store)?;
         }
     }
-    Ok(store.store_all()?)
+    Ok(())
 }
 
 /// Returns up to where history was compacted, or was going to be; -1 for nowhere.

@@ -56,8 +56,7 @@ async fn any_moment_comes_back() {
     }
     let (newest, ..) = state(&server, 0).await;
     reaches(&server, "revision", newest);
-    let stretches = site.stretches();
-    assert!(matches!(stretches[..], [(1, _, false)]), "{stretches:?}");
+    until(&server, "one history without a gap", || matches!(site.stretches()[..], [(1, _, false)]));
 
     let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| dice.between(2, newest)).collect();
     revisions.push(newest);

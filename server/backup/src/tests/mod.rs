@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{Applied, OsFile, Store, SystemBucket};
+use snapshot::Compacted;
 use tempfile::{TempDir, tempdir};
 
 use crate::effects::BUCKETS;
@@ -107,7 +108,7 @@ impl Site {
 
     fn restore(&self, history: Option<&str>, target: Target) -> Result<(Data, Restored), Error> {
         let mut data = Data::new();
-        let restored = self.archive(history).plan(target)?.restore(&mut data.store, None)?;
+        let restored = self.archive(history).plan(target)?.restore(&mut data.store, Compacted::AsSaved)?;
         assert_eq!(data.store.contents().audit().unwrap(), [""; 0]);
         Ok((data, restored))
     }

@@ -28,7 +28,11 @@ fn every_revision_and_time_comes_back_across_compactions_and_checkpoints() {
     site.refuses(Target::Time(instant()), "the backup ends before it");
     site.refuses(Target::Time(Time(1)), "the backup begins after it");
     let mut raised = Data::new();
-    site.archive(None).plan(Target::Revision(5)).unwrap().restore(&mut raised.store, Some(100)).unwrap();
+    site.archive(None)
+        .plan(Target::Revision(5))
+        .unwrap()
+        .restore(&mut raised.store, Compacted::AfterRaisingBy(100))
+        .unwrap();
     assert_eq!((raised.store.revision(), raised.store.compact_revision()), (105, 105));
 }
 

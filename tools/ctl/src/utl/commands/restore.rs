@@ -2,7 +2,7 @@
 
 use backup::{Archive, Key, Mark, Restored, Stretch, Target};
 use serde_json::json;
-use snapshot::{Compacted, NewMember};
+use snapshot::NewMember;
 
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
@@ -51,8 +51,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let archive = open(&invocation)?;
     let plan = archive.plan(target).map_err(failed)?;
     let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(failed)?;
-    let raise_by = if let Compacted::AfterRaisingBy(more) = compacted { Some(more) } else { None };
-    let Restored { revision, only_keys_after } = plan.restore(new.store(), raise_by).map_err(failed)?;
+    let Restored { revision, only_keys_after } = plan.restore(new.store(), compacted).map_err(failed)?;
     let raised = new.complete(beginning).map_err(failed)?;
     if let Some(after) = only_keys_after {
         write_err(&format!(

@@ -9,12 +9,12 @@ use std::thread;
 use bolt::Reader;
 use snapshot::{Beginning, Compacted, NewMember};
 
-use super::cluster::cluster;
+use super::destination::{self, Destination};
 use super::{hash_offset, wrong_hash};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
-use crate::cli::tree::{Action, Command, Invocation, Manner};
+use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::{opened, said};
 
 pub(in crate::utl) const ETCDS_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
@@ -23,36 +23,20 @@ pub(super) static RESTORE: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
     short: "Restores an etcd member snapshot to an etcd directory",
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "Path to the output data directory"),
-        Flag::new("wal-dir", Kind::Text(""), "Path to the WAL directory (use --data-dir if none given)"),
-        Flag::new(
-            "initial-cluster",
-            Kind::Text("default=http://localhost:2380"),
-            "Initial cluster configuration for restore bootstrap",
-        ),
-        Flag::new(
-            "initial-cluster-token",
-            Kind::Text("etcd-cluster"),
-            "Initial cluster token for the etcd cluster during restore bootstrap",
-        ),
-        Flag::new(
-            "initial-advertise-peer-urls",
-            Kind::Text("http://localhost:2380"),
-            "List of this member's peer URLs to advertise to the rest of the cluster",
-        ),
-        Flag::new("name", Kind::Text("default"), "Human-readable name for this member"),
+        destination::DATA_DIR,
+        destination::WAL_DIR,
+        destination::CLUSTER,
+        destination::TOKEN,
+        destination::PEER_URLS,
+        destination::NAME,
         Flag::new(
             "skip-hash-check",
             Kind::Bool(false),
             "Ignore snapshot integrity hash value (required if copied from data directory)",
         ),
         Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCDS_MAP_SIZE),
-        Flag::new("bump-revision", Kind::Uint(0), "How much to increase the latest revision after restore"),
-        Flag::new(
-            "mark-compacted",
-            Kind::Bool(false),
-            "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
-        ),
+        destination::BUMP,
+        destination::MARK_COMPACTED,
     ],
     action: Action::Run(run),
     ..Command::EMPTY
@@ -63,36 +47,15 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let [snapshot] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("snapshot restore requires exactly one argument"));
     };
-    let raise = i64::try_from(flags.uint("bump-revision")).unwrap_or(i64::MAX);
-    let compacted = match (raise, flags.bool("mark-compacted")) {
-        (0, false) => Compacted::AsSaved,
-        (1.., true) => Compacted::AfterRaisingBy(raise),
-        _ => return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0")),
-    };
+    let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
-    let (name, data_dir, wal_dir) = (flags.text("name"), flags.text("data-dir"), flags.text("wal-dir"));
-    if data_dir.is_empty() && name.contains('/') {
-        let name = text::quote(name.as_bytes());
-        return Err(Exit::bad_args(format!("--name {name} leads out of this directory: give --data-dir")));
-    }
-    // Where a member of that name looks when it is not told.
-    let ending = if invocation.manner() == Manner::Own { "graven" } else { "etcd" };
-    let data_dir = if data_dir.is_empty() { format!("{name}.{ending}") } else { data_dir.to_owned() };
-    let wal_dir = Some(Path::new(wal_dir)).filter(|dir| !dir.as_os_str().is_empty());
-    let restored = cluster(
-        name,
-        flags.text("initial-cluster"),
-        flags.text("initial-cluster-token"),
-        flags.text("initial-advertise-peer-urls"),
-    )
-    .and_then(|beginning| {
-        let skip_hash_check = flags.bool("skip-hash-check");
-        restore(&snapshot, skip_hash_check, Path::new(&data_dir), wal_dir, beginning, compacted)
-    });
+    let skip_hash_check = flags.bool("skip-hash-check");
+    let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
     let revision = restored.map_err(|error| Exit::new(Code::Error, error))?;
     write_err(&format!(
-        "restored snapshot {} up to revision {revision} into {data_dir}\n",
-        snapshot.display()
+        "restored snapshot {} up to revision {revision} into {}\n",
+        snapshot.display(),
+        data_dir.display()
     ));
     Ok(())
 }
