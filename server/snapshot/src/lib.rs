@@ -16,20 +16,24 @@
 mod claims;
 mod error;
 mod identity;
+mod leases;
 mod member;
 mod name_key;
 mod new_member;
 mod save;
+mod spill;
 mod take;
 
 pub use claims::Claims;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
+pub use leases::LeaseTimes;
 pub use member::{context_of, member_in};
 pub use name_key::name_key;
 pub use new_member::{Beginning, NewMember};
 pub use save::Saving;
-pub use take::{Compacted, take};
+pub use spill::keep_if_many;
+pub use take::{Compacted, compact, take};
 
 /// The cluster's version in the bucket `cluster`, here and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
