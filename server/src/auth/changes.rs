@@ -19,7 +19,7 @@ use snapshot::name_key;
 
 use super::passwords::NO_PASSWORD_USER;
 use super::rules::{ENABLED, REVISION, ROOT, Rules, User};
-use crate::kv::Failure;
+use crate::kv::{Failure, go_order};
 
 /// Longest name of a user or a role: etcd's file takes no longer keys, and its members end where one is tried.
 const MOST_NAME_BYTES: usize = 32 << 10;
@@ -165,13 +165,12 @@ impl Change<'_> {
             return Err(grpc::INVALID_AUTH_MGMT.into());
         }
         let mut role = self.role(&request.name)?;
-        let same =
-            |held: &&mut Permission| (&held.key, &held.range_end) == (&granted.key, &granted.range_end);
-        match role.key_permission.iter_mut().find(same) {
-            Some(held) => held.perm_type = granted.perm_type,
-            None => {
-                let after = role.key_permission.partition_point(|held| held.key <= granted.key);
-                role.key_permission.insert(after, granted);
+        // etcd looks only at the first permission of that key, so that a range may be held twice. Members must agree on it.
+        match role.key_permission.iter_mut().find(|held| held.key == granted.key) {
+            Some(held) if held.range_end == granted.range_end => held.perm_type = granted.perm_type,
+            _ => {
+                role.key_permission.push(granted);
+                go_order::sort(&mut role.key_permission, |one, other| one.key < other.key);
             }
         }
         self.change_role(role)

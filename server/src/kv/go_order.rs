@@ -6,7 +6,7 @@
 //! insertion sort up to 12 rows, a ninther from 50 on, and heap sort after too many bad pivots.
 
 /// Sorts by `less` as Go does.
-pub(super) fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
+pub(crate) fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
     let bad_pivots_allowed = usize::BITS - rows.len().leading_zeros();
     Sorter { less }.quicksort(rows, None, bad_pivots_allowed);
 }

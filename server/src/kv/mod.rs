@@ -6,7 +6,7 @@
 mod compare;
 mod describe;
 mod failure;
-mod go_order;
+pub(crate) mod go_order;
 mod hash;
 mod operations;
 mod overlap;

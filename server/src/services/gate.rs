@@ -95,7 +95,7 @@ impl Gate<'_> {
         });
         match admitted {
             Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
-            Err(status) => status.into(),
+            Err(status) => member.alarm_or(call.method, bytes, status).into(),
         }
     }
 }

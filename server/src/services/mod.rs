@@ -10,6 +10,7 @@ mod kv;
 mod lease;
 mod maintenance;
 mod pages;
+mod precedence;
 mod probes;
 mod range_stream;
 mod recipes;

@@ -14,6 +14,7 @@ mod logins;
 mod long_keys;
 mod member;
 mod progress;
+mod quirks;
 mod quota;
 mod rights;
 mod routes;

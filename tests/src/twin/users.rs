@@ -97,6 +97,7 @@ impl Run {
             self.log_in(name, name).await?;
             self.log_in(name, "wrong").await?;
         }
+        self.grant_many().await?;
         let mut callers: Vec<Option<Session>> = self.sessions.iter().cloned().map(Some).collect();
         callers.insert(0, None);
         for text in ["", "x", "abcdefghijklmnop.1", "a.b.c"] {
@@ -112,6 +113,17 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// More permissions of equal keys than etcd sorts in a stable order.
+    async fn grant_many(&mut self) -> anyhow::Result<()> {
+        let root = self.sessions.first().cloned();
+        self.exchange(root.as_ref(), &role_add("many")).await?;
+        for number in 0..70 {
+            let (key, end) = keys(&mut self.dice);
+            self.exchange(root.as_ref(), &grant("many", number % 3, key, end)).await?;
+        }
+        self.exchange(root.as_ref(), &role_get("many")).await.map(drop)
     }
 
     async fn next(&mut self) -> anyhow::Result<()> {

@@ -70,6 +70,19 @@ impl Open {
     }
 }
 
+/// The parser stumbles a line or two after what text from a web page or from JavaScript brings along.
+fn explain(text: &str, line: usize, reason: &str) -> Malformed {
+    let cause = text.lines().zip(1..=line).skip(line.saturating_sub(3)).find_map(|(text, number)| {
+        if text.contains(":\u{a0}") || text.starts_with('\u{a0}') {
+            return Some(format!("; line {number} has a no-break space (U+00A0) in the place of a space"));
+        }
+        text.trim_start()
+            .starts_with("//")
+            .then(|| format!("; the comment in line {number} must begin with #"))
+    });
+    Malformed { line, reason: format!("{reason}{}", cause.unwrap_or_default()) }
+}
+
 /// The first document; none when there is nothing in it.
 pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     let mut parser = Parser::new_from_str(text);
@@ -78,8 +91,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     let mut may_merge = MOST_MERGED;
     let mut root = None;
     while let Some(event) = parser.next_event() {
-        let (event, span) = event
-            .map_err(|error| Malformed { line: error.marker().line(), reason: error.info().to_owned() })?;
+        let (event, span) = event.map_err(|error| explain(text, error.marker().line(), error.info()))?;
         let line = span.start.line();
         let wrong = |reason: &str| Malformed { line, reason: reason.to_owned() };
         let (anchor, node, depth) = match event {
@@ -235,6 +247,8 @@ mod tests {
             let found = wrong(text).line;
             assert!(found.abs_diff(line) <= 1, "{text:?}: {found}");
         }
+        assert!(wrong("a:\u{a0}1\nb: 2\n").reason.contains("line 1 has a no-break space"));
+        assert!(wrong("// mine\n{\n  \"a\": 1\n}\n").reason.contains("comment in line 1"));
         for deep in ["[".repeat(100_000), "{a: ".repeat(100_000), "- ".repeat(100_000)] {
             parse(&deep).expect_err("it is too deep");
         }
