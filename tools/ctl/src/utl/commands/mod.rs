@@ -5,6 +5,7 @@ mod defrag;
 mod hashkv;
 mod inspect;
 mod migrate;
+mod restore;
 mod version;
 
 use std::ffi::OsString;
@@ -37,6 +38,7 @@ pub(super) static ROOT: Command = Command {
         &HELP,
         &IMPORT,
         &inspect::INSPECT,
+        &restore::RESTORE,
         &SNAPSHOT,
         &version::VERSION,
     ],
