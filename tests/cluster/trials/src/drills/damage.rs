@@ -27,13 +27,10 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
     super::fill(&cluster, dice, options.mib, 16_000).await?;
     let learner = cluster.join(&options.program.path, Role::Learner).await?;
     for kind in ["db", "wal"] {
-        for role in ["leader", "follower", "learner"] {
+        // Each twice: a member repairs itself only three times an hour.
+        for (role, victim) in [("leader", 0), ("follower", 1), ("learner", learner)] {
             cluster.converged().await?;
-            let victim = match role {
-                "leader" => cluster.leader().await?,
-                "follower" => cluster.follower().await?,
-                _ => learner,
-            };
+            cluster.move_leader(0).await?;
             cluster[victim].kill()?;
             files(&cluster[victim].data_dir().join("member").join(kind))?
                 .iter()
