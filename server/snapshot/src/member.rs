@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 struct Context {
     id: u64,
     #[serde(rename = "peerURLs")]
-    peer_urls: Vec<String>,
+    peer_urls: Option<Vec<String>>,
     #[serde(rename = "isLearner", skip_serializing_if = "std::ops::Not::not")]
     is_learner: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -22,7 +22,7 @@ struct Context {
 /// The context of the membership entry that begins a member's life.
 pub fn context_of(member: &MemberRecord) -> Bytes {
     let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
-    let context = Context { id, peer_urls, is_learner, name, client_urls };
+    let context = Context { id, peer_urls: Some(peer_urls), is_learner, name, client_urls };
     serde_json::to_vec(&context).expect("text and numbers have a JSON form").into()
 }
 
@@ -32,7 +32,8 @@ pub fn member_in(context: &[u8]) -> Option<MemberRecord> {
         return MemberRecord::decode(context).ok();
     }
     let Context { id, peer_urls, is_learner, name, client_urls } = serde_json::from_slice(context).ok()?;
-    Some(MemberRecord { id, name, peer_urls, client_urls, is_learner })
+    // Go writes a list that was never made as `null`.
+    Some(MemberRecord { id, name, peer_urls: peer_urls.unwrap_or_default(), client_urls, is_learner })
 }
 
 #[cfg(test)]

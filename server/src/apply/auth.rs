@@ -217,7 +217,8 @@ impl Book {
             return Err(grpc::AUTH_OLD_REVISION);
         }
         Ok(match is_new {
-            true => self.rights.assign(&request.simple_token, index, &request.name),
+            // etcd numbers a token with the index applied before its entry, and all members must make the same token.
+            true => self.rights.assign(&request.simple_token, index - 1, &request.name),
             false => String::new(),
         })
     }

@@ -1,6 +1,6 @@
-//! Leases as the log has them: granted, revoked.
+//! Leases as the log has them: granted, checkpointed, revoked.
 
-use api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse};
+use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse};
 use api::leasepb;
 use engine::{Change, Store, SystemBucket};
 use front::grpc;
@@ -62,9 +62,25 @@ pub(super) fn revoke(
     Ok(())
 }
 
-/// Every lease in the store, with its time to live.
-pub(super) fn stored(store: &Store) -> Result<Vec<(i64, i64)>, engine::Error> {
+/// Stores what is left of leases. One that is gone meanwhile is passed over.
+pub(super) fn checkpoint(
+    store: &mut Store,
+    lessor: &Lessor,
+    request: &LeaseCheckpointRequest,
+) -> Result<(), engine::Error> {
+    for checkpoint in &request.checkpoints {
+        let key = checkpoint.id.to_be_bytes();
+        let stored = store.system_get(SystemBucket::Lease, &key)?;
+        let Some(lease) = stored.and_then(|record| leasepb::Lease::decode(record).ok()) else { continue };
+        let record = leasepb::Lease { remaining_ttl: checkpoint.remaining_ttl, ..lease };
+        store.system_put(SystemBucket::Lease, &key, &record.encode_to_vec())?;
+        lessor.checkpointed(checkpoint.id, checkpoint.remaining_ttl);
+    }
+    Ok(())
+}
+
+/// Every lease in the store.
+pub(super) fn stored(store: &Store) -> Result<Vec<leasepb::Lease>, engine::Error> {
     let records = store.contents().system_range(SystemBucket::Lease)?.into_iter();
-    let leases = records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok());
-    Ok(leases.map(|lease| (lease.id, lease.ttl)).collect())
+    Ok(records.filter_map(|(_, record)| leasepb::Lease::decode(record).ok()).collect())
 }

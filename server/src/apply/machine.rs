@@ -6,7 +6,6 @@ use api::etcdserverpb::{
     AlarmRequest, CompactionRequest, CompactionResponse, DeleteRangeRequest, LeaseGrantRequest,
     LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, ResponseHeader,
 };
-use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, CompactError, Contents, Store, View};
 use front::grpc::{self, Code, Frame, Status};
@@ -19,8 +18,9 @@ use super::alarm::Standing;
 use super::answer::{Answer, Desk, damaged};
 use super::auth::{Book, Entry, is_about_users};
 use super::reasons::{NotApplied, NotInstalled, decode, refusal, undecodable};
+use super::roster::Roster;
 use super::stopwatch::{Stopwatch, is_success};
-use super::{Errand, EventSink, Ticket, Waiter, delete, lease, put, txn};
+use super::{Errand, EventSink, Notices, Ticket, Waiter, delete, lease, put, txn};
 use crate::alarm::{Alarms, Raised};
 use crate::auth::{Access, Rights, Rules};
 use crate::cluster::{self, Members, Membership};
@@ -54,6 +54,8 @@ pub struct Parts {
     pub lessor: Arc<Lessor>,
     /// Where everybody finds the membership.
     pub members: Members,
+    /// Where the member's own tasks wait.
+    pub notices: Arc<Notices>,
     /// Where everybody finds the alarms.
     pub alarms: Alarms,
     /// Where everybody finds who may do what.
@@ -82,8 +84,10 @@ pub struct Machine {
     header: ResponseHeader,
     events: Box<dyn EventSink>,
     lessor: Arc<Lessor>,
-    members: Members,
-    membership_changed: bool,
+    roster: Roster,
+    notices: Arc<Notices>,
+    /// Verdicts for tasks, held back until the batch is published.
+    verdicts: Vec<(u64, Result<(), Status>)>,
     /// Somebody may have lost a right in this batch, and the rules are published.
     lost: bool,
     alarms: Standing,
@@ -104,6 +108,8 @@ pub struct Machine {
     /// Callers that wait for the physical end of compaction.
     compacting: Vec<Ticket>,
     leadership: Leadership,
+    /// Before it first leads or follows, a member reads what it had.
+    had_leader: bool,
     /// Becomes the lessor's primary with the first entry of this term.
     promotion: Option<u64>,
     fail_stop: FailStop,
@@ -114,7 +120,7 @@ impl Machine {
     /// Takes over a store. Reads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Machine, engine::Error> {
         parts.lessor.replace(lease::stored(&store)?);
-        parts.members.set(Membership::load(store.contents())?);
+        let roster = Roster::new(&store, parts.members)?;
         parts.sizes.set(&store);
         let alarms = Standing::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
         let book = Book::new(&store, parts.rights)?;
@@ -130,8 +136,9 @@ impl Machine {
             header,
             events: parts.events,
             lessor: parts.lessor,
-            members: parts.members,
-            membership_changed: false,
+            roster,
+            notices: parts.notices,
+            verdicts: Vec::new(),
             lost: false,
             alarms,
             book,
@@ -148,6 +155,7 @@ impl Machine {
             changes: Vec::new(),
             compacting: Vec::new(),
             leadership: Leadership::default(),
+            had_leader: false,
             promotion: None,
             fail_stop: parts.fail_stop,
             failed: false,
@@ -238,26 +246,16 @@ impl Machine {
                 self.alarms.execute(&mut self.store, &decode::<AlarmRequest>(body)?, &mut desk)
             }
             operation if is_about_users(operation) => {
-                // Before it leads or follows, a member reads what it had.
-                let is_new = self.leadership.leader != 0;
+                let is_new = self.had_leader;
                 let entry = Entry { index: at.index, whole, operation, body, ticket, is_new };
                 self.book.execute(&mut self.store, entry, &mut desk)
             }
-            Operation::ClusterVersionSet => {
-                let request = decode::<ClusterVersionSetRequest>(body)?;
-                cluster::store_version(&mut self.store, &request.ver)?;
-                self.membership_changed = true;
+            Operation::LeaseCheckpoint => {
+                lease::checkpoint(&mut self.store, &self.lessor, &decode(body)?)?;
                 Ok(Answer::Done(None))
             }
-            Operation::ClusterMemberAttrSet => {
-                let request = decode::<ClusterMemberAttrSetRequest>(body)?;
-                let attributes = request.member_attributes.unwrap_or_default();
-                let (name, urls) = (attributes.name, attributes.client_urls);
-                cluster::store_attributes(&mut self.store, request.member_id, name, urls)?;
-                self.membership_changed = true;
-                Ok(Answer::Done(None))
-            }
-            _ => Err(undecodable().into()),
+            Operation::Range | Operation::DowngradeVersionTest => Ok(Answer::Done(None)),
+            operation => self.roster.execute(&mut self.store, operation, body).map(|()| Answer::Done(None)),
         }
     }
 
@@ -310,11 +308,12 @@ impl Machine {
         }
     }
 
-    fn errand_settled(&self, errand: Errand, outcome: Result<(), Status>) {
+    fn errand_settled(&mut self, errand: Errand, outcome: Result<(), Status>) {
         match errand {
             Errand::ExpireLease => self.lessor.revocation_ended(),
             Errand::Compact => self.compactions.set(outcome),
-            Errand::Announce | Errand::ClusterVersion | Errand::NoSpace => {}
+            Errand::Awaited(id) => self.verdicts.push((id, outcome)),
+            Errand::NoSpace => {}
         }
     }
 
@@ -355,7 +354,7 @@ impl Machine {
         self.book.publish();
         self.store.install(store);
         self.lessor.replace(leases);
-        self.members.set(membership);
+        self.roster.replace(membership);
         self.alarms.replace(raised);
         self.hashes.forget();
         self.sizes.set(&self.store);
@@ -389,7 +388,7 @@ impl StateMachine for Machine {
     }
 
     fn identify(&self, proposal: &[u8]) -> Option<u64> {
-        Proposal::identify(proposal)
+        Proposal::identify(proposal).filter(|_| !Proposal::is_v2(proposal) || self.roster.speaks_v2())
     }
 
     fn apply(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
@@ -446,7 +445,7 @@ impl StateMachine for Machine {
     }
 
     fn admits(&self, change: &MembershipChange) -> bool {
-        match cluster::admits(&self.store, change) {
+        match self.roster.admits(&self.store, change) {
             Ok(admitted) => admitted,
             Err(error) => {
                 (self.fail_stop)(&error);
@@ -466,15 +465,13 @@ impl StateMachine for Machine {
             return;
         }
         self.advance(at);
-        let admitted = self.admits(&change);
-        if let Err(error) = cluster::store_change(&mut self.store, &change, admitted, &conf_state) {
-            return self.fail(&error);
-        }
-        self.membership_changed = true;
-        if let Some(Ticket::Call(id)) = waiter.map(|waiter| waiter.ticket) {
-            // No RPC proposes membership changes yet.
-            self.answers
-                .push(id, Err(Status::fixed(Code::Internal, "etcdserver: unexpected membership change")));
+        let outcome = match self.roster.change(&mut self.store, &change, &conf_state) {
+            Ok(()) => Ok(()),
+            Err(Failure::Refused(status)) => Err(status),
+            Err(Failure::Damaged(error)) => return self.fail(&error),
+        };
+        if let Some(Ticket::Errand(errand)) = waiter.map(|waiter| waiter.ticket) {
+            self.errand_settled(errand, outcome);
         }
     }
 
@@ -491,19 +488,21 @@ impl StateMachine for Machine {
                 self.completions.complete(id, Err(refusal(why)));
             }
             Ticket::OverQuota(id) => self.completions.complete(id, Err(grpc::NO_SPACE)),
+            Ticket::Errand(Errand::Awaited(id)) => self.notices.settle(id, Err(refusal(why))),
             Ticket::Errand(errand) => self.errand_settled(errand, Err(refusal(why))),
         }
     }
 
     fn leadership(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
-        if !leadership.is_leader {
-            self.promotion = None;
+        if !leadership.is_leader || leadership != self.leadership {
+            // Also from one term of its own to the next: somebody else may have renewed leases in between.
             self.lessor.demote();
-        } else if !self.leadership.is_leader || self.leadership.term != leadership.term {
-            self.promotion = Some(leadership.term);
+            self.promotion = leadership.is_leader.then_some(leadership.term);
         }
         self.leadership = leadership;
+        self.had_leader |= leadership.leader != 0;
+        self.notices.set_leadership(leadership);
     }
 
     fn end_batch(&mut self, _progress: Progress) {
@@ -511,12 +510,8 @@ impl StateMachine for Machine {
             return;
         }
         let lost = self.publish() | std::mem::take(&mut self.lost);
-        if self.membership_changed {
-            self.membership_changed = false;
-            match Membership::load(self.store.contents()) {
-                Ok(membership) => self.members.set(membership),
-                Err(error) => return self.fail(&error),
-            }
+        if let Err(error) = self.roster.publish(&self.store) {
+            return self.fail(&error);
         }
         if !self.changes.is_empty() {
             self.events.publish(&mut self.changes);
@@ -531,6 +526,7 @@ impl StateMachine for Machine {
         }
         self.executed.report(&self.metrics);
         self.answers.flush();
+        self.verdicts.drain(..).for_each(|(id, verdict)| self.notices.settle(id, verdict));
         self.stopwatch.answered();
     }
 
@@ -553,10 +549,7 @@ impl StateMachine for Machine {
         if self.failed {
             return;
         }
-        assert!(
-            self.changes.is_empty() && !self.membership_changed,
-            "a state is installed between two batches"
-        );
+        assert!(self.changes.is_empty(), "a state is installed between two batches");
         let at = snapshot.at;
         match self.take_over(snapshot) {
             Ok(()) => {

@@ -32,9 +32,11 @@ mod auth;
 mod delete;
 mod lease;
 mod machine;
+mod notices;
 mod put;
 mod reasons;
 mod responses;
+mod roster;
 mod stopwatch;
 mod ticket;
 mod txn;
@@ -59,6 +61,7 @@ use engine::Change;
 
 pub(crate) use answer::damaged;
 pub use machine::{FailStop, Machine, Parts};
+pub use notices::Notices;
 pub(crate) use reasons::refusal;
 pub use ticket::{Errand, Ticket, Waiter};
 

@@ -118,6 +118,7 @@ impl Rig {
             events: sink(&store, events.clone()),
             lessor: lessor.clone(),
             members: members.clone(),
+            notices: Arc::default(),
             alarms: alarms.clone(),
             rights: rights.clone(),
             hashes: hashes.clone(),

@@ -407,7 +407,7 @@ fn leases_and_members_outlive_a_restart() {
     rig.apply(
         Operation::ClusterMemberAttrSet,
         &announce.encode_to_vec(),
-        Some(Ticket::Errand(Errand::Announce)),
+        Some(Ticket::Errand(Errand::Awaited(1))),
     );
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
     rig.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);

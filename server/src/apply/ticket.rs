@@ -39,10 +39,8 @@ impl Ticket {
 pub enum Errand {
     /// Revoke an expired lease.
     ExpireLease,
-    /// Tell the cluster this member's name and client URLs.
-    Announce,
-    /// Set the cluster version.
-    ClusterVersion,
+    /// Whatever a task waits for under this id in [`Notices`](super::Notices).
+    Awaited(u64),
     /// Forget history.
     Compact,
     /// Raise the alarm that this member is full.

@@ -1,18 +1,18 @@
 //! The members and the cluster version, as stored and as clients see them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use api::etcdserverpb;
 use api::graven::MemberRecord;
 use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
-use replication::{MembershipChange, MembershipKind};
-use snapshot::{VERSION_KEY, member_in};
+use serde::{Deserialize, Serialize};
+use snapshot::VERSION_KEY;
 
-/// The version members of a new cluster agree on.
-pub const CLUSTER_VERSION: &str = "3.7.0";
+use super::ClusterOptions;
 
+const DOWNGRADE_KEY: &[u8] = b"downgrade";
 const CONF_STATE_KEY: &[u8] = b"confState";
 
 /// The membership at one moment.
@@ -22,6 +22,18 @@ pub struct Membership {
     pub members: Vec<MemberRecord>,
     /// As `major.minor.patch`; `None` until it is decided.
     pub cluster_version: Option<String>,
+    /// Ids of former members, ascending.
+    pub removed: Vec<u64>,
+    /// The target of the downgrade under way, as `major.minor.patch`.
+    pub downgrade: Option<String>,
+}
+
+/// As etcd stores it.
+#[derive(Serialize, Deserialize)]
+struct Downgrade {
+    #[serde(rename = "target-version")]
+    target: String,
+    enabled: bool,
 }
 
 impl Membership {
@@ -35,7 +47,13 @@ impl Membership {
         members.sort_by_key(|member| member.id);
         let version = contents.system_get(SystemBucket::Cluster, VERSION_KEY)?;
         let cluster_version = version.map(|version| String::from_utf8_lossy(version).into_owned());
-        Ok(Membership { members, cluster_version })
+        let removed = contents.system_range(SystemBucket::MembersRemoved)?.into_iter();
+        let removed =
+            removed.filter_map(|(id, _)| id.first_chunk().copied().map(u64::from_be_bytes)).collect();
+        let downgrade = contents.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)?;
+        let downgrade = downgrade.and_then(|json| serde_json::from_slice::<Downgrade>(json).ok());
+        let downgrade = downgrade.and_then(|downgrade| downgrade.enabled.then_some(downgrade.target));
+        Ok(Membership { members, cluster_version, removed, downgrade })
     }
 
     /// One member.
@@ -43,31 +61,80 @@ impl Membership {
         self.members.iter().find(|member| member.id == id)
     }
 
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &MemberRecord> {
+        self.members.iter().filter(|member| !member.is_learner)
+    }
+
+    /// All members but this one.
+    pub(crate) fn others(&self, id: u64) -> impl Iterator<Item = &MemberRecord> {
+        self.members.iter().filter(move |member| member.id != id)
+    }
+
     /// For `MemberList`.
     pub fn listed(&self) -> Vec<etcdserverpb::Member> {
-        let listed = |member: &MemberRecord| etcdserverpb::Member {
-            id: member.id,
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.clone(),
-            client_urls: member.client_urls.clone(),
-            is_learner: member.is_learner,
-        };
         self.members.iter().map(listed).collect()
+    }
+
+    /// Members 1, 2, ..., a letter each: `V` votes, `L` learns; in lower case it has never started.
+    #[cfg(test)]
+    pub(super) fn sketch(letters: &str) -> Membership {
+        let members = (1..).zip(letters.chars()).map(|(id, letter)| MemberRecord {
+            id,
+            name: if letter.is_uppercase() { format!("m{id}") } else { String::new() },
+            peer_urls: vec![format!("peer-{id}")],
+            client_urls: Vec::new(),
+            is_learner: letter.eq_ignore_ascii_case(&'l'),
+        });
+        Membership { members: members.collect(), ..Membership::default() }
     }
 }
 
-/// Where every thread finds the newest membership.
-#[derive(Clone, Debug, Default)]
-pub struct Members(Arc<ArcSwap<Membership>>);
+/// A member as clients see it.
+pub(crate) fn listed(member: &MemberRecord) -> etcdserverpb::Member {
+    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
+    etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
+}
+
+type Observer = Box<dyn Fn(&Membership) + Send + Sync>;
+
+/// Where every thread finds the newest membership, and the settings under which it changes.
+#[derive(Clone, Default)]
+pub struct Members(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    newest: ArcSwap<Membership>,
+    options: ClusterOptions,
+    observers: Mutex<Vec<Observer>>,
+}
 
 impl Members {
+    /// Nobody, until a store has been read.
+    pub fn new(options: ClusterOptions) -> Members {
+        Members(Arc::new(Shared { options, ..Shared::default() }))
+    }
+
     /// The newest one.
     pub fn get(&self) -> Arc<Membership> {
-        self.0.load_full()
+        self.0.newest.load_full()
+    }
+
+    /// The settings.
+    pub fn options(&self) -> &ClusterOptions {
+        &self.0.options
+    }
+
+    /// Calls `observer` now, and after each change on the thread that applies: it must not wait.
+    pub fn on_change(&self, observer: impl Fn(&Membership) + Send + Sync + 'static) {
+        let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        observer(&self.get());
+        observers.push(Box::new(observer));
     }
 
     pub(crate) fn set(&self, membership: Membership) {
-        self.0.store(Arc::new(membership));
+        let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.newest.store(Arc::new(membership));
+        observers.iter().for_each(|observer| observer(&self.get()));
     }
 }
 
@@ -84,62 +151,8 @@ pub(crate) fn store_conf_state(store: &mut Store, conf_state: &[u8]) -> Result<(
     store.system_put(SystemBucket::Cluster, CONF_STATE_KEY, conf_state)
 }
 
-/// Whether a change makes sense for the members there are: a removed member never comes back, nobody joins twice,
-/// nobody takes another one's address, and only members change or leave.
-pub(crate) fn admits(store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
-    let known = |id: u64| -> Result<Option<MemberRecord>, engine::Error> {
-        let stored = store.system_get(SystemBucket::Members, &id.to_be_bytes())?;
-        Ok(stored.and_then(|bytes| MemberRecord::decode(bytes).ok()))
-    };
-    if store.system_get(SystemBucket::MembersRemoved, &change.member_id.to_be_bytes())?.is_some() {
-        return Ok(false);
-    }
-    let existing = known(change.member_id)?;
-    Ok(match change.kind {
-        MembershipKind::AddVoter => match &existing {
-            Some(member) => member.is_learner,
-            None => address_is_free(store, change)?,
-        },
-        MembershipKind::AddLearner => existing.is_none() && address_is_free(store, change)?,
-        MembershipKind::Remove => existing.is_some(),
-        MembershipKind::Update => existing.is_some() && address_is_free(store, change)?,
-    })
-}
-
-fn address_is_free(store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
-    let Some(new) = member_in(&change.context) else { return Ok(false) };
-    let members = Membership::load(store.contents())?.members;
-    let others = || members.iter().filter(|member| member.id != change.member_id);
-    Ok(!others().any(|other| other.peer_urls.iter().any(|url| new.peer_urls.contains(url))))
-}
-
-/// Stores a change that was admitted (or not: then the raft membership alone, which is the one from before).
-pub(crate) fn store_change(
-    store: &mut Store,
-    change: &MembershipChange,
-    admitted: bool,
-    conf_state: &[u8],
-) -> Result<(), engine::Error> {
-    store_conf_state(store, conf_state)?;
-    if !admitted {
-        return Ok(());
-    }
-    let key = change.member_id.to_be_bytes();
-    let stored =
-        store.system_get(SystemBucket::Members, &key)?.and_then(|bytes| MemberRecord::decode(bytes).ok());
-    let given = member_in(&change.context).unwrap_or_default();
-    let record = match (change.kind, stored) {
-        (MembershipKind::Remove, _) => {
-            store.system_delete(SystemBucket::Members, &key)?;
-            return store.system_put(SystemBucket::MembersRemoved, &key, b"removed");
-        }
-        (MembershipKind::AddVoter, Some(learner)) => MemberRecord { is_learner: false, ..learner },
-        (MembershipKind::Update, Some(member)) => MemberRecord { peer_urls: given.peer_urls, ..member },
-        (kind, _) => {
-            MemberRecord { id: change.member_id, is_learner: kind == MembershipKind::AddLearner, ..given }
-        }
-    };
-    store.system_put(SystemBucket::Members, &key, &record.encode_to_vec())
+pub(super) fn store_member(store: &mut Store, member: &MemberRecord) -> Result<(), engine::Error> {
+    store.system_put(SystemBucket::Members, &member.id.to_be_bytes(), &member.encode_to_vec())
 }
 
 /// Stores what a member says about itself once it has started.
@@ -152,11 +165,17 @@ pub(crate) fn store_attributes(
     let key = id.to_be_bytes();
     let Some(bytes) = store.system_get(SystemBucket::Members, &key)? else { return Ok(()) };
     let Ok(member) = MemberRecord::decode(bytes) else { return Ok(()) };
-    let record = MemberRecord { name, client_urls, ..member };
-    store.system_put(SystemBucket::Members, &key, &record.encode_to_vec())
+    store_member(store, &MemberRecord { name, client_urls, ..member })
 }
 
 /// Stores the cluster version.
 pub(crate) fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Cluster, VERSION_KEY, version.as_bytes())
+}
+
+/// Stores the target of a downgrade, or that there is none.
+pub(crate) fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
+    let downgrade = Downgrade { enabled: target.is_some(), target: target.unwrap_or_default() };
+    let json = serde_json::to_vec(&downgrade).expect("text has a JSON form");
+    store.system_put(SystemBucket::Cluster, DOWNGRADE_KEY, &json)
 }

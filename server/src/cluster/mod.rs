@@ -1,9 +1,20 @@
-//! Who the cluster is: who belongs to it, what a client sees of that. How ids are made is the crate `snapshot`'s to know.
+//! Who the cluster is: who belongs to it, how that may change, which version it speaks, and when its members count as
+//! different. State and rules only: nothing here asks a peer. How ids are made is the crate `snapshot`'s to know.
 
+mod changes;
+mod corruption;
 mod members;
+mod options;
+mod strict;
+mod versions;
 
-pub use members::{CLUSTER_VERSION, Members, Membership};
+pub(crate) use changes::{promotion_of, store_change, validate};
+pub(crate) use corruption::{Comparison, Hashed, compare_compaction, first_offender};
+pub use members::{Members, Membership};
 pub(crate) use members::{
-    admits, conf_state, store_attributes, store_change, store_conf_state, store_version,
+    conf_state, listed, store_attributes, store_conf_state, store_downgrade, store_version,
 };
+pub use options::ClusterOptions;
 pub use snapshot::{cluster_id, context_of, member_id};
+pub(crate) use strict::{Connections, is_caught_up};
+pub(crate) use versions::Version;

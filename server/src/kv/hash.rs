@@ -56,6 +56,11 @@ impl Hashes {
         self.kept().clear();
     }
 
+    /// Those of compactions after `revision`, the newest first.
+    pub(crate) fn after(&self, revision: i64) -> Vec<HashKv> {
+        self.kept().iter().rev().filter(|hash| hash.revision > revision).copied().collect()
+    }
+
     /// The hash kept for a revision.
     pub(crate) fn at(&self, revision: i64) -> Option<HashKv> {
         self.kept().iter().find(|hash| hash.revision == revision).copied()

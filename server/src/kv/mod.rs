@@ -15,6 +15,7 @@ mod quota;
 mod range;
 mod record;
 mod txn;
+mod v2;
 mod validate;
 
 #[cfg(test)]

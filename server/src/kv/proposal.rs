@@ -15,6 +15,7 @@ use prost::encoding::{
 };
 use replication::Room;
 
+use super::v2::V2Request;
 use crate::metrics::Request;
 
 /// Field of `InternalRaftRequest` that holds the header.
@@ -60,6 +61,8 @@ macro_rules! operations {
 }
 
 operations! {
+    /// `RangeRequest`. Only reads, and is skipped.
+    Range = 3;
     /// `PutRequest`
     Put = 4;
     /// `DeleteRangeRequest`
@@ -74,6 +77,8 @@ operations! {
     LeaseRevoke = 9;
     /// `AlarmRequest`
     Alarm = 10;
+    /// `LeaseCheckpointRequest`
+    LeaseCheckpoint = 11;
     /// `AuthEnableRequest`
     AuthEnable = 1000;
     /// `AuthDisableRequest`
@@ -112,8 +117,19 @@ operations! {
     ClusterVersionSet = 1300;
     /// `ClusterMemberAttrSetRequest`
     ClusterMemberAttrSet = 1301;
+    /// `DowngradeInfoSetRequest`
+    DowngradeInfoSet = 1302;
+    /// `DowngradeVersionTestRequest`, of etcd's own tests since 3.6. Does nothing.
+    DowngradeVersionTest = 9900;
     /// [`crate::lease::ExpiredLease`]. Not one of etcd's, and only in logs of the first format: it is never proposed.
     LeaseExpire = 20001;
+}
+
+impl Operation {
+    /// Whether every etcd from 3.5 on can apply it. The others are applied where a log has them, and never let into one.
+    fn is_proposed(self) -> bool {
+        !matches!(self, Operation::Range | Operation::DowngradeVersionTest | Operation::LeaseExpire)
+    }
 }
 
 /// Who asks, and under which number.
@@ -197,17 +213,29 @@ impl Proposal {
         bytes.first() == Some(&KEY)
     }
 
+    /// Whether it is a request of the v2 API, which etcd 3.5 writes and etcd 3.7 can't read.
+    pub fn is_v2(bytes: &[u8]) -> bool {
+        V2Request::of(bytes).is_some()
+    }
+
     /// The id of a proposal that may enter the log: it asks for one thing, and every member knows what that is. The
     /// list of operations is the list of what is let in.
     pub fn identify(bytes: &[u8]) -> Option<u64> {
+        if let Some(request) = V2Request::of(bytes) {
+            let id = request.id;
+            return request.translate().is_ok().then_some(id);
+        }
         let parts = Parts::of(bytes).ok()?;
         let (operation, _) = parts.request?;
-        let admitted = parts.unknown.is_none() && operation != Operation::LeaseExpire;
+        let admitted = parts.unknown.is_none() && operation.is_proposed();
         admitted.then(|| Header::decode(parts.header).ok())?.map(|header| header.id)
     }
 
     /// Unwraps.
     pub fn decode(mut bytes: Bytes) -> Result<Proposal, Unreadable> {
+        if let Some(request) = V2Request::of(&bytes) {
+            return request.translate();
+        }
         let parts = Parts::of(&bytes)?;
         let (operation, place) = match (parts.request, parts.unknown) {
             (Some(request), _) => request,
@@ -312,6 +340,9 @@ pub enum Unreadable {
     /// A header at most.
     #[error("it asks for nothing")]
     Nothing,
+    /// Of an etcd 3.5 with `--enable-v2`.
+    #[error("it changes keys of the v2 API, which Graven does not have")]
+    V2Keys,
     /// Of a newer version, as a rule.
     #[error("it asks for something that this version does not know (field {field} of InternalRaftRequest)")]
     Unknown {
@@ -443,7 +474,7 @@ mod tests {
             encode_key(field, WireType::LengthDelimited, &mut bytes);
             encode_varint(0, &mut bytes);
             let known = Operation::ALL.iter().find(|operation| **operation as u32 == field);
-            let admitted = known.is_some_and(|operation| *operation != Operation::LeaseExpire);
+            let admitted = known.is_some() && ![3, 9900, 20001].contains(&field);
             assert_eq!(Proposal::identify(&bytes), admitted.then_some(0), "{field}");
             match Proposal::decode(bytes.clone().into()) {
                 Ok(proposal) => assert_eq!(Some(&proposal.operation), known),
@@ -456,7 +487,7 @@ mod tests {
         }
         for operation in Operation::ALL {
             let bytes = wrapped(7, *operation, b"");
-            let admitted = *operation != Operation::LeaseExpire;
+            let admitted = operation.is_proposed();
             assert_eq!(Proposal::identify(&bytes), admitted.then_some(7), "{operation:?}");
         }
     }

@@ -1,10 +1,15 @@
 //! When leases expire, as this member counts. Time comes in as a value.
 //!
-//! Only the leader counts. A member that becomes leader gives every lease its full time to live once more, plus an
-//! election timeout; a member that stops leading forgets all deadlines.
+//! Only the leader counts. A member that becomes leader gives every lease what its checkpoint says is left, or else its
+//! full time to live, plus an election timeout; a member that stops leading forgets all deadlines.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
+
+use api::etcdserverpb::LeaseCheckpoint;
+use api::leasepb;
+
+use super::checkpoint::{Checkpoint, Checkpoints};
 
 /// How long an expired lease that is still there is left alone before its revocation is proposed again.
 const RETRY: Duration = Duration::from_secs(3);
@@ -21,7 +26,8 @@ pub(crate) struct Deadlines {
     leases: HashMap<i64, Lease>,
     /// (when to look, lease): the deadline, or for an expired lease the next attempt.
     agenda: BTreeSet<(Instant, i64)>,
-    counting: bool,
+    /// The term in which this member counts.
+    term: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -30,6 +36,13 @@ struct Lease {
     /// `None` while this member doesn't count.
     expiry: Option<Instant>,
     look_at: Option<Instant>,
+    checkpoint: Checkpoint,
+}
+
+impl Lease {
+    fn due(&self, wanted: Checkpoints, now: Instant) -> Option<i64> {
+        self.checkpoint.due(wanted, self.ttl, self.expiry?.checked_duration_since(now)?)
+    }
 }
 
 /// What became of a renewal.
@@ -37,6 +50,8 @@ struct Lease {
 pub(crate) enum Renewal {
     /// Runs for this many seconds more.
     Renewed(i64),
+    /// The same, but the next leader would give it less: nobody may be told before its checkpoint is cleared in `term`.
+    Checkpointed { ttl: i64, term: u64 },
     /// No such lease.
     Unknown,
     /// Expired, and its revocation isn't applied yet: the answer is known only then.
@@ -56,17 +71,18 @@ pub(crate) struct Remaining {
 
 impl Deadlines {
     pub(crate) fn granted(&mut self, id: i64, ttl: i64, now: Instant) {
-        self.leases.insert(id, Lease { ttl, expiry: None, look_at: None });
-        if self.counting {
+        self.leases.insert(id, Lease { ttl, expiry: None, look_at: None, checkpoint: Checkpoint::default() });
+        if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
     }
 
-    /// These leases, with their times to live, are all there are.
-    pub(crate) fn replace(&mut self, leases: Vec<(i64, i64)>, now: Instant) {
-        *self = Deadlines { counting: self.counting, ..Deadlines::default() };
-        for (id, ttl) in leases {
-            self.granted(id, ttl, now);
+    /// These leases are all there are.
+    pub(crate) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
+        *self = Deadlines { term: self.term, ..Deadlines::default() };
+        for lease in leases {
+            self.granted(lease.id, lease.ttl, now);
+            self.checkpointed(lease.id, lease.remaining_ttl);
         }
     }
 
@@ -79,15 +95,16 @@ impl Deadlines {
         true
     }
 
-    pub(crate) fn is_counting(&self) -> bool {
-        self.counting
+    pub(crate) fn term(&self) -> Option<u64> {
+        self.term
     }
 
     /// Starts to count: this member leads now.
-    pub(crate) fn promote(&mut self, extend: Duration, now: Instant) {
-        self.counting = true;
+    pub(crate) fn promote(&mut self, term: u64, extend: Duration, now: Instant) {
+        self.term = Some(term);
+        let left = |lease: &Lease| seconds(lease.checkpoint.left_of(lease.ttl));
         let mut due: Vec<(Instant, i64)> =
-            self.leases.iter().map(|(&id, lease)| (now + seconds(lease.ttl) + extend, id)).collect();
+            self.leases.iter().map(|(&id, lease)| (now + left(lease) + extend, id)).collect();
         if due.len() >= CROWD {
             due.sort_unstable();
             spread(&mut due);
@@ -99,7 +116,9 @@ impl Deadlines {
 
     /// Stops counting.
     pub(crate) fn demote(&mut self) {
-        self.counting = false;
+        if self.term.take().is_none() {
+            return;
+        }
         self.agenda.clear();
         for lease in self.leases.values_mut() {
             lease.expiry = None;
@@ -108,16 +127,50 @@ impl Deadlines {
     }
 
     pub(crate) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
-        if !self.counting {
-            return Renewal::NotCounting;
-        }
-        let Some(lease) = self.leases.get(&id) else { return Renewal::Unknown };
+        let Some(term) = self.term else { return Renewal::NotCounting };
+        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
         if lease.expiry.is_some_and(|at| at <= now) {
             return Renewal::Expiring;
         }
-        let ttl = lease.ttl;
+        lease.checkpoint.renewed = true;
+        let (ttl, stands) = (lease.ttl, lease.checkpoint.stands());
         self.set(id, now + seconds(ttl));
-        Renewal::Renewed(ttl)
+        if stands { Renewal::Checkpointed { ttl, term } } else { Renewal::Renewed(ttl) }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// A checkpoint was applied.
+    pub(crate) fn checkpointed(&mut self, id: i64, seconds: i64) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.checkpoint.seconds = seconds;
+        }
+    }
+
+    /// Leases whose checkpoints are out of date.
+    pub(crate) fn outdated(&self, wanted: Checkpoints, now: Instant) -> Vec<i64> {
+        self.leases.iter().filter(|(_, lease)| lease.due(wanted, now).is_some()).map(|(&id, _)| id).collect()
+    }
+
+    /// The checkpoint to propose for a lease now. It stands until `end_checkpoint`, whether it is applied or not.
+    pub(crate) fn begin_checkpoint(
+        &mut self,
+        id: i64,
+        wanted: Checkpoints,
+        now: Instant,
+    ) -> Option<LeaseCheckpoint> {
+        let lease = self.leases.get_mut(&id)?;
+        let remaining_ttl = lease.due(wanted, now)?;
+        lease.checkpoint.proposed = true;
+        Some(LeaseCheckpoint { id, remaining_ttl })
+    }
+
+    pub(crate) fn end_checkpoint(&mut self, id: i64) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.checkpoint.proposed = false;
+        }
     }
 
     /// `None`: no such lease.
@@ -197,7 +250,7 @@ mod tests {
 
     fn leader(start: Instant) -> Deadlines {
         let mut deadlines = Deadlines::default();
-        deadlines.promote(SECOND, start);
+        deadlines.promote(1, SECOND, start);
         deadlines
     }
 
@@ -232,12 +285,39 @@ mod tests {
         assert_eq!(d.renew(1, start), Renewal::NotCounting);
         // From promotion on the whole time runs again, and an election timeout.
         let later = start + 100 * SECOND;
-        d.promote(SECOND, later);
+        d.promote(1, SECOND, later);
         assert!(d.expired(10, later + 5 * SECOND).is_empty());
         assert_eq!(d.expired(10, later + 6 * SECOND), [1]);
         d.demote();
         assert!(d.expired(10, later + 100 * SECOND).is_empty());
         assert_eq!(d.renew(1, later), Renewal::NotCounting);
+    }
+
+    #[test]
+    fn the_next_leader_goes_on_from_a_checkpoint() {
+        let start = Instant::now();
+        let mut d = Deadlines::default();
+        let lease = |id, remaining_ttl| leasepb::Lease { id, ttl: 60, remaining_ttl };
+        d.replace(vec![lease(1, 20), lease(2, 0), lease(3, i64::MAX), lease(4, -1)], start);
+        d.promote(1, SECOND, start);
+        assert_eq!([1, 2, 3, 4].map(|id| d.remaining(id, start).unwrap().seconds), [21, 61, 61, 61]);
+    }
+
+    #[test]
+    fn a_renewal_outlasts_a_checkpoint_that_is_under_way() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(7, 60, start);
+        let now = start + 20 * SECOND;
+        assert_eq!(d.outdated(Checkpoints::Kept, now), [7]);
+        let checkpoint = d.begin_checkpoint(7, Checkpoints::Kept, now).unwrap();
+        let held = Renewal::Checkpointed { ttl: 60, term: 1 };
+        assert_eq!(d.renew(7, now), held);
+        d.checkpointed(7, checkpoint.remaining_ttl);
+        d.end_checkpoint(7);
+        assert_eq!(d.renew(7, now), held);
+        d.checkpointed(7, 0);
+        assert_eq!(d.renew(7, now), Renewal::Renewed(60));
     }
 
     #[test]
@@ -274,7 +354,7 @@ mod tests {
         for id in 0..5000 {
             d.granted(id, 10 + id % 2, start);
         }
-        d.promote(Duration::ZERO, start);
+        d.promote(1, Duration::ZERO, start);
         let mut due: Vec<Duration> = d.agenda.iter().map(|(at, _)| *at - start).collect();
         due.sort_unstable();
         for (at, limit) in due.iter().zip(due.iter().skip(CROWD_PER_SECOND)) {

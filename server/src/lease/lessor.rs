@@ -1,11 +1,13 @@
 //! The lessor: deadlines shared between the driver's thread, the loops and the timer.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use front::grpc::StreamWaker;
+use api::etcdserverpb::LeaseCheckpoint;
+use api::leasepb;
 
+use super::Checkpoints;
 use super::deadlines::{Deadlines, Remaining, Renewal};
 
 /// Where the time comes from.
@@ -42,14 +44,10 @@ pub struct Lessor {
 #[derive(Default)]
 struct State {
     deadlines: Deadlines,
-    /// The term in which this member leads.
-    term: u64,
     /// Expired, not proposed yet.
     due: VecDeque<i64>,
     in_flight: usize,
     closed: bool,
-    /// Streams that wait for an expired lease to be gone.
-    waiting: HashMap<i64, Vec<StreamWaker>>,
 }
 
 impl Lessor {
@@ -72,33 +70,29 @@ impl Lessor {
         self.state().deadlines.granted(id, ttl, now);
     }
 
-    /// The state is another one: these leases, with their times to live, are all there are. Whoever waits for one to be gone
-    /// has to ask again.
-    pub(crate) fn replace(&self, leases: Vec<(i64, i64)>) {
+    /// The state is another one: these leases are all there are.
+    pub(crate) fn replace(&self, leases: Vec<leasepb::Lease>) {
         let now = (self.clock)();
         let mut state = self.state();
         state.deadlines.replace(leases, now);
         state.due.clear();
-        let waiting = std::mem::take(&mut state.waiting);
-        drop(state);
-        waiting.into_values().flatten().for_each(|waker| waker.wake());
     }
 
-    /// The lease is gone, and whoever waited for that hears of it.
     pub(crate) fn revoked(&self, id: i64) {
         let mut state = self.state();
         state.deadlines.revoked(id);
-        let waiting = state.waiting.remove(&id);
-        drop(state);
-        waiting.into_iter().flatten().for_each(|waker| waker.wake());
+        // Its id may be granted again.
+        state.due.retain(|due| *due != id);
+    }
+
+    pub(crate) fn checkpointed(&self, id: i64, seconds: i64) {
+        self.state().deadlines.checkpointed(id, seconds);
     }
 
     /// This member leads in `term`, and has applied everything from before it.
     pub(crate) fn promote(&self, term: u64) {
         let now = (self.clock)();
-        let mut state = self.state();
-        state.term = term;
-        state.deadlines.promote(self.extend, now);
+        self.state().deadlines.promote(term, self.extend, now);
     }
 
     /// This member doesn't lead any more.
@@ -106,25 +100,44 @@ impl Lessor {
         let mut state = self.state();
         state.deadlines.demote();
         state.due.clear();
-        let waiting = std::mem::take(&mut state.waiting);
-        drop(state);
-        waiting.into_values().flatten().for_each(|waker| waker.wake());
+    }
+
+    /// The term in which this member counts.
+    pub(crate) fn term(&self) -> Option<u64> {
+        self.state().deadlines.term()
     }
 
     /// Whether this member counts.
     pub(crate) fn is_primary(&self) -> bool {
-        self.state().deadlines.is_counting()
+        self.term().is_some()
     }
 
-    /// Renews a lease. While it is expiring, `waker` is called once its fate is known.
-    pub(crate) fn renew(&self, id: i64, waker: &StreamWaker) -> Renewal {
+    pub(crate) fn renew(&self, id: i64) -> Renewal {
+        let now = (self.clock)();
+        self.state().deadlines.renew(id, now)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.state().deadlines.count()
+    }
+
+    /// Leases whose checkpoints are out of date.
+    pub(crate) fn outdated(&self, wanted: Checkpoints) -> Vec<i64> {
+        let now = (self.clock)();
+        self.state().deadlines.outdated(wanted, now)
+    }
+
+    /// Checkpoints for those of `ids` that still need one, to be proposed before any further renewal clears one.
+    pub(crate) fn begin_checkpoints(&self, ids: &[i64], wanted: Checkpoints) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
         let mut state = self.state();
-        let renewal = state.deadlines.renew(id, now);
-        if renewal == Renewal::Expiring {
-            state.waiting.entry(id).or_default().push(waker.clone());
-        }
-        renewal
+        ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, wanted, now)).collect()
+    }
+
+    /// They were applied or refused.
+    pub(crate) fn end_checkpoints(&self, ids: &[i64]) {
+        let mut state = self.state();
+        ids.iter().for_each(|&id| state.deadlines.end_checkpoint(id));
     }
 
     pub(crate) fn remaining(&self, id: i64) -> Option<Remaining> {
@@ -178,7 +191,7 @@ impl State {
     fn take_due(&mut self) -> Vec<ExpiredLease> {
         let free = IN_FLIGHT.saturating_sub(self.in_flight).min(self.due.len());
         self.in_flight += free;
-        let term = self.term;
+        let term = self.deadlines.term().unwrap_or_default();
         self.due.drain(..free).map(|id| ExpiredLease { id, term }).collect()
     }
 }
@@ -193,8 +206,6 @@ impl std::fmt::Debug for Lessor {
 mod tests {
     use super::*;
 
-    use front::testing::StreamEnd;
-
     fn lessor() -> (Lessor, Arc<Mutex<Instant>>) {
         let clock = Arc::new(Mutex::new(Instant::now()));
         let time = clock.clone();
@@ -208,14 +219,11 @@ mod tests {
     fn renewing_an_expired_lease_waits_for_its_end() {
         let (lessor, clock) = lessor();
         lessor.granted(7, 2);
-        let stream = StreamEnd::new(1);
-        assert_eq!(lessor.renew(7, &stream.waker()), Renewal::Renewed(2));
+        assert_eq!(lessor.renew(7), Renewal::Renewed(2));
         *clock.lock().unwrap() += Duration::from_secs(2);
-        assert_eq!(lessor.renew(7, &stream.waker()), Renewal::Expiring);
-        assert!(!stream.is_woken());
+        assert_eq!(lessor.renew(7), Renewal::Expiring);
         lessor.revoked(7);
-        assert!(stream.is_woken());
-        assert_eq!(lessor.renew(7, &stream.waker()), Renewal::Unknown);
+        assert_eq!(lessor.renew(7), Renewal::Unknown);
     }
 
     #[test]
@@ -223,11 +231,9 @@ mod tests {
         let (lessor, clock) = lessor();
         lessor.granted(7, 2);
         *clock.lock().unwrap() += Duration::from_secs(2);
-        let stream = StreamEnd::new(1);
-        assert_eq!(lessor.renew(7, &stream.waker()), Renewal::Expiring);
+        assert_eq!(lessor.renew(7), Renewal::Expiring);
         lessor.demote();
-        assert!(stream.is_woken());
-        assert_eq!(lessor.renew(7, &stream.waker()), Renewal::NotCounting);
+        assert_eq!(lessor.renew(7), Renewal::NotCounting);
     }
 
     #[test]

@@ -4,9 +4,11 @@
 //! changes through the log alone. When a lease expires is a matter of the leader's clock: the [`Lessor`] counts
 //! down and proposes revocations.
 
+mod checkpoint;
 mod deadlines;
 mod lessor;
 
+pub(crate) use checkpoint::{Checkpoints, round_interval};
 pub(crate) use deadlines::Renewal;
 pub use lessor::{Clock, ExpiredLease, Lessor};
 

@@ -12,7 +12,6 @@ use prost::Message;
 use super::Member;
 use super::compaction::AutoCompactions;
 use crate::apply::{Errand, Ticket};
-use crate::cluster::CLUSTER_VERSION;
 use crate::config::AutoCompaction;
 use crate::kv::{Operation, Proposal};
 use crate::lease::{ExpiredLease, Lessor};
@@ -108,12 +107,12 @@ impl ErrandLoop {
                 member_id: self.member.member_id,
                 member_attributes: Some(self.attributes.clone()),
             };
-            self.propose(Operation::ClusterMemberAttrSet, &request.encode_to_vec(), Errand::Announce);
+            self.propose(Operation::ClusterMemberAttrSet, &request.encode_to_vec(), Errand::Awaited(0));
         }
         if !versioned && self.member.status.is_leader() && may(self.versioned) {
             self.versioned = Some(now);
-            let request = ClusterVersionSetRequest { ver: CLUSTER_VERSION.to_string() };
-            self.propose(Operation::ClusterVersionSet, &request.encode_to_vec(), Errand::ClusterVersion);
+            let request = ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
+            self.propose(Operation::ClusterVersionSet, &request.encode_to_vec(), Errand::Awaited(0));
         }
         known && versioned
     }

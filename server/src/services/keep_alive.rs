@@ -43,13 +43,13 @@ impl KeepAlive {
             if !out.ready() {
                 return;
             }
-            let ttl = match self.member.lessor.renew(*id, &self.waker) {
-                Renewal::Renewed(ttl) => {
+            let ttl = match self.member.lessor.renew(*id) {
+                Renewal::Renewed(ttl) | Renewal::Checkpointed { ttl, .. } => {
                     self.member.metrics.debugging_lease_renewed_total.inc();
                     ttl
                 }
                 Renewal::Unknown => 0,
-                Renewal::Expiring => return,
+                Renewal::Expiring => return out.wake_at(out.now() + std::time::Duration::from_millis(20)),
                 Renewal::NotCounting => return out.finish(grpc::NO_LEADER),
             };
             let response = LeaseKeepAliveResponse { header: Some(*header), id: *id, ttl };

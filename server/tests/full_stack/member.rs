@@ -155,6 +155,7 @@ impl Running {
             events: Box::new(HubSink(hub.clone())),
             lessor: lessor.clone(),
             members: members.clone(),
+            notices: Arc::default(),
             alarms: alarms.clone(),
             rights: rights.clone(),
             hashes: hashes.clone(),

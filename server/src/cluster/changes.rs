@@ -1,0 +1,130 @@
+//! Changes of the membership as apply sees them. Every member validates a committed change for itself, so the rules
+//! here are etcd's, in etcd's order.
+
+use api::graven::MemberRecord;
+use bytes::Bytes;
+use engine::{Store, SystemBucket};
+use front::grpc::{self, Status};
+use replication::{MembershipChange, MembershipKind};
+use snapshot::member_in;
+
+use super::members::{Membership, store_member};
+
+/// What a valid change comes to.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Effect {
+    /// The member is this from now on.
+    Becomes(MemberRecord),
+    /// It leaves, and its id is never used again.
+    Leaves(u64),
+}
+
+/// The context of the change that promotes a learner.
+pub(crate) fn promotion_of(id: u64) -> Bytes {
+    format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
+}
+
+fn is_promotion(context: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(context).is_ok_and(|context| context["isPromote"] == true)
+}
+
+/// What a change does to these members, or why it does nothing.
+pub(crate) fn validate(
+    membership: &Membership,
+    change: &MembershipChange,
+    max_learners: usize,
+) -> Result<Effect, Status> {
+    let id = change.member_id;
+    if membership.removed.contains(&id) {
+        return Err(grpc::MEMBER_NOT_FOUND);
+    }
+    let existing = membership.member(id).cloned().ok_or(grpc::MEMBER_NOT_FOUND);
+    let given = || {
+        let given = member_in(&change.context).ok_or(grpc::MEMBER_BAD_URLS)?;
+        let mut taken = membership.others(id).flat_map(|other| &other.peer_urls);
+        if taken.any(|url| given.peer_urls.contains(url)) { Err(grpc::PEER_URL_EXIST) } else { Ok(given) }
+    };
+    match change.kind {
+        MembershipKind::AddVoter if is_promotion(&change.context) => match existing? {
+            member if member.is_learner => Ok(Effect::Becomes(MemberRecord { is_learner: false, ..member })),
+            _ => Err(grpc::MEMBER_NOT_LEARNER),
+        },
+        MembershipKind::AddVoter | MembershipKind::AddLearner => {
+            if existing.is_ok() {
+                return Err(grpc::MEMBER_EXIST);
+            }
+            let (given, is_learner) = (given()?, change.kind == MembershipKind::AddLearner);
+            if is_learner && membership.members.len() - membership.voters().count() >= max_learners {
+                return Err(grpc::TOO_MANY_LEARNERS);
+            }
+            Ok(Effect::Becomes(MemberRecord { id, is_learner, ..given }))
+        }
+        // etcd's members panic when the last voter is removed.
+        MembershipKind::Remove => match existing?.is_learner || membership.voters().count() > 1 {
+            true => Ok(Effect::Leaves(id)),
+            false => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
+        },
+        MembershipKind::Update => {
+            let member = existing?;
+            Ok(Effect::Becomes(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
+        }
+    }
+}
+
+/// Stores what a valid change comes to.
+pub(crate) fn store_change(store: &mut Store, effect: &Effect) -> Result<(), engine::Error> {
+    match effect {
+        Effect::Becomes(member) => store_member(store, member),
+        Effect::Leaves(id) => {
+            store.system_delete(SystemBucket::Members, &id.to_be_bytes())?;
+            store.system_put(SystemBucket::MembersRemoved, &id.to_be_bytes(), b"removed")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use MembershipKind::{AddLearner, AddVoter, Remove, Update};
+
+    use super::*;
+
+    fn at(url: &str) -> Bytes {
+        snapshot::context_of(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
+    }
+
+    fn verdict(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {
+        let membership = Membership { removed: vec![9], ..Membership::sketch("VL") };
+        validate(&membership, &MembershipChange { id: 0, kind, member_id, context }, 1)
+    }
+
+    #[test]
+    fn refusals_are_etcds() {
+        for (kind, id, context, refusal) in [
+            (AddVoter, 9, at("new"), grpc::MEMBER_NOT_FOUND),
+            (AddVoter, 1, at("new"), grpc::MEMBER_EXIST),
+            (AddVoter, 2, at("new"), grpc::MEMBER_EXIST),
+            (AddVoter, 3, "{".into(), grpc::MEMBER_BAD_URLS),
+            (AddLearner, 3, at("peer-2"), grpc::PEER_URL_EXIST),
+            (AddLearner, 3, at("new"), grpc::TOO_MANY_LEARNERS),
+            (AddVoter, 1, promotion_of(1), grpc::MEMBER_NOT_LEARNER),
+            (AddVoter, 3, promotion_of(3), grpc::MEMBER_NOT_FOUND),
+            (Remove, 3, Bytes::new(), grpc::MEMBER_NOT_FOUND),
+            (Remove, 1, Bytes::new(), grpc::MEMBER_NOT_ENOUGH_STARTED),
+            (Update, 3, at("peer-1"), grpc::MEMBER_NOT_FOUND),
+            (Update, 2, at("peer-1"), grpc::PEER_URL_EXIST),
+        ] {
+            assert_eq!(verdict(kind, id, context), Err(refusal), "{kind:?} {id}");
+        }
+    }
+
+    #[test]
+    fn a_change_leaves_the_rest_of_a_member_alone() {
+        let learner = Membership::sketch("VL").members.remove(1);
+        let voter = MemberRecord { is_learner: false, ..learner.clone() };
+        assert_eq!(verdict(AddVoter, 2, promotion_of(2)), Ok(Effect::Becomes(voter)));
+        assert_eq!(verdict(Update, 2, at("peer-2")), Ok(Effect::Becomes(learner.clone())));
+        let moved = MemberRecord { peer_urls: vec!["new".into()], ..learner };
+        assert_eq!(verdict(Update, 2, at("new")), Ok(Effect::Becomes(moved)));
+        assert_eq!(verdict(Remove, 2, Bytes::new()), Ok(Effect::Leaves(2)));
+    }
+}

@@ -1,0 +1,97 @@
+//! Whom the members' hashes accuse, by the rules of etcd's corruption checks.
+
+/// A member's hash of its history up to some revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Hashed {
+    pub(crate) member: u64,
+    pub(crate) hash: u32,
+    /// Where the hashed history begins. Only hashes with the same beginning can be compared.
+    pub(crate) compact_revision: i64,
+    /// The newest revision that the member had.
+    pub(crate) revision: i64,
+}
+
+impl Hashed {
+    pub(crate) fn contradicts(&self, other: &Hashed) -> bool {
+        self.compact_revision == other.compact_revision && self.hash != other.hash
+    }
+}
+
+/// The periodic check. The leader hashed `before`, had its peers hash up to the same revision, confirmed that it is up
+/// to date and hashed `after`: nobody can be ahead of that.
+pub(crate) fn first_offender(before: &Hashed, peers: &[Option<Hashed>], after: &Hashed) -> Option<u64> {
+    if before.revision == after.revision && before.contradicts(after) {
+        return Some(before.member);
+    }
+    let offends = |peer: &&Hashed| {
+        peer.revision > after.revision
+            || peer.compact_revision > after.compact_revision
+            || peer.contradicts(before)
+    };
+    peers.iter().flatten().find(offends).map(|peer| peer.member)
+}
+
+/// What the hashes of one compaction say.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// All members agree.
+    Equal,
+    /// Those agree whose hashes could be compared.
+    Incomplete,
+    /// These differ from the majority. Where there is none, member 0 stands for all.
+    Corrupt(Vec<u64>),
+}
+
+/// The compact-hash check; `None` is a peer that gave no hash.
+pub(crate) fn compare_compaction(own: &Hashed, peers: &[Option<Hashed>]) -> Comparison {
+    let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
+    let (all, members): (Vec<_>, _) = (comparable.chain([own]).collect(), peers.len() + 1);
+    let votes = |hash: u32| all.iter().filter(|one| one.hash == hash).count();
+    if votes(own.hash) == all.len() {
+        return if all.len() == members { Comparison::Equal } else { Comparison::Incomplete };
+    }
+    Comparison::Corrupt(match all.iter().find(|one| votes(one.hash) > members / 2) {
+        Some(right) => all.iter().filter(|one| one.hash != right.hash).map(|one| one.member).collect(),
+        None => vec![0],
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: Hashed = Hashed { member: 1, hash: 7, compact_revision: 5, revision: 10 };
+    const PEER: Hashed = Hashed { member: 2, ..OWN };
+
+    #[test]
+    fn the_periodic_check() {
+        let later = Hashed { hash: 8, compact_revision: 6, revision: 12, ..OWN };
+        for (peer, after, offender) in [
+            (PEER, OWN, None),
+            (PEER, Hashed { hash: 8, ..OWN }, Some(1)),
+            (Hashed { hash: 9, ..PEER }, later, Some(2)),
+            (Hashed { member: 2, ..later }, later, None),
+            (Hashed { revision: 13, ..PEER }, later, Some(2)),
+            (Hashed { compact_revision: 7, ..PEER }, later, Some(2)),
+        ] {
+            assert_eq!(first_offender(&OWN, &[None, Some(peer)], &after), offender, "{peer:?} {after:?}");
+        }
+    }
+
+    #[test]
+    fn the_majority_is_right_about_a_compaction() {
+        let peer = |member, hash| Some(Hashed { member, hash, ..OWN });
+        let elsewhere = Some(Hashed { hash: 9, compact_revision: 4, ..PEER });
+        for (peers, comparison) in [
+            ([peer(2, 7), peer(3, 7)], Comparison::Equal),
+            ([None, peer(3, 7)], Comparison::Incomplete),
+            ([elsewhere, peer(3, 7)], Comparison::Incomplete),
+            ([peer(2, 7), peer(3, 8)], Comparison::Corrupt(vec![3])),
+            ([peer(2, 8), peer(3, 8)], Comparison::Corrupt(vec![1])),
+            ([peer(2, 8), peer(3, 9)], Comparison::Corrupt(vec![0])),
+            ([None, peer(3, 9)], Comparison::Corrupt(vec![0])),
+        ] {
+            assert_eq!(compare_compaction(&OWN, &peers), comparison, "{peers:?}");
+        }
+    }
+}

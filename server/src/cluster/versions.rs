@@ -1,0 +1,136 @@
+//! The cluster version: that of its oldest member. It only rises, but for a downgrade, which lowers it by one minor
+//! version before the members are replaced.
+
+use std::fmt;
+
+use front::grpc::{self, Status};
+
+use super::Membership;
+
+/// Major and minor version of etcd. Shown as `3.7`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Version(u32, u32);
+
+impl Version {
+    /// What a cluster has until all of its first members have been seen.
+    pub(crate) const PROVISIONAL: Version = Version(3, 0);
+
+    /// The oldest that knows everything Graven proposes, and the last whose members propose requests of the v2 API.
+    pub(crate) const OLDEST: Version = Version(3, 5);
+
+    /// Reads `3.7`, `3.7.1` or `3.7.0-rc.1`.
+    pub(crate) fn parse(text: &str) -> Option<Version> {
+        let numbers = text.split(['-', '+']).next()?;
+        let parts: Vec<u32> = numbers.splitn(3, '.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+        match parts[..] {
+            [major, minor] if numbers == text => Some(Version(major, minor)),
+            [major, minor, _] => Some(Version(major, minor)),
+            _ => None,
+        }
+    }
+
+    /// As it is stored: `3.7.0`.
+    pub(crate) fn in_full(self) -> String {
+        format!("{self}.0")
+    }
+
+    fn previous(self) -> Option<Version> {
+        Some(Version(self.0, self.1.checked_sub(1)?))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
+impl Membership {
+    pub(crate) fn version(&self) -> Option<Version> {
+        Version::parse(self.cluster_version.as_deref()?)
+    }
+
+    /// The version of etcd's format that a snapshot has. It follows the cluster's at once: nothing is migrated.
+    pub(crate) fn storage_version(&self) -> Option<String> {
+        self.version().filter(|version| *version != Version::PROVISIONAL).map(Version::in_full)
+    }
+
+    fn downgrade_target(&self) -> Option<Version> {
+        Version::parse(self.downgrade.as_deref()?)
+    }
+
+    /// The version that the leader is to propose, given what each member reports; `None` is one that does not answer.
+    pub(crate) fn next_version(&self, reported: &[Option<Version>]) -> Option<Version> {
+        let oldest = reported.iter().copied().min().flatten();
+        let Some(current) = self.version() else { return oldest.or(Some(Version::PROVISIONAL)) };
+        let oldest = oldest?;
+        match self.downgrade_target() {
+            Some(target) => (current == oldest && current.previous() == Some(target)).then_some(target),
+            None => (current < oldest && current.0 == oldest.0).then_some(oldest),
+        }
+    }
+
+    /// Whether a downgrade is under way, and all members have arrived.
+    pub(crate) fn is_downgraded(&self, reported: &[Option<Version>]) -> bool {
+        self.downgrade_target().is_some_and(|target| reported.iter().all(|version| *version == Some(target)))
+    }
+
+    pub(crate) fn may_downgrade(&self, target: Version) -> Result<(), Status> {
+        let current = self.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?;
+        if current.previous() != Some(target) || target < Version::OLDEST {
+            return Err(grpc::INVALID_DOWNGRADE_TARGET_VERSION);
+        }
+        if self.downgrade.is_some() { Err(grpc::DOWNGRADE_IN_PROCESS) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(version: &str, downgrade: &str) -> Membership {
+        let full = |text| Version::parse(text).map(Version::in_full);
+        Membership { cluster_version: full(version), downgrade: full(downgrade), ..Membership::default() }
+    }
+
+    #[test]
+    fn reading() {
+        for text in ["3.7", "3.7.1", "3.7.0-rc.1", "3.7.0+build"] {
+            assert_eq!(Version::parse(text), Some(Version(3, 7)), "{text}");
+        }
+        for text in ["", "3", "v3.7", "3.7.", "3.7-rc", "3.7.1.1", "3.99999999999", "not_decided"] {
+            assert_eq!(Version::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_leader_decides() {
+        for (current, downgrade, reported, next) in [
+            ("", "", ["3.7.1", "3.6.17"], "3.6"),
+            ("", "", ["3.7.1", ""], "3.0"),
+            ("3.0", "", ["3.7.1", "3.7.0"], "3.7"),
+            ("3.6", "", ["3.7.1", ""], ""),
+            ("3.6", "", ["3.7.1", "3.6.17"], ""),
+            ("3.7", "", ["3.6.1", "3.6.1"], ""),
+            ("3.7", "", ["4.0.0", "4.0.0"], ""),
+            ("3.7", "3.6", ["3.7.1", "3.7.1"], "3.6"),
+            ("3.7", "3.6", ["3.7.1", ""], ""),
+            ("3.6", "3.6", ["3.7.1", "3.7.1"], ""),
+            ("3.6", "3.5", ["3.7.1", "3.7.1"], ""),
+        ] {
+            let decided = cluster(current, downgrade).next_version(&reported.map(Version::parse));
+            assert_eq!(decided, Version::parse(next), "{current} {downgrade} {reported:?}");
+        }
+    }
+
+    #[test]
+    fn a_downgrade_is_one_step_and_ends_with_the_last_member() {
+        let invalid = Err(grpc::INVALID_DOWNGRADE_TARGET_VERSION);
+        assert_eq!(cluster("3.7", "").may_downgrade(Version(3, 6)), Ok(()));
+        assert_eq!(cluster("3.7", "").may_downgrade(Version(3, 5)), invalid);
+        assert_eq!(cluster("3.5", "").may_downgrade(Version(3, 4)), invalid);
+        assert_eq!(cluster("3.6", "3.6").may_downgrade(Version(3, 5)), Err(grpc::DOWNGRADE_IN_PROCESS));
+        let is_over = |last| cluster("3.6", "3.6").is_downgraded(&["3.6.1", last].map(Version::parse));
+        assert_eq!(["3.6.17", "3.7.1", ""].map(is_over), [true, false, false]);
+    }
+}

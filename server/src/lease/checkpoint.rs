@@ -1,0 +1,83 @@
+//! Lease checkpoints: the log's record of how much of a time to live is left, from which the next leader goes on.
+//!
+//! A checkpoint may overstate what is left, and never understates what a client was promised: a renewal is acknowledged
+//! only after the checkpoint is cleared. That takes an entry, so a lease that is being kept alive gets no checkpoint
+//! until its client is overdue.
+
+use std::time::Duration;
+
+/// A checkpoint is renewed when it is off by a fiftieth of the time to live, within these bounds in seconds.
+const LEAST_DRIFT: i64 = 5;
+const MOST_DRIFT: i64 = 300;
+
+/// The time between two looks at so many leases: about 100 of them a second.
+pub(crate) fn round_interval(leases: usize) -> Duration {
+    Duration::from_secs((leases as u64 / 100).clamp(1, MOST_DRIFT.unsigned_abs()))
+}
+
+/// What a leader does about checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checkpoints {
+    /// It keeps them up to date.
+    Kept,
+    /// It clears them: a leader of etcd's honors a checkpoint, but by default does not clear it when it renews the lease.
+    Cleared,
+}
+
+/// That of one lease.
+#[derive(Debug, Default)]
+pub(super) struct Checkpoint {
+    /// As applied; 0 without one.
+    pub(super) seconds: i64,
+    /// Another is on its way into the log.
+    pub(super) proposed: bool,
+    /// This member has seen the lease renewed.
+    pub(super) renewed: bool,
+}
+
+impl Checkpoint {
+    /// Whether the next leader may find one.
+    pub(super) fn stands(&self) -> bool {
+        self.seconds > 0 || self.proposed
+    }
+
+    /// The seconds that a new leader gives the lease.
+    pub(super) fn left_of(&self, ttl: i64) -> i64 {
+        if self.seconds > 0 { self.seconds.min(ttl) } else { ttl }
+    }
+
+    /// The seconds to record, if it is time for that.
+    pub(super) fn due(&self, wanted: Checkpoints, ttl: i64, left: Duration) -> Option<i64> {
+        let left = left.as_secs().cast_signed() + 1;
+        // Clients renew after a third or a half of the time.
+        if wanted == Checkpoints::Cleared || left >= ttl || (self.renewed && left > ttl / 5 * 2) {
+            return (self.seconds > 0).then_some(0);
+        }
+        ((self.left_of(ttl) - left).abs() >= (ttl / 50).clamp(LEAST_DRIFT, MOST_DRIFT)).then_some(left)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn when_a_checkpoint_is_due() {
+        for (ttl, left, seconds, renewed, due) in [
+            (60, 55.5, 0, false, None),
+            (60, 54.5, 0, false, Some(55)),
+            (60, 50.5, 55, false, None),
+            (60, 0.0, 55, false, Some(1)),
+            (60, 29.0, 0, true, None),
+            (60, 19.5, 0, true, Some(20)),
+            (60, 58.0, 20, true, Some(0)),
+            (3600, 3540.0, 0, false, None),
+            (3600, 3499.5, 0, false, Some(3500)),
+        ] {
+            let checkpoint = Checkpoint { seconds, proposed: false, renewed };
+            let left = Duration::from_secs_f64(left);
+            assert_eq!(checkpoint.due(Checkpoints::Kept, ttl, left), due, "{ttl} {left:?} {checkpoint:?}");
+            assert_eq!(checkpoint.due(Checkpoints::Cleared, ttl, left), (seconds > 0).then_some(0));
+        }
+    }
+}
