@@ -45,7 +45,13 @@ impl Book {
 
     /// These rules hold from the next publication on, and no others.
     pub(super) fn replace(&mut self, rules: Rules) {
-        self.rights.end_tokens();
+        // Tokens outlast a snapshot, unless the entries that it stands for would have ended them.
+        for name in self.rules.user_names() {
+            let password = |rules: &Rules| rules.user(&name).map(|user| user.record.password.clone());
+            if !rules.enabled || password(&rules) != password(&self.rules) {
+                self.rights.end_tokens_of(&name);
+            }
+        }
         self.rules = Arc::new(rules.after(&self.rules));
         self.changed = true;
     }
@@ -365,6 +371,6 @@ mod tests {
             (token, rig.at.index, rig.view().hash_all().unwrap())
         });
         assert_eq!(tokens[0], tokens[1]);
-        assert_eq!(tokens[0].0, format!("abcdefghijklmnop.{}", tokens[0].1));
+        assert_eq!(tokens[0].0, format!("abcdefghijklmnop.{}", tokens[0].1 - 1));
     }
 }
