@@ -174,6 +174,8 @@ impl Rights {
     pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
         match &caller.0 {
             Some(known) if known.revision != self.rules.load().revision => Err(grpc::AUTH_OLD_REVISION),
+            // Let in by a member that had yet to learn that it matters who asks.
+            None if self.is_on.load(Ordering::Acquire) => Err(grpc::USER_EMPTY),
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use snapshot::VERSION_KEY;
+use snapshot::{VERSION_KEY, context_of, member_in};
 
 use super::ClusterOptions;
 
@@ -93,6 +93,18 @@ impl Membership {
 pub(crate) fn listed(member: &MemberRecord) -> etcdserverpb::Member {
     let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
     etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
+}
+
+/// The members as peers list them.
+pub(crate) fn members_page(members: &[MemberRecord]) -> String {
+    let each: Vec<_> = members.iter().map(context_of).collect();
+    format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
+}
+
+/// Reads such a list.
+pub(crate) fn members_in(page: &[u8]) -> Option<Vec<MemberRecord>> {
+    let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
+    each.iter().map(|member| member_in(&serde_json::to_vec(member).ok()?)).collect()
 }
 
 type Observer = Box<dyn Fn(&Membership) + Send + Sync>;

@@ -12,7 +12,8 @@ pub(crate) use changes::{promotion_of, store_change, validate};
 pub(crate) use corruption::{Comparison, Hashed, compare_compaction, first_offender};
 pub use members::{Members, Membership};
 pub(crate) use members::{
-    conf_state, listed, store_attributes, store_conf_state, store_downgrade, store_version,
+    conf_state, listed, members_in, members_page, store_attributes, store_conf_state, store_downgrade,
+    store_version,
 };
 pub use options::ClusterOptions;
 pub use snapshot::{cluster_id, context_of, member_id};

@@ -50,8 +50,8 @@ impl Lease {
 pub(crate) enum Renewal {
     /// Runs for this many seconds more.
     Renewed(i64),
-    /// The same, but the next leader would give it less: nobody may be told before its checkpoint is cleared in `term`.
-    Checkpointed { ttl: i64, term: u64 },
+    /// Renewed, but the next leader would give it less: nobody may be told before its checkpoint is cleared in `term`.
+    Checkpointed { term: u64 },
     /// No such lease.
     Unknown,
     /// Expired, and its revocation isn't applied yet: the answer is known only then.
@@ -135,7 +135,7 @@ impl Deadlines {
         lease.checkpoint.renewed = true;
         let (ttl, stands) = (lease.ttl, lease.checkpoint.stands());
         self.set(id, now + seconds(ttl));
-        if stands { Renewal::Checkpointed { ttl, term } } else { Renewal::Renewed(ttl) }
+        if stands { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -311,7 +311,7 @@ mod tests {
         let now = start + 20 * SECOND;
         assert_eq!(d.outdated(Checkpoints::Kept, now), [7]);
         let checkpoint = d.begin_checkpoint(7, Checkpoints::Kept, now).unwrap();
-        let held = Renewal::Checkpointed { ttl: 60, term: 1 };
+        let held = Renewal::Checkpointed { term: 1 };
         assert_eq!(d.renew(7, now), held);
         d.checkpointed(7, checkpoint.remaining_ttl);
         d.end_checkpoint(7);

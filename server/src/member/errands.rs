@@ -1,38 +1,34 @@
-//! What a member owes the cluster unasked: it tells its name and client URLs, settles the cluster version, says when it is
-//! full, and while it leads has expired leases revoked and history compacted.
+//! What a member owes the cluster unasked: it says when it is full, and while it leads has expired leases revoked and
+//! history compacted. What has to wait for peers is in `duties`.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::LeaseRevokeRequest;
-use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
+use api::membershippb::Attributes;
 use prost::Message;
 
 use super::Member;
 use super::compaction::AutoCompactions;
+use super::duties::Duties;
 use crate::apply::{Errand, Ticket};
 use crate::config::AutoCompaction;
 use crate::kv::{Operation, Proposal};
 use crate::lease::{ExpiredLease, Lessor};
 
-/// How often leases are looked at and the member's own entries are checked.
+/// How often leases are looked at.
 const ERRANDS: Duration = Duration::from_millis(500);
-
-/// The same while the cluster doesn't know this member yet.
-const STARTING: Duration = Duration::from_millis(2);
-
-/// How long a member waits before it proposes something of its own again.
-const ERRAND_RETRY: Duration = Duration::from_secs(5);
 
 /// The running errands; they end when this is dropped.
 pub struct Errands {
     lessor: Arc<Lessor>,
     thread: Option<JoinHandle<()>>,
+    _duties: Duties,
 }
 
 impl Errands {
-    /// Starts the thread that does them.
+    /// Starts the threads that do them.
     pub fn start(
         member: Arc<Member>,
         attributes: Attributes,
@@ -40,10 +36,11 @@ impl Errands {
     ) -> std::io::Result<Errands> {
         let lessor = Arc::clone(&member.lessor);
         let compactions = AutoCompactions::new(&member, kept, lessor.now());
+        let duties = Duties::start(Arc::clone(&member), attributes)?;
         let thread = thread::Builder::new().name("graven-errands".into()).spawn(move || {
-            ErrandLoop { member, attributes, compactions, announced: None, versioned: None }.run();
+            ErrandLoop { member, compactions }.run();
         })?;
-        Ok(Errands { lessor, thread: Some(thread) })
+        Ok(Errands { lessor, thread: Some(thread), _duties: duties })
     }
 }
 
@@ -59,10 +56,7 @@ impl Drop for Errands {
 
 struct ErrandLoop {
     member: Arc<Member>,
-    attributes: Attributes,
     compactions: AutoCompactions,
-    announced: Option<Instant>,
-    versioned: Option<Instant>,
 }
 
 impl ErrandLoop {
@@ -80,41 +74,9 @@ impl ErrandLoop {
             if self.member.quota.take_exceeded() {
                 self.member.raise_no_space();
             }
-            let settled = self.introduce(now);
             let nothing_to_compact = self.compactions.turn(&self.member, now);
             limit = scan_at.saturating_duration_since(now).min(nothing_to_compact);
-            if !settled {
-                // Nobody is let in before the member has introduced itself.
-                limit = limit.min(STARTING);
-            }
         }
-    }
-
-    /// Proposes what the cluster doesn't know of this member yet. True when it knows everything.
-    fn introduce(&mut self, now: Instant) -> bool {
-        let may = |last: Option<Instant>| last.is_none_or(|last| now >= last + ERRAND_RETRY);
-        let membership = self.member.members.get();
-        let known = membership.member(self.member.member_id).is_some_and(|member| {
-            member.name == self.attributes.name && member.client_urls == self.attributes.client_urls
-        });
-        let versioned = membership.cluster_version.is_some();
-        if self.member.status.leader() == 0 {
-            return known && versioned;
-        }
-        if !known && may(self.announced) {
-            self.announced = Some(now);
-            let request = ClusterMemberAttrSetRequest {
-                member_id: self.member.member_id,
-                member_attributes: Some(self.attributes.clone()),
-            };
-            self.propose(Operation::ClusterMemberAttrSet, &request.encode_to_vec(), Errand::Awaited(0));
-        }
-        if !versioned && self.member.status.is_leader() && may(self.versioned) {
-            self.versioned = Some(now);
-            let request = ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
-            self.propose(Operation::ClusterVersionSet, &request.encode_to_vec(), Errand::Awaited(0));
-        }
-        known && versioned
     }
 
     /// As a client would, but only while this member still leads in the same term: whoever leads after it gives every
@@ -129,14 +91,6 @@ impl ErrandLoop {
         if let Err(rejected) = self.member.proposer.propose_in_term(proposal, ticket, room, expired.term) {
             tracing::debug!(lease = expired.id, why = %rejected.why, "revocation of an expired lease refused");
             self.member.lessor.revocation_ended();
-        }
-    }
-
-    fn propose(&self, operation: Operation, request: &[u8], errand: Errand) {
-        let proposal = Proposal::wrap(self.member.ids.next(), operation, request);
-        let ticket = self.member.waiter(Ticket::Errand(errand), operation);
-        if let Err(rejected) = self.member.proposer.propose(proposal, ticket, operation.room()) {
-            tracing::debug!(?errand, why = %rejected.why, "errand refused");
         }
     }
 }

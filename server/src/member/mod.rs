@@ -1,16 +1,23 @@
 //! What every service of a member shares.
 
 mod compaction;
+mod corruption;
+mod duties;
 mod errands;
 mod events;
 #[cfg(test)]
 mod installing;
 mod later;
+mod leadership;
+mod leases;
 mod log_disk;
+mod membership;
+mod peering;
 mod quota;
 mod reads;
 mod scrape;
 mod snapshots;
+mod versions;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,12 +40,18 @@ use crate::metrics::Metrics;
 use crate::upkeep::{Defragments, Demand, Gauge};
 use crate::watch::Hub;
 
+pub(crate) use corruption::AtRevision;
+pub use corruption::Unfit;
 pub use errands::Errands;
 pub use events::HubSink;
 pub(crate) use later::Later;
+use leadership::Outages;
 pub use log_disk::LogDisk;
+pub(crate) use membership::PROMOTION_REFUSALS;
+pub use peering::Peering;
 pub(crate) use reads::{Asker, Parked, read_refusal};
 pub use snapshots::Snapshots;
+pub(crate) use versions::GRAVEN_HEADER;
 
 /// A proposal is refused while more entries than this are agreed and not yet applied.
 const MOST_UNAPPLIED_ENTRIES: u64 = 5000;
@@ -94,6 +107,8 @@ pub struct Member {
     pub lessor: Arc<Lessor>,
     /// The membership.
     pub members: Members,
+    /// Its peers, and its tasks.
+    pub peering: Peering,
     /// Alarms that stand.
     pub alarms: Alarms,
     /// Hashes made at compactions.

@@ -124,6 +124,7 @@ impl Member {
         let answer = match verdict {
             Ok(()) => read(self, &mut BytesMut::new()),
             Err(status) => {
+                self.metrics.server_read_indexes_failed_total.inc();
                 // etcd counts a transaction only once its turn has come.
                 if asker.kind == Some(Request::Range) {
                     let cells = self.metrics.of_loop(asker.id.loop_id());

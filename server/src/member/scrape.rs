@@ -15,9 +15,7 @@ impl Member {
         metrics.server_id.with_label_values(&[&id]).set(1);
         begin_for_member(metrics, &id);
         metrics.server_quota_backend_bytes.set(self.quota.bytes());
-        if let Some(version) = &self.members.get().cluster_version {
-            metrics.set_cluster_version(version);
-        }
+        self.show_membership(id);
         for gate in gates {
             let labels = [gate.name, gate.stage];
             metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
@@ -72,6 +70,19 @@ impl Member {
                     families.disk_wal_write_duration_seconds.observe(seconds);
                 });
             }
+        });
+    }
+
+    /// Keeps the cluster version and the known peers up to date.
+    fn show_membership(&self, own: String) {
+        let metrics = Arc::clone(&self.metrics);
+        self.members.on_change(move |membership| {
+            if let Some(version) = &membership.cluster_version {
+                metrics.set_cluster_version(version);
+            }
+            let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
+            membership.members.iter().for_each(|member| known(member.id).set(1));
+            membership.removed.iter().for_each(|id| known(*id).set(0));
         });
     }
 }

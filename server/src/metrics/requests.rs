@@ -31,7 +31,7 @@ requests! {
     LeaseCheckpoint Authenticate AuthEnable AuthDisable AuthStatus AuthUserAdd AuthUserDelete
     AuthUserChangePassword AuthUserGrantRole AuthUserGet AuthUserRevokeRole AuthRoleAdd AuthRoleGrantPermission
     AuthRoleGet AuthRoleRevokePermission AuthRoleDelete AuthUserList AuthRoleList
-    ClusterVersionSet ClusterMemberAttrSet DowngradeInfoSet DowngradeVersionTest LeaseExpire
+    ClusterVersionSet ClusterMemberAttrSet DowngradeInfoSet DowngradeVersionTest LeaseExpire ConfChange
 }
 
 const KINDS: usize = Request::ALL.len();

@@ -181,7 +181,6 @@ impl Common {
             events: Box::new(HubSink(Arc::clone(&self.hub))),
             lessor: Arc::clone(&self.lessor),
             members: self.members.clone(),
-            notices: Arc::default(),
             alarms: self.alarms.clone(),
             rights: Arc::clone(&self.rights),
             hashes: Arc::clone(&self.hashes),

@@ -1,15 +1,101 @@
-//! The Cluster service, as far as it only looks.
+//! The Cluster service. Its headers carry no revision.
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
-use api::etcdserverpb::{MemberListRequest, MemberListResponse};
+use api::etcdserverpb::{
+    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
+    MemberUpdateResponse,
+};
+use api::graven::MemberRecord;
 use bytes::BytesMut;
-use front::grpc::{Call, Frame, Outcome};
+use discovery::Url;
+use front::grpc::{self, Call, Frame, Outcome, Status};
 
 use super::gate::Admitted;
+use crate::cluster::{listed, member_id};
 use crate::member::Member;
 
+/// etcd looks at the URLs before it looks at who asks.
+pub(super) fn check_member_add(request: &MemberAddRequest) -> Result<(), Status> {
+    peer_urls(&request.peer_urls).map(drop)
+}
+
+/// As flags would give them: in one spelling, and sorted. etcd's members die of a URL in the log that Go can't parse, so
+/// only the characters of host names, addresses and plain paths are let in.
+fn peer_urls(given: &[String]) -> Result<Vec<String>, Status> {
+    let is_plain = |url: &String| url.chars().all(|c| c.is_alphanumeric() || "-._~:/[]".contains(c));
+    let parsed = given.iter().map(|url| Url::parse(url.trim()).ok().map(|url| url.text).filter(is_plain));
+    let urls = parsed.collect::<Option<Vec<_>>>().filter(|urls| !urls.is_empty());
+    let mut urls = urls.ok_or(grpc::MEMBER_BAD_URLS)?;
+    urls.sort_unstable();
+    Ok(urls)
+}
+
 impl Member {
+    pub(crate) fn member_add(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<MemberAddRequest>,
+    ) -> Outcome {
+        self.answer_by(call.id, async move |member| {
+            let (peer_urls, is_learner) =
+                (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+            // A member that is replaced within the second in which it was added would get a removed id.
+            let mut ids = (now..).map(|second| member_id(&peer_urls, "", Some(second)));
+            let id = ids.find(|id| !member.members.get().removed.contains(id)).expect("seconds do not end");
+            let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
+            member.add_member(&new).await?;
+            let members = member.members.get().listed();
+            Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
+        })
+    }
+
+    pub(crate) fn member_remove(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<MemberRemoveRequest>,
+    ) -> Outcome {
+        self.answer_by(call.id, async move |member| {
+            member.remove_member(admitted.request.id).await?;
+            Ok(MemberRemoveResponse {
+                header: Some(member.header(0)),
+                members: member.members.get().listed(),
+            })
+        })
+    }
+
+    pub(crate) fn member_update(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<MemberUpdateRequest>,
+    ) -> Outcome {
+        self.answer_by(call.id, async move |member| {
+            member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
+            Ok(MemberUpdateResponse {
+                header: Some(member.header(0)),
+                members: member.members.get().listed(),
+            })
+        })
+    }
+
+    pub(crate) fn member_promote(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<MemberPromoteRequest>,
+    ) -> Outcome {
+        let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
+        self.answer_by(call.id, async move |member| {
+            let members = member.promote_member(admitted.request.id, token).await?;
+            Ok(MemberPromoteResponse {
+                header: Some(member.header(0)),
+                members: members.iter().map(listed).collect(),
+            })
+        })
+    }
+
     pub(crate) fn member_list(
         self: &Arc<Self>,
         call: Call<'_>,
@@ -21,7 +107,6 @@ impl Member {
         self.read_linearizably(call, None, (), |member, _, buffer| Ok(member.answer_members(buffer)))
     }
 
-    /// Headers of this service carry no revision.
     fn answer_members(&self, buffer: &mut BytesMut) -> Frame {
         let members = self.members.get().listed();
         Frame::encode(&MemberListResponse { header: Some(self.header(0)), members }, buffer)

@@ -49,6 +49,16 @@ pub(super) struct Gate<'a> {
     pub(super) member: &'a Arc<Member>,
     pub(super) call: Call<'a>,
     pub(super) request: Bytes,
+    pub(super) attempt: Attempt,
+}
+
+/// Whether a refusal for want of rights is final.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    /// Not if the member may be behind.
+    First,
+    /// The member has caught up.
+    Last,
 }
 
 impl Gate<'_> {
@@ -88,11 +98,17 @@ impl Gate<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        let Gate { member, call, request: bytes } = self;
-        let admitted = check(&request).and_then(|()| {
-            let admitted = member.rights.admit(Sender::of(&call), access(&request), &member.reader);
-            admitted.map_err(|failure| member.status_of(failure))
-        });
+        let Gate { member, call, request: bytes, attempt } = self;
+        if let Err(status) = check(&request) {
+            return status.into();
+        }
+        let admitted = member.rights.admit(Sender::of(&call), access(&request), &member.reader);
+        let admitted = admitted.map_err(|failure| member.status_of(failure));
+        // A token that was passed over may be from after authentication was enabled.
+        let is_sure = |caller: &Caller| caller.is_somebody() || !member.is_behind_token(call.metadata);
+        if attempt == Attempt::First && !admitted.as_ref().is_ok_and(is_sure) && member.may_lag() {
+            return member.retry_caught_up(&call, bytes);
+        }
         match admitted {
             Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
             Err(status) => status.into(),

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use ::spans::Span;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use front::grpc::{self, Code, Frame, Status, StreamOut, StreamWaker};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::gate::Handler;
 use super::spans;
-use crate::lease::Renewal;
 use crate::member::Member;
 
 /// Requests a client may have waiting behind one whose answer isn't known yet.
 const MOST_WAITING: usize = 65_536;
+
+/// Renewals of one stream that are under way at once. They share rounds to the quorum.
+const MOST_UNDER_WAY: usize = 256;
 
 /// One call of LeaseKeepAlive.
 pub(crate) struct KeepAlive {
@@ -21,6 +24,8 @@ pub(crate) struct KeepAlive {
     waker: StreamWaker,
     span: Option<Span>,
     waiting: VecDeque<Waiting>,
+    /// For the first of those that wait.
+    under_way: VecDeque<oneshot::Receiver<Result<i64, Status>>>,
     half_closed: bool,
 }
 
@@ -35,24 +40,47 @@ struct Waiting {
 
 impl KeepAlive {
     pub(crate) fn new(member: Arc<Member>, waker: StreamWaker, span: Option<Span>) -> KeepAlive {
-        KeepAlive { member, waker, span, waiting: VecDeque::new(), half_closed: false }
+        KeepAlive {
+            member,
+            waker,
+            span,
+            waiting: VecDeque::new(),
+            under_way: VecDeque::new(),
+            half_closed: false,
+        }
+    }
+
+    /// What has become of the first request, which is for this lease.
+    fn first_outcome(&mut self, id: i64) -> Option<Result<i64, Status>> {
+        let Some(first) = self.under_way.front_mut() else { return self.member.renew_now(id).map(Ok) };
+        let outcome = match first.try_recv() {
+            Ok(outcome) => outcome,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Closed) => Err(grpc::STOPPED),
+        };
+        self.under_way.pop_front();
+        Some(outcome)
+    }
+
+    fn begin_renewals(&mut self) {
+        for &Waiting { id, .. } in self.waiting.iter().take(MOST_UNDER_WAY).skip(self.under_way.len()) {
+            let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
+            let renewal = async move { member.renew(id).await };
+            self.under_way.push_back(self.member.peering.run(renewal, move || waker.wake()));
+        }
     }
 
     fn advance(&mut self, out: &mut StreamOut<'_>) {
-        while let Some(Waiting { id, header, .. }) = self.waiting.front() {
+        while let Some(&Waiting { id, header, .. }) = self.waiting.front() {
             if !out.ready() {
                 return;
             }
-            let ttl = match self.member.lessor.renew(*id) {
-                Renewal::Renewed(ttl) | Renewal::Checkpointed { ttl, .. } => {
-                    self.member.metrics.debugging_lease_renewed_total.inc();
-                    ttl
-                }
-                Renewal::Unknown => 0,
-                Renewal::Expiring => return out.wake_at(out.now() + std::time::Duration::from_millis(20)),
-                Renewal::NotCounting => return out.finish(grpc::NO_LEADER),
+            let ttl = match self.first_outcome(id) {
+                Some(Ok(ttl)) => ttl,
+                Some(Err(status)) => return out.finish(status),
+                None => return self.begin_renewals(),
             };
-            let response = LeaseKeepAliveResponse { header: Some(*header), id: *id, ttl };
+            let response = LeaseKeepAliveResponse { header: Some(header), id, ttl };
             let frame = Frame::encode(&response, out.buffer());
             out.send(frame);
             self.waiting.pop_front();
@@ -70,9 +98,7 @@ impl Handler<LeaseKeepAliveRequest> for KeepAlive {
         }
         let span = self.span.as_ref().map(|span| span.child("lease_renew", spans::lease(request.id)));
         self.waiting.push_back(Waiting { id: request.id, header: self.member.header_now(), _span: span });
-        if self.waiting.len() == 1 {
-            self.advance(out);
-        }
+        self.advance(out);
     }
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>) {

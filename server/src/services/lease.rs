@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
 };
-use front::grpc::{self, Call, Frame, Outcome};
+use front::grpc::{Call, Frame, Outcome};
 use prost::Message;
 
 use super::gate::Admitted;
@@ -50,28 +50,27 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<LeaseTimeToLiveRequest>,
     ) -> Outcome {
-        let request = admitted.request;
-        if !self.lessor.is_primary() {
-            return grpc::NO_LEADER.into();
-        }
-        let view = self.reader.view();
-        let mut response = LeaseTimeToLiveResponse {
-            header: Some(self.header(view.revision())),
-            id: request.id,
-            ttl: -1,
-            ..LeaseTimeToLiveResponse::default()
+        let Admitted { request, caller, .. } = admitted;
+        let unknown =
+            LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..LeaseTimeToLiveResponse::default() };
+        let response = |member: &Member, found: Option<_>| LeaseTimeToLiveResponse {
+            header: Some(member.header_now()),
+            ..found.unwrap_or(unknown)
         };
-        if let Some(remaining) = self.lessor.remaining(request.id) {
-            response.ttl = remaining.seconds;
-            response.granted_ttl = remaining.ttl;
-            if request.keys {
-                match view.lease_keys(request.id) {
-                    Ok(keys) => response.keys = keys,
-                    Err(error) => return self.status_of(error.into()).into(),
-                }
-            }
+        if self.decides_alone() {
+            let found = self.time_to_live_now(request);
+            return Outcome::Ready(found.map(|found| Frame::encode(&response(self, found), call.buffer)));
         }
-        Frame::encode(&response, call.buffer).into()
+        self.answer_by(call.id, async move |member| {
+            let found = member.time_to_live(request).await?;
+            // The leader may know of keys that the gate has not seen.
+            for key in found.iter().flat_map(|found| &found.keys) {
+                let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+                let allowed = member.rights.reconsider(&caller, Access::Range(&range), &member.reader);
+                allowed.map_err(|failure| member.status_of(failure))?;
+            }
+            Ok(response(&member, found))
+        })
     }
 
     pub(crate) fn lease_leases(self: &Arc<Self>, call: Call<'_>, _: Admitted<LeaseLeasesRequest>) -> Outcome {

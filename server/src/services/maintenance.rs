@@ -1,22 +1,23 @@
-//! The Maintenance service, as far as it concerns this member alone.
+//! The Maintenance service.
 
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::{
-    AlarmRequest, DefragmentRequest, DowngradeInfo, HashKvRequest, HashRequest, ResponseHeader,
-    StatusRequest, StatusResponse,
+    AlarmRequest, DefragmentRequest, DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest,
+    HashRequest, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use bytes::BytesMut;
 use front::grpc::{self, Call, Code, Frame, Outcome, Patience, Status};
 
 use super::gate::Admitted;
 use crate::alarm::Told;
+use crate::cluster::Version;
 use crate::kv::{Failure, Operation, hash_all, hash_kv};
 use crate::limits::MAINTENANCE_LIMIT;
 use crate::member::Member;
-use crate::version::ETCD_VERSION;
 
 /// An empty file is still a page, and clients take 0 for an error.
 const LEAST_FILE_BYTES: u64 = 4096;
@@ -36,7 +37,7 @@ impl Member {
         let alarms = self.alarms.get();
         let response = StatusResponse {
             header: Some(self.header_now()),
-            version: ETCD_VERSION.to_string(),
+            version: self.members.options().version.clone(),
             db_size: self.sizes.file_bytes().max(LEAST_FILE_BYTES).cast_signed(),
             leader,
             raft_index: self.status.commit(),
@@ -48,11 +49,52 @@ impl Member {
                 .collect(),
             db_size_in_use: self.sizes.in_use_bytes().max(LEAST_FILE_BYTES).cast_signed(),
             is_learner: self.status.is_learner(),
-            storage_version: membership.cluster_version.clone().unwrap_or_default(),
+            storage_version: membership.storage_version().unwrap_or_default(),
             db_size_quota: self.quota.bytes(),
-            downgrade_info: Some(DowngradeInfo::default()),
+            downgrade_info: Some(DowngradeInfo {
+                enabled: membership.downgrade.is_some(),
+                target_version: membership.downgrade.clone().unwrap_or_default(),
+            }),
         };
         Frame::encode(&response, call.buffer).into()
+    }
+
+    /// The answer has no header, as in etcd.
+    pub(crate) fn maintenance_move_leader(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<MoveLeaderRequest>,
+    ) -> Outcome {
+        self.answer_by(call.id, async move |member| {
+            member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
+        })
+    }
+
+    pub(crate) fn downgrade(
+        self: &Arc<Self>,
+        call: Call<'_>,
+        admitted: Admitted<DowngradeRequest>,
+    ) -> Outcome {
+        let DowngradeRequest { action, version } = admitted.request;
+        let Ok(action) = DowngradeAction::try_from(action) else {
+            return Status::fixed(Code::Unknown, "etcdserver: unknown method").into();
+        };
+        let target = match (action, Version::parse(&version)) {
+            (DowngradeAction::Cancel, _) => None,
+            (_, None) => return grpc::WRONG_DOWNGRADE_VERSION_FORMAT.into(),
+            (_, target) => target,
+        };
+        self.answer_by(call.id, async move |member| {
+            member.catch_up().await?;
+            let membership = member.members.get();
+            target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
+            // To cancel where there is nothing to cancel is no error in etcd.
+            if action != DowngradeAction::Validate && target.is_some() != membership.downgrade.is_some() {
+                member.set_downgrade(target).await?;
+            }
+            let version = membership.version().ok_or(grpc::CLUSTER_VERSION_UNAVAILABLE)?.to_string();
+            Ok(DowngradeResponse { header: Some(member.header_now()), version })
+        })
     }
 
     /// Even looking goes through the log, as in etcd.

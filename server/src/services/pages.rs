@@ -4,7 +4,7 @@ use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
 use front::loops::Serves;
 
 use super::debug;
-use crate::cluster::Members;
+use crate::cluster::members_page;
 use crate::config::Browsers;
 use crate::gateway;
 use crate::member::Member;
@@ -113,7 +113,7 @@ This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2
 }
 
 /// An error as Go's server writes it.
-fn plain_error(status: u16, text: &str) -> HttpAnswer {
+pub(super) fn plain_error(status: u16, text: &str) -> HttpAnswer {
     let mut answer = HttpAnswer::text(status, format!("{text}\n"));
     answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
     answer
@@ -153,30 +153,8 @@ fn page(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
 pub(super) fn for_peers(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     match (request.path.as_str(), request.method.as_str()) {
         ("/version", _) => member.http(request),
-        ("/members", "GET") => HttpAnswer::json(members_page(&member.members)).into(),
+        ("/members", "GET") => HttpAnswer::json(members_page(&member.members.get().members)).into(),
         ("/members", _) => HttpAnswer::method_not_allowed().into(),
         _ => HttpAnswer::not_found().into(),
     }
-}
-
-/// The members as etcd's peers list them.
-fn members_page(members: &Members) -> String {
-    let listed: Vec<_> = members
-        .get()
-        .members
-        .iter()
-        .map(|member| {
-            let mut page = serde_json::json!({
-                "id": member.id,
-                "peerURLs": member.peer_urls,
-                "name": member.name,
-                "clientURLs": member.client_urls,
-            });
-            if member.is_learner {
-                page["isLearner"] = true.into();
-            }
-            page
-        })
-        .collect();
-    serde_json::Value::Array(listed).to_string() + "\n"
 }

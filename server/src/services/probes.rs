@@ -10,7 +10,6 @@ use front::http::{HttpAnswer, HttpOutcome, HttpRequest};
 use crate::alarm::Name;
 use crate::member::{Asker, Member};
 use crate::metrics::{Metrics, Operations, Request};
-use crate::version::ETCD_VERSION;
 
 /// The checks of `/readyz`.
 const READYZ: &[Check] =
@@ -67,13 +66,11 @@ impl Member {
         answer(self, request)
     }
 
-    fn http_version(&self) -> HttpAnswer {
-        let cluster_version = self.members.get().cluster_version.clone();
-        // The two have been decided together.
-        let cluster = cluster_version.as_deref().unwrap_or("not_decided");
-        let storage = cluster_version.as_deref().unwrap_or("unknown");
-        let body =
-            serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": cluster, "storage": storage });
+    pub(super) fn http_version(&self) -> HttpAnswer {
+        let (membership, server) = (self.members.get(), &self.members.options().version);
+        let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
+        let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
+        let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
         // serde_json sorts by name, etcd has another order.
         let text = format!(
             r#"{{"etcdserver":{},"etcdcluster":{},"storage":{}}}"#,

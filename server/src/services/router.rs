@@ -4,18 +4,21 @@ use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Call, Code, Method, Outcome, Services, Status, Stream, StreamWaker};
+use front::grpc::{self, Call, Method, Outcome, Services, Status, Stream, StreamWaker};
 use front::http::{HttpOutcome, HttpRequest, Rpc};
 use front::loops::LoopId;
 
 use super::auth::{check_change, check_user_add};
-use super::gate::{Decode, Gate, StreamGate, anything};
+use super::cluster::check_member_add;
+use super::gate::{Attempt, Decode, Gate, StreamGate, anything};
 use super::health::HealthWatch;
 use super::keep_alive::KeepAlive;
+use super::lagging::Held;
 use super::pages::{self, METRICS_TAG, PEER_TAG};
 use super::probes;
 use super::range_stream::RangeStream;
 use super::recipes::{self, Begin, Recipe};
+use super::require_leader::RequireLeader;
 use super::snapshot::SnapshotStream;
 use super::{lease, watch};
 use crate::auth::Access;
@@ -59,83 +62,8 @@ impl Router {
         Ok(())
     }
 
-    /// A call that asks other services for what it does. They ask for the rights.
-    fn steps<M: Decode + 'static>(
-        &self,
-        gate: StreamGate,
-        call: &Call<'_>,
-        waker: StreamWaker,
-        begin: Begin<M>,
-    ) -> Result<Box<dyn Stream>, Status> {
-        Ok(gate.guard(anything, |_| Access::Open, Recipe::new(self, call, waker, begin)))
-    }
-}
-
-impl Services for Router {
-    fn serves(&self, method: Method, listener: u16) -> bool {
-        is_open(method, listener)
-    }
-
-    fn work_alone(&self, here: bool) -> bool {
-        self.member.proposer.settle(here)
-    }
-
-    fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
-        if let Err(status) = self.admit(&call) {
-            return status.into();
-        }
-        let max_ops = self.member.limits.max_txn_ops;
-        let method = call.method;
-        let gate = Gate { member: &self.member, call, request };
-        match method {
-            Method::Range => gate.pass(check_range, |r| Access::Range(r), Member::range),
-            Method::Put => gate.pass_with_room(check_put, |r| Access::Put(r), Member::put),
-            Method::DeleteRange => gate.pass(check_delete, |r| Access::DeleteRange(r), Member::delete_range),
-            Method::Txn => gate.pass_with_room(|r| check_txn(r, max_ops), |r| Access::Txn(r), Member::txn),
-            Method::Compact => gate.pass(anything, |_| Access::Admin, Member::compact),
-            Method::LeaseGrant => gate.pass_with_room(anything, |_| Access::Identity, Member::lease_grant),
-            Method::LeaseRevoke => gate.pass(anything, |r| Access::Lease(r.id), Member::lease_revoke),
-            Method::LeaseTimeToLive => {
-                gate.pass(anything, lease::time_to_live_access, Member::lease_time_to_live)
-            }
-            Method::LeaseLeases => gate.pass(anything, |_| Access::AllLeases, Member::lease_leases),
-            Method::MemberList => gate.pass(anything, |_| Access::Identity, Member::member_list),
-            Method::Alarm => gate.pass(anything, Access::alarm, Member::alarm),
-            Method::Status => gate.pass(anything, |_| Access::Identity, Member::maintenance_status),
-            Method::Defragment => gate.pass(anything, |_| Access::Admin, Member::defragment),
-            Method::Hash => gate.pass(anything, |_| Access::Admin, Member::hash),
-            Method::HashKv => gate.pass(anything, |_| Access::Admin, Member::hash_kv),
-            Method::AuthEnable => gate.pass(anything, |_| Access::Admin, Member::auth_enable),
-            Method::AuthDisable => gate.pass(anything, |_| Access::Admin, Member::auth_disable),
-            Method::AuthStatus => gate.pass(anything, |_| Access::Guest, Member::auth_status),
-            Method::Authenticate => gate.pass(anything, |_| Access::Open, Member::authenticate),
-            Method::UserAdd => gate.pass(check_user_add, |_| Access::Admin, Member::user_add),
-            Method::UserGet => gate.pass(anything, |r| Access::User(&r.name), Member::user_get),
-            Method::UserList => gate.pass(anything, |_| Access::Admin, Member::user_list),
-            Method::UserDelete => gate.pass(anything, |_| Access::Admin, Member::user_delete),
-            Method::UserChangePassword => {
-                gate.pass(check_change, |_| Access::Admin, Member::user_change_password)
-            }
-            Method::UserGrantRole => gate.pass(anything, |_| Access::Admin, Member::user_grant_role),
-            Method::UserRevokeRole => gate.pass(anything, |_| Access::Admin, Member::user_revoke_role),
-            Method::RoleAdd => gate.pass(anything, |_| Access::Admin, Member::role_add),
-            Method::RoleGet => gate.pass(anything, |r| Access::Role(&r.role), Member::role_get),
-            Method::RoleList => gate.pass(anything, |_| Access::Admin, Member::role_list),
-            Method::RoleDelete => gate.pass(anything, |_| Access::Admin, Member::role_delete),
-            Method::RoleGrantPermission => {
-                gate.pass(anything, |_| Access::Admin, Member::role_grant_permission)
-            }
-            Method::RoleRevokePermission => {
-                gate.pass(anything, |_| Access::Admin, Member::role_revoke_permission)
-            }
-            Method::HealthCheck => gate.pass(anything, |_| Access::Open, Member::health_check),
-            Method::HealthList => gate.pass(anything, |_| Access::Open, Member::health_list),
-            method => not_there_yet(method).into(),
-        }
-    }
-
-    fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
-        self.admit(&call)?;
+    /// The table of streaming methods.
+    fn stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
         let member = &self.member;
         let gate = StreamGate::new(member, &call);
         let span = call.metadata.span().cloned();
@@ -161,8 +89,103 @@ impl Services for Router {
                 Ok(gate.guard(anything, |_| Access::Admin, handler))
             }
             Method::HealthWatch => Ok(gate.guard(anything, |_| Access::Open, HealthWatch::default())),
-            method => Err(not_there_yet(method)),
+            method => Err(Status::unknown_method(method.service(), method.name())),
         }
+    }
+
+    /// A call that asks other services for what it does. They ask for the rights.
+    fn steps<M: Decode + 'static>(
+        &self,
+        gate: StreamGate,
+        call: &Call<'_>,
+        waker: StreamWaker,
+        begin: Begin<M>,
+    ) -> Result<Box<dyn Stream>, Status> {
+        Ok(gate.guard(anything, |_| Access::Open, Recipe::new(self, call, waker, begin)))
+    }
+}
+
+/// The table of unary methods.
+pub(super) fn dispatch(gate: Gate<'_>) -> Outcome {
+    let max_ops = gate.member.limits.max_txn_ops;
+    match gate.call.method {
+        Method::Range => gate.pass(check_range, |r| Access::Range(r), Member::range),
+        Method::Put => gate.pass_with_room(check_put, |r| Access::Put(r), Member::put),
+        Method::DeleteRange => gate.pass(check_delete, |r| Access::DeleteRange(r), Member::delete_range),
+        Method::Txn => gate.pass_with_room(|r| check_txn(r, max_ops), |r| Access::Txn(r), Member::txn),
+        Method::Compact => gate.pass(anything, |_| Access::Admin, Member::compact),
+        Method::LeaseGrant => gate.pass_with_room(anything, |_| Access::Identity, Member::lease_grant),
+        Method::LeaseRevoke => gate.pass(anything, |r| Access::Lease(r.id), Member::lease_revoke),
+        Method::LeaseTimeToLive => {
+            gate.pass(anything, lease::time_to_live_access, Member::lease_time_to_live)
+        }
+        Method::LeaseLeases => gate.pass(anything, |_| Access::AllLeases, Member::lease_leases),
+        Method::MemberAdd => gate.pass(check_member_add, |_| Access::Admin, Member::member_add),
+        Method::MemberRemove => gate.pass(anything, |_| Access::Admin, Member::member_remove),
+        Method::MemberUpdate => gate.pass(anything, |_| Access::Admin, Member::member_update),
+        Method::MemberPromote => gate.pass(anything, |_| Access::Admin, Member::member_promote),
+        Method::MemberList => gate.pass(anything, |_| Access::Identity, Member::member_list),
+        Method::Alarm => gate.pass(anything, Access::alarm, Member::alarm),
+        Method::Status => gate.pass(anything, |_| Access::Identity, Member::maintenance_status),
+        Method::Defragment => gate.pass(anything, |_| Access::Admin, Member::defragment),
+        Method::Hash => gate.pass(anything, |_| Access::Admin, Member::hash),
+        Method::HashKv => gate.pass(anything, |_| Access::Admin, Member::hash_kv),
+        Method::MoveLeader => gate.pass(anything, |_| Access::Admin, Member::maintenance_move_leader),
+        Method::Downgrade => gate.pass(anything, |_| Access::Admin, Member::downgrade),
+        Method::AuthEnable => gate.pass(anything, |_| Access::Admin, Member::auth_enable),
+        Method::AuthDisable => gate.pass(anything, |_| Access::Admin, Member::auth_disable),
+        Method::AuthStatus => gate.pass(anything, |_| Access::Guest, Member::auth_status),
+        Method::Authenticate => gate.pass(anything, |_| Access::Open, Member::authenticate),
+        Method::UserAdd => gate.pass(check_user_add, |_| Access::Admin, Member::user_add),
+        Method::UserGet => gate.pass(anything, |r| Access::User(&r.name), Member::user_get),
+        Method::UserList => gate.pass(anything, |_| Access::Admin, Member::user_list),
+        Method::UserDelete => gate.pass(anything, |_| Access::Admin, Member::user_delete),
+        Method::UserChangePassword => {
+            gate.pass(check_change, |_| Access::Admin, Member::user_change_password)
+        }
+        Method::UserGrantRole => gate.pass(anything, |_| Access::Admin, Member::user_grant_role),
+        Method::UserRevokeRole => gate.pass(anything, |_| Access::Admin, Member::user_revoke_role),
+        Method::RoleAdd => gate.pass(anything, |_| Access::Admin, Member::role_add),
+        Method::RoleGet => gate.pass(anything, |r| Access::Role(&r.role), Member::role_get),
+        Method::RoleList => gate.pass(anything, |_| Access::Admin, Member::role_list),
+        Method::RoleDelete => gate.pass(anything, |_| Access::Admin, Member::role_delete),
+        Method::RoleGrantPermission => gate.pass(anything, |_| Access::Admin, Member::role_grant_permission),
+        Method::RoleRevokePermission => {
+            gate.pass(anything, |_| Access::Admin, Member::role_revoke_permission)
+        }
+        Method::HealthCheck => gate.pass(anything, |_| Access::Open, Member::health_check),
+        Method::HealthList => gate.pass(anything, |_| Access::Open, Member::health_list),
+        method => Status::unknown_method(method.service(), method.name()).into(),
+    }
+}
+
+impl Services for Router {
+    fn serves(&self, method: Method, listener: u16) -> bool {
+        is_open(method, listener)
+    }
+
+    fn work_alone(&self, here: bool) -> bool {
+        self.member.proposer.settle(here)
+    }
+
+    fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
+        if let Err(status) = self.admit(&call) {
+            return status.into();
+        }
+        dispatch(Gate { member: &self.member, call, request, attempt: Attempt::First })
+    }
+
+    fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
+        self.admit(&call)?;
+        let (member, metadata) = (&self.member, call.metadata);
+        let mut stream = self.stream(call, waker.clone())?;
+        if member.is_behind_token(metadata) && member.may_lag() {
+            stream = Box::new(Held::new(member, stream, waker.clone()));
+        }
+        if metadata.require_leader() {
+            stream = Box::new(RequireLeader::new(member, stream, waker));
+        }
+        Ok(stream)
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {
@@ -195,11 +218,6 @@ impl Services for Router {
 /// belong to clients; one that members call among themselves is to be named here.
 fn is_open(_method: Method, listener: u16) -> bool {
     listener != PEER_TAG
-}
-
-/// An RPC whose service isn't part of this version.
-fn not_there_yet(method: Method) -> Status {
-    Status::new(Code::Unimplemented, format!("etcdserver: {} is not there yet", method.name()))
 }
 
 #[cfg(test)]

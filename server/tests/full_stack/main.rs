@@ -258,7 +258,7 @@ fn what_operators_ask() {
             1
         );
         let absent = maintenance.move_leader(MoveLeaderRequest::default()).await;
-        assert_eq!(told(absent), (Code::Unimplemented, "etcdserver: MoveLeader is not there yet".into()));
+        assert_eq!(told(absent), (Code::FailedPrecondition, "etcdserver: bad leader transferee".into()));
 
         for (path, expected) in [
             ("/health", (200, "{\"health\":\"true\",\"reason\":\"\"}")),

@@ -148,6 +148,7 @@ impl Running {
             long_view: setup.long_view,
             events: setup.events,
         };
+        let notices = Arc::<server::apply::Notices>::default();
         let parts = Parts {
             cluster_id: cluster,
             member_id: id,
@@ -155,7 +156,7 @@ impl Running {
             events: Box::new(HubSink(hub.clone())),
             lessor: lessor.clone(),
             members: members.clone(),
-            notices: Arc::default(),
+            notices: notices.clone(),
             alarms: alarms.clone(),
             rights: rights.clone(),
             hashes: hashes.clone(),
@@ -185,6 +186,7 @@ impl Running {
             status: driver.status().clone(),
             lessor,
             members: members.clone(),
+            peering: server::member::Peering::new(notices),
             alarms,
             hashes,
             compactions,

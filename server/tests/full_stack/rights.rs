@@ -142,6 +142,11 @@ pub(crate) fn request(method: Method) -> Vec<u8> {
         Method::LeaseRevoke => LeaseRevokeRequest { id: 8 }.encode_to_vec(),
         Method::LeaseKeepAlive => LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
         Method::LeaseTimeToLive => LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
+        // The member's own address: whoever may add it is refused later.
+        Method::MemberAdd => {
+            MemberAddRequest { peer_urls: vec!["http://localhost:2380".into()], is_learner: true }
+                .encode_to_vec()
+        }
         _ => Vec::new(),
     }
 }
@@ -229,7 +234,7 @@ fn s04_every_method_in_everybodys_name() {
             for &(method, needs) in NEEDS {
                 let now = Instant::now() + later;
                 let (messages, ended) = answer(&member.services, method, &request(method), &metadata, now);
-                if !is_served(ended.as_ref()) || needs == Needs::Parts {
+                if needs == Needs::Parts {
                     continue;
                 }
                 let expected = refusal(needs, asker);

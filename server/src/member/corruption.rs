@@ -1,0 +1,187 @@
+//! etcd's three corruption checks: members compare hashes of their histories at a start, periodically, and after
+//! compactions. `crate::cluster` says whom a difference accuses.
+
+use std::sync::Arc;
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType};
+use front::grpc::{self, Status};
+use peers::Request;
+use serde::{Deserialize, Serialize};
+
+use super::Member;
+use crate::cluster::{Comparison, Hashed, compare_compaction, first_offender};
+use crate::kv::{Operation, hash_kv};
+
+/// Why a member that has started must not serve clients.
+#[derive(Debug, thiserror::Error)]
+pub enum Unfit {
+    /// Its history differs from a peer's.
+    #[error("{0:x} found data inconsistency with peers")]
+    Inconsistent(u64),
+    /// It could not hash its own.
+    #[error("{0:x} failed to fetch hash ({1})")]
+    NoHash(u64, Status),
+    /// It reports an older version than its cluster has.
+    #[error(
+        "invalid downgrade; server version is lower than determined cluster version (--reported-version is {server}, the cluster has {cluster})"
+    )]
+    Version {
+        /// What it reports.
+        server: String,
+        /// The cluster version.
+        cluster: String,
+    },
+}
+
+/// The request for `/members/hashkv`, and the header of its answer.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AtRevision {
+    pub(crate) revision: i64,
+}
+
+/// The answer of `/members/hashkv`. etcd leaves out what is zero.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HashPage {
+    header: AtRevision,
+    #[serde(default)]
+    hash: u32,
+    #[serde(default)]
+    compact_revision: i64,
+    #[serde(default)]
+    hash_revision: i64,
+}
+
+impl HashPage {
+    fn of(&self, member: u64) -> Hashed {
+        Hashed {
+            member,
+            hash: self.hash,
+            compact_revision: self.compact_revision,
+            revision: self.header.revision,
+        }
+    }
+}
+
+impl Member {
+    /// Hashes the history up to a revision (0: the newest), on another thread.
+    pub(crate) async fn hash_page(self: &Arc<Self>, revision: i64) -> Result<HashPage, Status> {
+        let member = Arc::clone(self);
+        let hashing = tokio::task::spawn_blocking(move || {
+            let current = member.reader.view().revision();
+            let made = hash_kv(&member.reader, &member.hashes, revision)
+                .map_err(|failure| member.status_of(failure))?;
+            let header = AtRevision { revision: current.max(made.hash_revision) };
+            Ok(HashPage {
+                header,
+                hash: made.hash,
+                compact_revision: made.compact_revision,
+                hash_revision: made.hash_revision,
+            })
+        });
+        hashing.await.unwrap_or(Err(grpc::STOPPED))
+    }
+
+    async fn hashes_of_peers(&self, revision: i64) -> Vec<Option<Hashed>> {
+        let body = serde_json::to_vec(&AtRevision { revision }).expect("a number has a JSON form");
+        let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
+        let answers = self.ask_all(&request, self.limits.request_timeout).await;
+        let hashes = answers.into_iter().map(|(id, answer)| {
+            let body = answer.map_or("no response".into(), |answer| answer.body);
+            let page = serde_json::from_slice::<HashPage>(&body).inspect_err(|_| {
+                let error = String::from_utf8_lossy(body[..body.len().min(200)].trim_ascii());
+                tracing::warn!("remote-peer-id" = format!("{id:x}"), revision, %error, "failed hash kv request");
+            });
+            Some(page.ok()?.of(id))
+        });
+        hashes.collect()
+    }
+
+    /// Its own hash at its newest revision, and the peers' at that one.
+    async fn newest_hashes(self: &Arc<Self>) -> Result<(Hashed, Vec<Option<Hashed>>), Status> {
+        let own = self.hash_page(0).await?;
+        Ok((own.of(self.member_id), self.hashes_of_peers(own.hash_revision).await))
+    }
+
+    /// The feature gate `InitialCorruptCheck`. Blocks until all peers have answered or their time is up.
+    pub fn check_initial_hashes(self: &Arc<Self>) -> Result<(), Unfit> {
+        tracing::info!("starting initial corruption check");
+        let member = Arc::clone(self);
+        let hashes = self.peering.wait_for(async move { member.newest_hashes().await });
+        let (own, peers) =
+            hashes.unwrap_or(Err(grpc::STOPPED)).map_err(|status| Unfit::NoHash(self.member_id, status))?;
+        if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
+            tracing::warn!(?own, ?peer, "found different hash values from remote peer");
+            return Err(Unfit::Inconsistent(self.member_id));
+        }
+        tracing::info!("initial corruption checking passed; no corruption");
+        Ok(())
+    }
+
+    /// `--corrupt-check-time`
+    pub(super) async fn monitor_hashes(self: &Arc<Self>) {
+        loop {
+            self.next_round(self.members.options().corrupt_check).await;
+            if let Err(status) = self.check_hashes().await {
+                tracing::warn!(error = %status.message, "failed to check hash KV");
+            }
+        }
+    }
+
+    async fn check_hashes(self: &Arc<Self>) -> Result<(), Status> {
+        let (before, peers) = self.newest_hashes().await?;
+        self.catch_up().await?;
+        let after = self.hash_page(0).await?.of(self.member_id);
+        if let Some(offender) = first_offender(&before, &peers, &after) {
+            tracing::error!(?before, ?peers, ?after, "found hash mismatch");
+            self.raise_corrupt(offender).await;
+        }
+        tracing::info!(
+            "number-of-peers-checked" = peers.iter().flatten().count(),
+            "finished peer corruption check"
+        );
+        Ok(())
+    }
+
+    /// The feature gate `CompactHashCheck`. A compaction that all agree on vouches for those before it.
+    pub(super) async fn monitor_compaction_hashes(&self) {
+        let mut agreed = 0;
+        loop {
+            self.next_round(self.members.options().compact_hash_check).await;
+            let mut checked = 0;
+            for engine::HashKv { hash, revision, compact_revision } in self.hashes.after(agreed) {
+                checked += 1;
+                let own = Hashed { member: self.member_id, hash, compact_revision, revision };
+                let peers = self.hashes_of_peers(revision).await;
+                match compare_compaction(&own, &peers) {
+                    Comparison::Incomplete => continue,
+                    Comparison::Equal => {
+                        tracing::info!(revision, "successfully checked hash on whole cluster");
+                        agreed = revision;
+                    }
+                    Comparison::Corrupt(offenders) => {
+                        tracing::error!(?own, ?peers, "Detected compaction hash mismatch");
+                        for offender in offenders {
+                            self.raise_corrupt(offender).await;
+                        }
+                    }
+                }
+                break;
+            }
+            tracing::info!("number-of-hashes-checked" = checked, "finished compaction hash check");
+        }
+    }
+
+    /// If it fails, the next round finds the difference again.
+    async fn raise_corrupt(&self, member_id: u64) {
+        let request = AlarmRequest {
+            action: AlarmAction::Activate as i32,
+            member_id,
+            alarm: AlarmType::Corrupt as i32,
+        };
+        if let Err(status) = self.in_time(self.agree(Operation::Alarm, &request, None)).await {
+            tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
+        }
+    }
+}

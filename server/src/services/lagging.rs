@@ -1,0 +1,123 @@
+//! A member may be behind the one where a client has just logged in, or was given a right. It catches up before it holds
+//! that against the client.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use front::grpc::{
+    self, Call, Frame, Laps, Metadata, Method, Outcome, Patience, Status, Stream, StreamOut, StreamWaker,
+};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::gate::{Attempt, Gate};
+use super::router::dispatch;
+use crate::limits::MAINTENANCE_LIMIT;
+use crate::member::Member;
+
+/// What a stream may send while the member catches up.
+const MOST_HELD_BYTES: usize = 4 << 20;
+
+impl Member {
+    /// Whether there may be something to catch up with, and a leader to ask for it.
+    pub(super) fn may_lag(&self) -> bool {
+        !self.decides_alone() && self.status.leader() != 0
+    }
+
+    /// Whether a simple token says that its login is not applied here: it ends in the index before that entry.
+    pub(super) fn is_behind_token(&self, metadata: &Metadata) -> bool {
+        let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
+        index().is_some_and(|index| index >= self.status.applied())
+    }
+
+    /// Takes a call through the gate once more, after catching up.
+    pub(super) fn retry_caught_up(self: &Arc<Self>, call: &Call<'_>, request: Bytes) -> Outcome {
+        let Call { method, id, address, .. } = *call;
+        let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+        let retry = move |member: &Arc<Member>| {
+            let (metadata, common_name, now) = (&metadata, common_name.as_deref(), Instant::now());
+            let (laps, buffer) = (&Laps::default(), &mut BytesMut::new());
+            let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+            if let Outcome::Ready(answer) = dispatch(Gate { member, call, request, attempt: Attempt::Last }) {
+                member.completions.complete(id, answer);
+            }
+        };
+        let member = Arc::clone(self);
+        self.peering.spawn(async move {
+            match member.catch_up().await {
+                Ok(()) => member.go_on(id, retry),
+                Err(status) => member.completions.complete(id, Err(status)),
+            }
+        });
+        Outcome::Pending(match method {
+            Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
+                Patience { limit: MAINTENANCE_LIMIT, ..self.patience() }
+            }
+            _ => self.patience(),
+        })
+    }
+}
+
+/// A stream that hears nothing of its client before the member has caught up.
+pub(super) struct Held {
+    stream: Box<dyn Stream>,
+    verdict: Option<oneshot::Receiver<Result<(), Status>>>,
+    /// `None` is the client's last word.
+    held: VecDeque<Option<Bytes>>,
+    held_bytes: usize,
+    waker: StreamWaker,
+}
+
+impl Held {
+    pub(super) fn new(member: &Arc<Member>, stream: Box<dyn Stream>, waker: StreamWaker) -> Held {
+        let (behind, woken) = (Arc::clone(member), waker.clone());
+        let verdict = member.peering.run(async move { behind.catch_up().await }, move || woken.wake());
+        Held { stream, verdict: Some(verdict), held: VecDeque::new(), held_bytes: 0, waker }
+    }
+
+    fn hear(&mut self, said: Option<Bytes>, out: &mut StreamOut<'_>) {
+        if self.verdict.is_none() && self.held.is_empty() {
+            return self.pass_on(said, out);
+        }
+        self.held_bytes += size_of::<Bytes>() + said.as_ref().map_or(0, Bytes::len);
+        self.held.push_back(said);
+        if self.held_bytes > MOST_HELD_BYTES {
+            out.finish(grpc::REQUEST_TOO_MANY_REQUESTS);
+        }
+    }
+
+    fn pass_on(&mut self, said: Option<Bytes>, out: &mut StreamOut<'_>) {
+        match said {
+            Some(message) => self.stream.message(message, out),
+            None => self.stream.half_closed(out),
+        }
+    }
+}
+
+impl Stream for Held {
+    fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
+        self.hear(Some(message), out);
+    }
+
+    fn half_closed(&mut self, out: &mut StreamOut<'_>) {
+        self.hear(None, out);
+    }
+
+    fn answered(&mut self, answer: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        self.stream.answered(answer, out);
+    }
+
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        match self.verdict.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return,
+            Some(Err(TryRecvError::Closed)) => return out.finish(grpc::STOPPED),
+            Some(Ok(Err(status))) => return out.finish(status),
+            Some(Ok(Ok(()))) | None => self.verdict = None,
+        }
+        // One at a time, since each may end the stream.
+        let Some(said) = self.held.pop_front() else { return self.stream.wake(out) };
+        self.pass_on(said, out);
+        self.waker.wake();
+    }
+}
