@@ -4,7 +4,7 @@
 //! connection counts as made when the server has said something ([`Connection::refusal`]): until then nothing that was sent
 //! has been looked at, and it may be sent again.
 
-use super::address::{Address, Place};
+use discovery::{Address, Place, Stream};
 use super::exit::Exit;
 use super::security::Security;
 use super::settings::Settings;
@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
@@ -151,24 +150,13 @@ fn systems() -> Result<Arc<ClientConfig>, String> {
     CONFIG.get_or_init(read).clone()
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 async fn shake_hands(
     place: &Place,
     config: Arc<ClientConfig>,
     name: rustls::pki_types::ServerName<'static>,
     heard: Heard,
 ) -> io::Result<Listening<TlsStream<Box<dyn Stream>>>> {
-    let stream: Box<dyn Stream> = match place {
-        Place::Host(authority) => {
-            let stream = TcpStream::connect(authority).await?;
-            stream.set_nodelay(true)?;
-            Box::new(stream)
-        }
-        Place::Socket(path) => Box::new(UnixStream::connect(path).await?),
-    };
+    let stream = place.connect().await?;
     let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
         io::Error::other(format!("transport: authentication handshake failed: {}", words(&error)))
     })?;

@@ -5,12 +5,10 @@
 //! completes the flags; each file of `commands` checks its arguments in etcdctl's order and makes its calls
 //! through a `Session`; `print` has a file for each format. Where Go's own notation shows, `cli::go` has it.
 
-mod address;
 mod client;
 mod commands;
 mod dial;
 mod discovery;
-mod dns;
 mod environment;
 mod log;
 mod password;

@@ -1,6 +1,6 @@
 //! The global flags, and what they say about the connection.
 
-use super::address::Address;
+use discovery::Address;
 use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::security::Security;

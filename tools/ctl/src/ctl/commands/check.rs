@@ -1,6 +1,6 @@
 //! `check`: etcd's two loads with their thresholds, by graven-bench's engine.
 
-use super::super::address::{Address, Place};
+use discovery::{Address, Place};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::session::Session;

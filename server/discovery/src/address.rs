@@ -1,24 +1,53 @@
 //! Endpoints as etcd's users write them: with a scheme or without, hosts and unix sockets.
 
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+
 /// Where a server is, and whether it must be spoken to over TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
-    pub(crate) place: Place,
+pub struct Address {
+    /// Where it is.
+    pub place: Place,
     /// `None`: as the flags say.
-    pub(crate) is_secure: Option<bool>,
+    pub is_secure: Option<bool>,
 }
 
+/// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     /// With its port.
     Host(String),
+    /// Its path.
     Socket(String),
 }
 
+/// A connection of any kind.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Place {
+    /// Connects to it, without TLS.
+    pub async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        Ok(match self {
+            Place::Host(authority) => {
+                let stream = TcpStream::connect(authority).await?;
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+            Place::Socket(path) => Box::new(UnixStream::connect(path).await?),
+        })
+    }
+}
+
 impl Address {
+    /// Reads an endpoint.
+    ///
     /// # Errors
     /// Why nobody can be reached there. A port that is none would count as not given, and port 80 be asked.
-    pub(crate) fn parse(endpoint: &str) -> Result<Address, String> {
+    pub fn parse(endpoint: &str) -> Result<Address, String> {
         let (scheme, rest) = match endpoint.split_once(':') {
             Some((scheme, rest)) if rest.starts_with("//") => (scheme.to_ascii_lowercase(), &rest[2..]),
             Some((scheme @ ("unix" | "unixs"), rest)) => (scheme.to_owned(), rest),
@@ -48,7 +77,7 @@ impl Address {
     }
 
     /// What the server's certificate has to be good for. Of a socket that is its file's name, up to a colon.
-    pub(crate) fn server_name(&self) -> &str {
+    pub fn server_name(&self) -> &str {
         match &self.place {
             Place::Host(authority) => {
                 let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);

@@ -10,28 +10,34 @@ const DAMAGED: &str = "cannot unmarshal DNS message";
 
 /// Whom to ask, as the system is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Resolver {
-    pub(super) servers: Vec<SocketAddr>,
+pub struct Resolver {
+    pub(crate) servers: Vec<SocketAddr>,
     /// Domains that complete a name.
-    pub(super) search: Vec<String>,
+    pub(crate) search: Vec<String>,
     /// For one server to answer.
-    pub(super) patience: Duration,
+    patience: Duration,
     /// How often each is asked.
-    pub(super) attempts: u32,
+    attempts: u32,
 }
 
 /// A server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
-    pub(super) priority: u16,
-    pub(super) weight: u16,
-    pub(super) port: u16,
+pub(crate) struct Record {
+    pub(crate) priority: u16,
+    pub(crate) weight: u16,
+    pub(crate) port: u16,
     /// With its last dot.
-    pub(super) target: String,
+    pub(crate) target: String,
 }
 
 impl Resolver {
-    pub(super) fn of_system() -> Resolver {
+    /// Asks this name server alone, and completes names with the domains of `search`.
+    pub fn at(server: SocketAddr, search: Vec<String>) -> Resolver {
+        Resolver { servers: vec![server], search, ..Resolver::read("") }
+    }
+
+    /// As `/etc/resolv.conf` says.
+    pub fn of_system() -> Resolver {
         // Without a file the machine has a name server itself.
         Resolver::read(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
     }
@@ -74,7 +80,7 @@ impl Resolver {
     }
 
     /// The records of a name; none if there is no such name. The error is worded as Go's.
-    pub(super) fn ask(&self, name: &str) -> Result<Vec<Record>, String> {
+    pub(crate) fn ask(&self, name: &str) -> Result<Vec<Record>, String> {
         let mut query = Packet::new_query(rand::random());
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         let Ok(asked) = Name::new(name) else { return Ok(Vec::new()) };

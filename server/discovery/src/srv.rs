@@ -1,0 +1,160 @@
+//! etcd's services in the DNS: `_etcd-client` for clients and `_etcd-server` for members, each with `-ssl` for servers that
+//! speak TLS, and then with `-NAME` where one domain has several clusters.
+
+use tracing::{info, warn};
+
+use crate::Error;
+use crate::dns::{Record, Resolver};
+use crate::hosts::addresses;
+
+/// The endpoints of a domain, in the order in which they want to be tried.
+///
+/// # Errors
+/// If neither service is known.
+pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Result<Vec<String>, Error> {
+    let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
+    for (service, scheme) in services("etcd-client", cluster) {
+        match lookup(resolver, &service, domain) {
+            Ok(found) => endpoints.extend(found.iter().map(|one| format!("{scheme}://{}:{}", one.target, one.port))),
+            Err(why) => errors.push(why),
+        }
+    }
+    match errors.as_slice() {
+        [secure, plain] => Err(Error::Dns(format!("dns lookup errors: {secure} and {plain}"))),
+        _ => Ok(endpoints),
+    }
+}
+
+/// The members of a domain, as `--initial-cluster` would list them. The one at `peer_urls` is called `name`; the others
+/// have numbers until they tell their names.
+///
+/// A record whose target has no address yet still counts: members that left it out would compute another cluster id.
+///
+/// # Errors
+/// If neither service is known, or no record is this member's.
+pub fn members_in_dns(resolver: &Resolver, domain: &str, cluster: &str, name: &str, peer_urls: &[String]) -> Result<String, Error> {
+    let (mut urls, mut errors) = (Vec::new(), Vec::new());
+    for (service, scheme) in services("etcd-server", cluster) {
+        let url = |one: &Record| format!("{scheme}://{}:{}", one.target.trim_end_matches('.'), one.port);
+        match lookup(resolver, &service, domain) {
+            Ok(found) => urls.extend(found.iter().map(url)),
+            Err(why) => errors.push(format!("error querying DNS SRV records for {service} {why}")),
+        }
+    }
+    if urls.is_empty() {
+        return Err(Error::Dns(errors.join("\n")));
+    }
+    let (own, others): (Vec<_>, Vec<_>) = urls.iter().partition(|url| peer_urls.iter().any(|own| is_own(url, own)));
+    if own.is_empty() {
+        return Err(Error::NotInRecords(name.to_owned()));
+    }
+    let numbers = (0_u32..).map(|number| number.to_string()).filter(|number| number != name);
+    let others = numbers.zip(others).map(|(number, url)| format!("{number}={url}"));
+    let members: Vec<_> = own.iter().map(|url| format!("{name}={url}")).chain(others).collect();
+    for node in &members {
+        info!(node, "got bootstrap from DNS for etcd-server");
+    }
+    Ok(members.join(","))
+}
+
+fn is_own(found: &str, own: &str) -> bool {
+    if found == own {
+        return true;
+    }
+    let [theirs, ours] = [found, own].map(|url| addresses(url).unwrap_or_default());
+    let is_here = theirs.iter().any(|address| ours.contains(address));
+    if is_here && found.starts_with("https") != own.starts_with("https") {
+        warn!("bootstrap at {found} from DNS has scheme mismatch with expected peer {own}");
+        return false;
+    }
+    is_here
+}
+
+/// Both services of a kind, with the schemes of their servers.
+fn services(kind: &str, cluster: &str) -> [(String, &'static str); 2] {
+    let suffix = if cluster.is_empty() { String::new() } else { format!("-{cluster}") };
+    [(format!("_{kind}-ssl{suffix}"), "https"), (format!("_{kind}{suffix}"), "http")]
+}
+
+/// The error is worded as Go's.
+fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record>, String> {
+    let name = format!("{service}._tcp.{domain}");
+    servers(resolver, &name).map_err(|why| {
+        let server = resolver.servers.first().map_or_else(String::new, ToString::to_string);
+        format!("lookup {name} on {server}: {why}")
+    })
+}
+
+/// The servers of a service, in the order in which they want to be tried. The name may be completed as the
+/// system completes names, unless it ends with a dot.
+fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
+    let search = resolver.search.iter().filter(|_| !service.ends_with('.'));
+    let completed = search.map(|domain| format!("{service}.{domain}"));
+    for name in std::iter::once(service.to_owned()).chain(completed) {
+        let records = resolver.ask(&name)?;
+        if !records.is_empty() {
+            return Ok(in_order(records, |below| rand::random_range(0..below)));
+        }
+    }
+    Err("no such host".to_owned())
+}
+
+/// By priority; those of one by chance, the heavier the sooner. `pick` gives any number below another.
+fn in_order(mut records: Vec<Record>, mut pick: impl FnMut(u32) -> u32) -> Vec<Record> {
+    records.sort_by_key(|record| (record.priority, record.weight));
+    for group in records.chunk_by_mut(|one, next| one.priority == next.priority) {
+        let mut sum: u32 = group.iter().map(|record| u32::from(record.weight)).sum();
+        for first in 0..group.len() {
+            if sum == 0 {
+                break;
+            }
+            let mut number = pick(sum);
+            let heavy = group[first..].iter().position(|record| {
+                let left = number.checked_sub(record.weight.into());
+                number = left.unwrap_or(0);
+                left.is_none()
+            });
+            group.swap(first, first + heavy.expect("the number is below the sum of their weights"));
+            sum -= u32::from(group[first].weight);
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_finds_itself_among_the_records() {
+        let server = crate::testing::name_server(&[
+            ("_etcd-server-ssl._tcp.a.example", 1, 1, "127.0.0.1"),
+            ("_etcd-server._tcp.a.example", 1, 2, "127.0.0.1"),
+            ("_etcd-server._tcp.a.example", 2, 3, "localhost"),
+            ("_etcd-server-east._tcp.a.example", 1, 3, "127.0.0.1"),
+        ]);
+        let find = |cluster, own: &str| {
+            members_in_dns(&Resolver::at(server, Vec::new()), "a.example", cluster, "1", &[own.to_owned()])
+                .unwrap_or_else(|error| error.to_string())
+        };
+        let own = "http://127.0.0.1:3";
+        assert_eq!(find("", own), "1=http://localhost:3,0=https://127.0.0.1:1,2=http://127.0.0.1:2");
+        assert_eq!(find("east", own), "1=http://127.0.0.1:3");
+        assert!(find("west", own).starts_with("error querying DNS SRV records for _etcd-server-ssl-west lookup"));
+        for other in ["http://127.0.0.1:4", "http://127.0.0.1:1"] {
+            assert_eq!(find("", other), "cannot find local etcd member \"1\" in SRV records");
+        }
+    }
+
+    #[test]
+    fn the_heavier_a_server_the_sooner_it_is_tried() {
+        let record = |priority, weight| Record { priority, weight, port: 1, target: "a.".to_owned() };
+        let records = || vec![record(2, 0), record(1, 10), record(1, 0), record(1, 30), record(2, 5)];
+        let weights = |pick: fn(u32) -> u32| -> Vec<u16> {
+            in_order(records(), pick).iter().map(|record| record.weight).collect()
+        };
+        assert_eq!(weights(|_| 0), [10, 30, 0, 5, 0]);
+        assert_eq!(weights(|below| below - 1), [30, 10, 0, 5, 0]);
+        assert_eq!(weights(|below| below / 4), [30, 10, 0, 5, 0]);
+    }
+}
