@@ -40,7 +40,7 @@ fn refusals() {
             1,
         ),
         ("snapshot save", "Error: snapshot save expects one argument <filename>", 128),
-        ("member add x", "Error: \"gravenctl member add\" is not available yet", 1),
+        ("member add x", "Error: member peer urls not provided", 128),
         ("get", "Error: get command needs one argument as key and an optional argument as range_end", 128),
         (
             "get --prefix --from-key a",

@@ -42,7 +42,8 @@ fn resolved(url: &str, deadline: Instant) -> Result<String, Error> {
         _ => return Ok(url.to_owned()),
     };
     loop {
-        let lowest = addresses(url).and_then(|all| all.into_iter().min().ok_or(io::ErrorKind::NotFound.into()));
+        let lowest =
+            addresses(url).and_then(|all| all.into_iter().min().ok_or(io::ErrorKind::NotFound.into()));
         match lowest {
             Ok(address) => return Ok(format!("{scheme}://{address}")),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput || Instant::now() >= deadline => {
@@ -67,13 +68,18 @@ mod tests {
     #[test]
     fn urls_are_compared_by_where_they_lead() {
         let compare = |left: &str, right: &str| {
-            let [left, right] = [left, right].map(|urls| urls.split(',').map(str::to_owned).collect::<Vec<_>>());
+            let [left, right] =
+                [left, right].map(|urls| urls.split(',').map(str::to_owned).collect::<Vec<_>>());
             compare_urls(&left, &right, Instant::now()).map_err(|error| error.to_string())
         };
         assert_eq!(compare("http://[::1]:1,http://[::1]:2", "http://[::1]:2,http://[0::0:1]:1"), Ok(()));
         for (left, right, why) in [
             ("http://[::1]:1", "https://[::1]:1", r#"resolved urls: "http://[::1]:1" != "https://[::1]:1""#),
-            ("http://localhost:1", "http://[::1]:1", r#"resolved urls: "http://localhost:1" != "http://[::1]:1""#),
+            (
+                "http://localhost:1",
+                "http://[::1]:1",
+                r#"resolved urls: "http://localhost:1" != "http://[::1]:1""#,
+            ),
             ("unix://a,unix://a", "unix://a,unix://b", r#"resolved urls: "" != "unix://b""#),
             ("unix://a", "unix://a,unix://b", r#"len(["unix://a"]) != len(["unix://a" "unix://b"])"#),
         ] {

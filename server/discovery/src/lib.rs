@@ -12,6 +12,7 @@ mod service;
 mod srv;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod url;
 
 pub use address::{Address, Place, Stream};
 pub use dns::Resolver;
@@ -20,3 +21,4 @@ pub use hosts::compare_urls;
 pub use registry::register;
 pub use service::{Login, Service};
 pub use srv::{client_endpoints, members_in_dns};
+pub use url::{Location, Url, without_passwords};

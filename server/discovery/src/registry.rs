@@ -87,7 +87,11 @@ async fn meet(session: &Session, token: &str, member_id: u64, member: &str) -> R
             info!(cluster_size = size, "found all needed peers from discovery service");
             return Ok(members.join(","));
         } else {
-            info!(cluster_size = size, found_peers = members.len(), "waiting for peers from discovery service");
+            info!(
+                cluster_size = size,
+                found_peers = members.len(),
+                "waiting for peers from discovery service"
+            );
             session.changed(&first, &end, found.header.map_or(0, |header| header.revision)).await?;
         }
     }
@@ -119,7 +123,14 @@ mod tests {
 
     #[test]
     fn those_that_came_first_are_the_cluster() {
-        let found = || vec![stored("a", "a=1", 9), stored("b", "b=2\n", 5), stored("c", "c=3", 4), stored("d", "noise", 2)];
+        let found = || {
+            vec![
+                stored("a", "a=1", 9),
+                stored("b", "b=2\n", 5),
+                stored("c", "c=3", 4),
+                stored("d", "noise", 2),
+            ]
+        };
         assert_eq!(earliest(found(), 2, "b").unwrap(), ["c=3", "b=2"]);
         assert_eq!(earliest(found(), 2, "a"), Err(Error::Full));
         assert_eq!(earliest(found(), 3, "e"), Err(Error::Full));

@@ -86,14 +86,17 @@ impl Service {
 
     fn tls(&self, address: &Address) -> Result<Option<TlsConnector>, Error> {
         let Service { cacert, cert, key, skip_verify, insecure_transport, .. } = self.clone();
-        let is_wanted = !insecure_transport || skip_verify || [&cacert, &cert, &key].iter().any(|file| file.is_some());
+        let is_wanted =
+            !insecure_transport || skip_verify || [&cacert, &cert, &key].iter().any(|file| file.is_some());
         if !address.is_secure.unwrap_or(is_wanted) {
             return Ok(None);
         }
-        let config = tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false }.config().map_err(|error| {
-            let flag = error.flag.trim_start_matches('-');
-            Error::Unusable(format!("--discovery-{flag} {}: {error}", error.path.display()))
-        })?;
+        let config = tls::Settings { cacert, cert, key, skip_verify, trusts_nobody: false }
+            .config()
+            .map_err(|error| {
+                let flag = error.flag.trim_start_matches('-');
+                Error::Unusable(format!("--discovery-{flag} {}: {error}", error.path.display()))
+            })?;
         Ok(Some(Arc::new(config).into()))
     }
 }
@@ -125,12 +128,20 @@ impl Session {
     }
 
     pub(crate) async fn range(&self, key: &str, end: &str) -> Result<pb::RangeResponse, Status> {
-        let range = pb::RangeRequest { key: key.to_owned().into(), range_end: end.to_owned().into(), ..Default::default() };
+        let range = pb::RangeRequest {
+            key: key.to_owned().into(),
+            range_end: end.to_owned().into(),
+            ..Default::default()
+        };
         Ok(pb::kv_client::KvClient::new(self.channel.clone()).range(self.request(range)).await?.into_inner())
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) -> Result<(), Status> {
-        let put = pb::PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
+        let put = pb::PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            ..Default::default()
+        };
         pb::kv_client::KvClient::new(self.channel.clone()).put(self.request(put)).await.map(drop)
     }
 
@@ -146,7 +157,8 @@ impl Session {
         let mut request = self.request(tokio_stream::once(create).chain(tokio_stream::pending()));
         // A member that is cut off from its cluster would keep the watch open and say nothing.
         request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
-        let mut answers = pb::watch_client::WatchClient::new(self.channel.clone()).watch(request).await?.into_inner();
+        let mut answers =
+            pb::watch_client::WatchClient::new(self.channel.clone()).watch(request).await?.into_inner();
         while let Some(answer) = answers.message().await?.filter(|answer| !answer.canceled) {
             if !answer.events.is_empty() {
                 return Ok(());

@@ -15,7 +15,9 @@ pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Res
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
     for (service, scheme) in services("etcd-client", cluster) {
         match lookup(resolver, &service, domain) {
-            Ok(found) => endpoints.extend(found.iter().map(|one| format!("{scheme}://{}:{}", one.target, one.port))),
+            Ok(found) => {
+                endpoints.extend(found.iter().map(|one| format!("{scheme}://{}:{}", one.target, one.port)))
+            }
             Err(why) => errors.push(why),
         }
     }
@@ -32,7 +34,13 @@ pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Res
 ///
 /// # Errors
 /// If neither service is known, or no record is this member's.
-pub fn members_in_dns(resolver: &Resolver, domain: &str, cluster: &str, name: &str, peer_urls: &[String]) -> Result<String, Error> {
+pub fn members_in_dns(
+    resolver: &Resolver,
+    domain: &str,
+    cluster: &str,
+    name: &str,
+    peer_urls: &[String],
+) -> Result<String, Error> {
     let (mut urls, mut errors) = (Vec::new(), Vec::new());
     for (service, scheme) in services("etcd-server", cluster) {
         let url = |one: &Record| format!("{scheme}://{}:{}", one.target.trim_end_matches('.'), one.port);
@@ -44,7 +52,8 @@ pub fn members_in_dns(resolver: &Resolver, domain: &str, cluster: &str, name: &s
     if urls.is_empty() {
         return Err(Error::Dns(errors.join("\n")));
     }
-    let (own, others): (Vec<_>, Vec<_>) = urls.iter().partition(|url| peer_urls.iter().any(|own| is_own(url, own)));
+    let (own, others): (Vec<_>, Vec<_>) =
+        urls.iter().partition(|url| peer_urls.iter().any(|own| is_own(url, own)));
     if own.is_empty() {
         return Err(Error::NotInRecords(name.to_owned()));
     }
@@ -140,7 +149,9 @@ mod tests {
         let own = "http://127.0.0.1:3";
         assert_eq!(find("", own), "1=http://localhost:3,0=https://127.0.0.1:1,2=http://127.0.0.1:2");
         assert_eq!(find("east", own), "1=http://127.0.0.1:3");
-        assert!(find("west", own).starts_with("error querying DNS SRV records for _etcd-server-ssl-west lookup"));
+        assert!(
+            find("west", own).starts_with("error querying DNS SRV records for _etcd-server-ssl-west lookup")
+        );
         for other in ["http://127.0.0.1:4", "http://127.0.0.1:1"] {
             assert_eq!(find("", other), "cannot find local etcd member \"1\" in SRV records");
         }

@@ -34,9 +34,7 @@ fn describe(command: &Command, words: &Words) -> clap::Command {
         .args(arguments(command.usage))
         .args(command.flags.iter().map(|one| flag(one, words)))
         .args(command.inherited.iter().map(|one| flag(one, words).global(true)))
-        .subcommands(
-            command.subcommands.iter().filter(|one| !one.is_missing()).map(|one| describe(one, words)),
-        );
+        .subcommands(command.subcommands.iter().map(|one| describe(one, words)));
     if command.long.is_empty() { known } else { known.long_about(words.own(command.long)) }
 }
 
@@ -92,7 +90,7 @@ mod tests {
             flags.for_each(|flag| assert!(named.contains(&flag.name), "{} --{}", command.name(), flag.name));
             for below in command.subcommands {
                 let found = known.find_subcommand(below.name());
-                assert_eq!(found.is_none(), below.is_missing(), "{} {}", command.name(), below.name());
+                assert!(found.is_some(), "{} {}", command.name(), below.name());
                 found.into_iter().for_each(|found| compare(below, found));
             }
             let help = known.clone().render_long_help().to_string();

@@ -79,7 +79,7 @@ fn above(path: &Path) -> String {
 
 fn overview(out: &mut String, path: &Path) {
     let command = path.command();
-    let mut present: Vec<_> = command.subcommands.iter().filter(|c| !c.is_missing()).copied().collect();
+    let mut present = command.subcommands.to_vec();
     present.sort_by_key(|c| c.name());
     let width = command.subcommands.iter().map(|c| c.name().len()).fold(11, usize::max);
     let entry =

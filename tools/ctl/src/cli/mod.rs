@@ -58,9 +58,6 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     {
         return Err(unknown_command(program.name, root, &String::from_utf8_lossy(&rest[unknown])));
     }
-    if command.is_missing() {
-        return Err(Exit::new(Code::Error, format!("\"{}\" is not available yet", path.names())));
-    }
     let mut flags = path.flags();
     let args = match flags.parse(&rest) {
         Ok(args) => args,
@@ -82,7 +79,7 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     }
     match command.action {
         Action::Run(run) => run(Invocation { path: &path, flags, args, raw: typed }),
-        Action::Overview | Action::Missing => {
+        Action::Overview => {
             write_out(help::help(&path).as_bytes());
             Ok(())
         }

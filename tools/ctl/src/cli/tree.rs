@@ -29,8 +29,6 @@ pub(crate) enum Action {
     /// Nothing by itself: shows its subcommands.
     Overview,
     Run(fn(Invocation<'_>) -> Result<(), Exit>),
-    /// etcdctl has it, this program does not yet. Its name still counts when prefixes are told apart.
-    Missing,
 }
 
 /// What a program does where etcd's does something that nobody can want.
@@ -95,22 +93,13 @@ impl Command {
         subcommands: &[],
         arguments: Arguments::Taken,
         is_usage_complete: false,
-        action: Action::Missing,
+        action: Action::Overview,
         misused: Code::Error,
         corrections: &[],
     };
 
-    /// A command that only etcdctl has.
-    pub(crate) const fn missing(usage: &'static str) -> Command {
-        Command { usage, ..Command::EMPTY }
-    }
-
     pub(crate) fn name(&self) -> &'static str {
         self.usage.split(' ').next().unwrap_or_default()
-    }
-
-    pub(crate) fn is_missing(&self) -> bool {
-        matches!(self.action, Action::Missing)
     }
 
     /// The subcommand of this name, or the only one whose name begins so.
@@ -235,7 +224,7 @@ pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
     root.subcommands
         .iter()
         // cobra never suggests help.
-        .filter(|command| !command.is_missing() && command.name() != "help")
+        .filter(|command| command.name() != "help")
         .map(|command| command.name())
         .filter(close)
         .collect()

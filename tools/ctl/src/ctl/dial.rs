@@ -4,10 +4,10 @@
 //! connection counts as made when the server has said something ([`Connection::refusal`]): until then nothing that was sent
 //! has been looked at, and it may be sent again.
 
-use discovery::{Address, Place, Stream};
 use super::exit::Exit;
 use super::security::Security;
 use super::settings::Settings;
+use discovery::{Address, Place, Stream};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use std::io;

@@ -3,10 +3,10 @@
 //! As etcdctl asks: for `_etcd-client-ssl._tcp.DOMAIN`, whose servers speak TLS, and for `_etcd-client._tcp.DOMAIN`. Where
 //! `--discovery-srv-name` gives a name, the service ends with `-NAME`.
 
-use discovery::Resolver;
 use super::exit::{Code, Exit};
 use super::flags::Flags;
 use super::print::write_err;
+use discovery::Resolver;
 
 /// None if no domain was given, or if it has none that may be used.
 pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
@@ -80,5 +80,4 @@ mod tests {
         }
         assert!(discover(&resolver, "-d bad.example").unwrap_err().contains("contain invalid names"));
     }
-
 }

@@ -8,7 +8,7 @@ use super::flags::{Flag, Flags};
 use super::password;
 use super::print::{Answer, Format, Style, write_err};
 use super::settings::Settings;
-use super::tree::Invocation;
+use super::tree::{Invocation, Manner};
 use api::etcdserverpb::kv_client::KvClient;
 use prost::Message;
 use std::time::{Duration, Instant};
@@ -57,6 +57,15 @@ impl Session {
         Ok(session)
     }
 
+    /// For a change of the cluster. etcdctl makes the change, and only then fails for a format that can't show it.
+    pub(crate) fn open_for_change(invocation: &mut Invocation<'_>) -> Result<Session, Exit> {
+        let session = Session::open(invocation)?;
+        match (session.style.manner, session.style.format) {
+            (Manner::Own, format @ (Format::Fields | Format::Table)) => Err(format.unsupported()),
+            _ => Ok(session),
+        }
+    }
+
     /// For commands that `--command-timeout` limits.
     pub(crate) fn deadline(&self) -> Deadline {
         Some(Instant::now() + self.command_timeout)
@@ -74,6 +83,17 @@ impl Session {
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         self.run(self.client.call(repeat, deadline, send))
+    }
+
+    /// One request that must not be sent twice.
+    pub(crate) fn once<M: Clone, T>(
+        &self,
+        request: &M,
+        send: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Exit> {
+        let deadline = self.deadline();
+        let send = async |channel| send(channel, self.client.request(request.clone(), deadline)).await;
+        self.call(Repeat::No, deadline, send).map_err(|failure| Exit::new(Code::Error, failure))
     }
 
     /// One request about keys. What is too large is refused before it is sent.

@@ -1,10 +1,10 @@
 //! The global flags, and what they say about the connection.
 
-use discovery::Address;
 use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::security::Security;
 use super::tree::Manner;
+use discovery::Address;
 use std::time::Duration;
 
 /// In the order of their names, as `options` lists them.

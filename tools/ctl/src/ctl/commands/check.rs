@@ -1,11 +1,11 @@
 //! `check`: etcd's two loads with their thresholds, by graven-bench's engine.
 
-use discovery::{Address, Place};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use bench::{CheckError, CheckRequest, EtcdCheck};
+use discovery::{Address, Place};
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",

@@ -112,10 +112,7 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut all = Vec::new();
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
-        let answer = ask(&session, &endpoint, async |client: &Client, channel, deadline| {
-            MaintenanceClient::new(channel).status(client.request(pb::StatusRequest {}, deadline)).await
-        })?;
-        match answer {
+        match status_of(&session, &endpoint)? {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the status of endpoint {endpoint} ({failure})\n"));
@@ -125,6 +122,15 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     session.print(&Answer::Status(all))?;
     result
+}
+
+pub(super) fn status_of(
+    session: &Session,
+    endpoint: &str,
+) -> Result<Result<pb::StatusResponse, Failure>, Exit> {
+    ask(session, endpoint, async |client: &Client, channel, deadline| {
+        MaintenanceClient::new(channel).status(client.request(pb::StatusRequest {}, deadline)).await
+    })
 }
 
 fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {

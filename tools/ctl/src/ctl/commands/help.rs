@@ -34,7 +34,7 @@ fn options(_: Invocation<'_>) -> Result<(), Exit> {
 
 fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
     let (path, rest) = Path::find(invocation.path.program, &ROOT, &invocation.args);
-    if path.commands.len() == 1 && !rest.is_empty() || path.command().is_missing() {
+    if path.commands.len() == 1 && !rest.is_empty() {
         let topic: Vec<_> = invocation.args.iter().map(|word| String::from_utf8_lossy(word)).collect();
         let topic = topic.join("` `");
         let root = Path { program: path.program, commands: vec![&ROOT] };

@@ -3,7 +3,7 @@
 use super::super::client::Repeat;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::Answer;
+use super::super::print::{Answer, ClusterChange};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::get::is_serializable;
@@ -15,13 +15,7 @@ pub(super) static MEMBER: Command = Command {
     short: "Membership related commands. Use `{ctl} member --help` to see subcommands",
     long: "Membership related commands",
     group: Some(Group::ClusterMaintenance),
-    subcommands: &[
-        &LIST,
-        &Command::missing("add"),
-        &Command::missing("promote"),
-        &Command::missing("remove"),
-        &Command::missing("update"),
-    ],
+    subcommands: &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE],
     action: Action::Overview,
     ..Command::EMPTY
 };
@@ -38,6 +32,40 @@ The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learne
     ..Command::EMPTY
 };
 
+static ADD: Command = Command {
+    usage: "add <memberName> [options]",
+    short: "Adds a member into the cluster",
+    flags: &[
+        Flag::new("learner", Kind::Bool(false), "indicates if the new member is raft learner"),
+        Flag::new("peer-urls", Kind::Text(""), "comma separated peer URLs for the new member."),
+    ],
+    action: Action::Run(add),
+    ..Command::EMPTY
+};
+
+static REMOVE: Command = Command {
+    usage: "remove <memberID>",
+    short: "Removes a member from the cluster",
+    action: Action::Run(remove),
+    ..Command::EMPTY
+};
+
+static UPDATE: Command = Command {
+    usage: "update <memberID> [options]",
+    short: "Updates a member in the cluster",
+    flags: &[Flag::new("peer-urls", Kind::Text(""), "comma separated peer URLs for the updated member.")],
+    action: Action::Run(update),
+    ..Command::EMPTY
+};
+
+static PROMOTE: Command = Command {
+    usage: "promote <memberID>",
+    short: "Promotes a non-voting member in the cluster",
+    long: "Promotes a non-voting learner member to a voting one in the cluster.\n",
+    action: Action::Run(promote),
+    ..Command::EMPTY
+};
+
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let linearizable = !is_serializable(invocation.flags.text("consistency"))?;
     let session = Session::open(&mut invocation)?;
@@ -47,4 +75,91 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         ClusterClient::new(channel).member_list(client.request(request, deadline)).await
     });
     session.print(&Answer::MemberList(response.map_err(|failure| Exit::new(Code::Error, failure))?))
+}
+
+fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let name = new_name(&invocation.args)?;
+    let request = pb::MemberAddRequest {
+        peer_urls: peer_urls(&invocation)?,
+        is_learner: invocation.flags.bool("learner"),
+    };
+    let session = Session::open_for_change(&mut invocation)?;
+    let response = session
+        .once(&request, async |channel, request| ClusterClient::new(channel).member_add(request).await)?;
+    let added = response.member.clone().unwrap_or_default();
+    let listed = response.members.iter().flat_map(|member| {
+        let name = if member.id == added.id { &name } else { &member.name };
+        member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+    });
+    let settings = [
+        ("NAME", name.as_str()),
+        ("INITIAL_CLUSTER", &listed.collect::<Vec<_>>().join(",")),
+        ("INITIAL_ADVERTISE_PEER_URLS", invocation.flags.text("peer-urls")),
+        ("INITIAL_CLUSTER_STATE", "existing"),
+    ]
+    .map(|(variable, value)| format!("ETCD_{variable}={}", text::quote(value.as_bytes())));
+    let what = if added.is_learner { "added as learner to" } else { "added to" };
+    let told = format!("{}\n\n{}", sentence(added.id, what, response.header), settings.join("\n"));
+    session.print(&Answer::Cluster { told, change: ClusterChange::Added(response) })
+}
+
+fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let request = pb::MemberRemoveRequest { id: member_id(&invocation.args)? };
+    let session = Session::open_for_change(&mut invocation)?;
+    let response = session
+        .once(&request, async |channel, request| ClusterClient::new(channel).member_remove(request).await)?;
+    session.print(&changed(request.id, "removed from", response.header, response.members))
+}
+
+fn update(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let request =
+        pb::MemberUpdateRequest { id: member_id(&invocation.args)?, peer_urls: peer_urls(&invocation)? };
+    let session = Session::open_for_change(&mut invocation)?;
+    let response = session
+        .once(&request, async |channel, request| ClusterClient::new(channel).member_update(request).await)?;
+    session.print(&changed(request.id, "updated in", response.header, response.members))
+}
+
+fn promote(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let request = pb::MemberPromoteRequest { id: member_id(&invocation.args)? };
+    let session = Session::open_for_change(&mut invocation)?;
+    let response = session
+        .once(&request, async |channel, request| ClusterClient::new(channel).member_promote(request).await)?;
+    session.print(&changed(request.id, "promoted in", response.header, response.members))
+}
+
+fn changed(id: u64, what: &str, header: Option<pb::ResponseHeader>, members: Vec<pb::Member>) -> Answer {
+    let change = ClusterChange::Members(pb::MemberListResponse { header, members });
+    Answer::Cluster { told: sentence(id, what, header), change }
+}
+
+fn sentence(id: u64, what: &str, header: Option<pb::ResponseHeader>) -> String {
+    format!("Member {id:16x} {what} cluster {:16x}", header.unwrap_or_default().cluster_id)
+}
+
+fn new_name(args: &[Vec<u8>]) -> Result<String, Exit> {
+    let mut words = args.iter().map(|word| String::from_utf8_lossy(word).into_owned());
+    if args.len() > 1 {
+        let urls = words.filter(|word| word.to_lowercase().starts_with("http"));
+        let hints: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
+        return Err(Exit::bad_args(format!("too many arguments{hints}")));
+    }
+    words.next().ok_or_else(|| Exit::bad_args("member name not provided"))
+}
+
+fn member_id(args: &[Vec<u8>]) -> Result<u64, Exit> {
+    let [id] = args else { return Err(Exit::bad_args("member ID is not provided")) };
+    text::parse_uint(id, 16)
+        .map_err(|why| Exit::bad_args(format!("bad member ID arg ({why}), expecting ID in Hex")))
+}
+
+fn peer_urls(invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
+    let checked = |url: &str| match discovery::Url::parse(url.trim()) {
+        Ok(url) => Ok(url.text),
+        Err(why) => Err(Exit::new(Code::Error, why)),
+    };
+    match invocation.flags.text("peer-urls") {
+        "" => Err(Exit::bad_args("member peer urls not provided")),
+        urls => urls.split(',').map(checked).collect(),
+    }
 }

@@ -7,6 +7,7 @@ mod child;
 mod compaction;
 mod defrag;
 mod del;
+mod downgrade;
 mod elect;
 mod endpoint;
 mod get;
@@ -17,6 +18,7 @@ mod lease;
 mod lock;
 mod make_mirror;
 mod member;
+mod move_leader;
 mod put;
 mod role;
 mod saved_file;
@@ -73,7 +75,7 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
     ("Prints the version of etcdctl", "Prints the versions of gravenctl and of the etcdctl it follows"),
 ];
 
-/// The program itself. Names that only etcdctl knows are here too, because prefixes are told apart by all names.
+/// The program itself.
 pub(crate) static ROOT: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,
@@ -101,8 +103,8 @@ pub(crate) static ROOT: Command = Command {
         &COMPLETION,
         &help::OPTIONS,
         &help::HELP_COMMAND,
-        &Command::missing("downgrade"),
-        &Command::missing("move-leader"),
+        &downgrade::DOWNGRADE,
+        &move_leader::MOVE_LEADER,
     ],
     action: Action::Overview,
     corrections: CORRECTIONS,

@@ -66,6 +66,7 @@ pub(super) fn render(style: Style, answer: &Answer) -> Result<Vec<u8>, Exit> {
                 fields.out.push('\n');
             }
         }
+        Answer::Cluster { .. } => return Err(style.format.unsupported()),
         Answer::Access(answer) => access::fields(&mut fields, answer)?,
     }
     Ok(fields.out.into_bytes())

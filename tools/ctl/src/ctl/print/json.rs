@@ -1,7 +1,7 @@
 //! `-w json`: one line, as Go's encoding/json writes etcd's structures. Names are those of the `.proto` files,
 //! zero values are left out, bytes are base64, enums and 64-bit integers are numbers.
 
-use super::{Answer, Style, WatchReport, access};
+use super::{Answer, Style, WatchReport, access, cluster};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
@@ -215,34 +215,22 @@ impl Object<'_> {
         self.text("CancelReason", &report.cancel_reason);
     }
 
-    fn members(&mut self, response: &pb::MemberListResponse) {
-        self.header(&response.header);
-        self.array_unless_empty("members", &response.members, |json, member| {
-            json.object(|o| {
-                o.unless_zero("ID", member.id);
-                o.member_rest(member);
-            });
-        });
+    /// With `--hex` these ids are text in etcdctl too.
+    pub(super) fn members(
+        &mut self,
+        hex: bool,
+        header: &Option<pb::ResponseHeader>,
+        added: Option<&pb::Member>,
+        members: &[pb::Member],
+    ) {
+        self.json.text_ids = hex;
+        self.header(header);
+        added.into_iter().for_each(|member| self.object("member", |o| o.member(member)));
+        self.array_unless_empty("members", members, |json, member| json.object(|o| o.member(member)));
     }
 
-    /// With `--hex`: ids are text, and none is left out.
-    fn members_hex(&mut self, response: &pb::MemberListResponse) {
-        let header = response.header.unwrap_or_default();
-        self.object("header", |o| {
-            o.text("cluster_id", &format!("{:x}", header.cluster_id));
-            o.text("member_id", &format!("{:x}", header.member_id));
-            o.unless_zero("revision", header.revision);
-            o.unless_zero("raft_term", header.raft_term);
-        });
-        self.array("members", &response.members, |json, member| {
-            json.object(|o| {
-                o.text("ID", &format!("{:x}", member.id));
-                o.member_rest(member);
-            });
-        });
-    }
-
-    fn member_rest(&mut self, member: &pb::Member) {
+    fn member(&mut self, member: &pb::Member) {
+        self.id_unless_zero("ID", member.id);
         self.text_unless_empty("name", &member.name);
         self.texts_unless_empty("peerURLs", &member.peer_urls);
         self.texts_unless_empty("clientURLs", &member.client_urls);
@@ -344,8 +332,8 @@ fn fields(o: &mut Object<'_>, hex: bool, answer: &Answer) {
         Answer::Del(response) => o.del(response),
         Answer::Txn(response) => o.txn(response),
         Answer::Watch(report) => o.watch(report),
-        Answer::MemberList(response) if hex => o.members_hex(response),
-        Answer::MemberList(response) => o.members(response),
+        Answer::MemberList(list) => o.members(hex, &list.header, None, &list.members),
+        Answer::Cluster { change, .. } => cluster::json(o, hex, change),
         Answer::Revoke { response, .. } => o.header(&response.header),
         Answer::Access(answer) => access::json(o, answer),
         Answer::Alarms(response) => {

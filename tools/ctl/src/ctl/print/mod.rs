@@ -1,6 +1,7 @@
 //! Answers as text: one file a format.
 
 mod access;
+mod cluster;
 mod fields;
 mod json;
 mod protobuf;
@@ -13,6 +14,7 @@ pub(crate) use crate::cli::output::{write_err, write_out};
 pub(crate) use access::Access;
 use api::etcdserverpb as pb;
 use api::mvccpb;
+pub(crate) use cluster::ClusterChange;
 pub(crate) use json::Json;
 
 /// What the user asked for with `--write-out`.
@@ -37,7 +39,7 @@ impl Format {
         })
     }
 
-    fn unsupported(self) -> Exit {
+    pub(crate) fn unsupported(self) -> Exit {
         let name = match self {
             Format::Simple => "simple",
             Format::Fields => "fields",
@@ -109,6 +111,7 @@ pub(crate) enum Answer {
     HashKv(Vec<(String, pb::HashKvResponse)>),
     Alarms(pb::AlarmResponse),
     Access(Access),
+    Cluster { told: String, change: ClusterChange },
 }
 
 impl Style {

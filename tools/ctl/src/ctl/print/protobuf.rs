@@ -1,7 +1,7 @@
 //! `-w protobuf`: the encoded message, nothing else.
 
 use super::super::exit::{Code, Exit};
-use super::{Answer, Format, access, pb};
+use super::{Answer, Format, access, cluster, pb};
 use prost::Message;
 
 /// Of the lease answers etcdctl encodes the header alone; that is what its readers get.
@@ -26,6 +26,7 @@ pub(super) fn render(answer: &Answer) -> Result<Vec<u8>, Exit> {
         Answer::Leases(response) => header(&response.header),
         Answer::MemberList(response) => response.encode_to_vec(),
         Answer::Alarms(response) => response.encode_to_vec(),
+        Answer::Cluster { change, .. } => cluster::protobuf(change),
         Answer::Access(answer) => access::protobuf(answer),
         Answer::Revoke { .. } => {
             return Err(Exit::new(

@@ -26,6 +26,7 @@ pub(super) fn render(style: Style, answer: &Answer) -> Vec<u8> {
             lines.line(&format!("found {} leases", response.leases.len()));
             response.leases.iter().for_each(|lease| lines.line(&format!("{:016x}", lease.id)));
         }
+        Answer::Cluster { told, .. } => lines.line(told),
         Answer::Access(answer) => lines.out = access::simple(style, answer),
         Answer::MemberList(response) => response.members.iter().for_each(|m| lines.row(&cells::member(m))),
         Answer::Status(all) => all.iter().for_each(|(endpoint, s)| lines.row(&cells::status(endpoint, s))),

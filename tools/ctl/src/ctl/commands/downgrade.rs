@@ -1,0 +1,61 @@
+//! `downgrade`
+
+use super::super::exit::Exit;
+use super::super::print::{Answer, ClusterChange};
+use super::super::session::Session;
+use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use api::etcdserverpb as pb;
+use api::etcdserverpb::downgrade_request::DowngradeAction;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+
+pub(super) static DOWNGRADE: Command = Command {
+    usage: "downgrade",
+    short: "Downgrade related commands. Use `{ctl} downgrade --help` to see subcommands",
+    long: "Downgrade related commands",
+    group: Some(Group::ClusterMaintenance),
+    subcommands: &[&VALIDATE, &ENABLE, &CANCEL],
+    action: Action::Overview,
+    ..Command::EMPTY
+};
+
+static VALIDATE: Command = Command {
+    usage: "validate <TARGET_VERSION>",
+    short: "Validate downgrade capability before starting downgrade",
+    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Validate)),
+    ..Command::EMPTY
+};
+
+static ENABLE: Command = Command {
+    usage: "enable <TARGET_VERSION>",
+    short: "Start a downgrade action to cluster",
+    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Enable)),
+    ..Command::EMPTY
+};
+
+static CANCEL: Command = Command {
+    usage: "cancel",
+    short: "Cancel the ongoing downgrade action to cluster",
+    arguments: Arguments::Refused,
+    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Cancel)),
+    ..Command::EMPTY
+};
+
+fn downgrade(mut invocation: Invocation<'_>, action: DowngradeAction) -> Result<(), Exit> {
+    let version = match invocation.args.as_slice() {
+        _ if action == DowngradeAction::Cancel => String::new(),
+        [] => return Err(Exit::bad_args("TARGET_VERSION not provided")),
+        [version] if version.is_empty() => return Err(Exit::bad_args("target version not provided")),
+        [version] => String::from_utf8_lossy(version).into_owned(),
+        _ => return Err(Exit::bad_args("too many arguments")),
+    };
+    let session = Session::open_for_change(&mut invocation)?;
+    let request = pb::DowngradeRequest { action: action.into(), version };
+    let response = session
+        .once(&request, async |channel, request| MaintenanceClient::new(channel).downgrade(request).await)?;
+    let told = format!(
+        "Downgrade {} success, cluster version {}",
+        invocation.path.command().name(),
+        response.version
+    );
+    session.print(&Answer::Cluster { told, change: ClusterChange::Downgrade(response) })
+}

@@ -1,0 +1,36 @@
+//! What the commands print that change a cluster.
+
+use super::json::Object;
+use super::pb;
+use prost::Message;
+
+/// The server's answer to one.
+#[derive(Clone, Debug)]
+pub(crate) enum ClusterChange {
+    Added(pb::MemberAddResponse),
+    /// Removal, update and promotion are answered with a list, field for field.
+    Members(pb::MemberListResponse),
+    LeaderMoved(pb::MoveLeaderResponse),
+    Downgrade(pb::DowngradeResponse),
+}
+
+pub(super) fn json(o: &mut Object<'_>, hex: bool, change: &ClusterChange) {
+    match change {
+        ClusterChange::Added(added) => o.members(hex, &added.header, added.member.as_ref(), &added.members),
+        ClusterChange::Members(list) => o.members(hex, &list.header, None, &list.members),
+        ClusterChange::LeaderMoved(response) => o.header(&response.header),
+        ClusterChange::Downgrade(response) => {
+            o.header(&response.header);
+            o.text_unless_empty("version", &response.version);
+        }
+    }
+}
+
+pub(super) fn protobuf(change: &ClusterChange) -> Vec<u8> {
+    match change {
+        ClusterChange::Added(response) => response.encode_to_vec(),
+        ClusterChange::Members(response) => response.encode_to_vec(),
+        ClusterChange::LeaderMoved(response) => response.encode_to_vec(),
+        ClusterChange::Downgrade(response) => response.encode_to_vec(),
+    }
+}
