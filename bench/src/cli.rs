@@ -7,7 +7,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::error::Result;
 use crate::load::{self, Kind, Load, LoadArguments, Plan};
 use crate::terminal::note;
-use crate::{compare, preset, report, server, storage};
+use crate::{compare, local_cluster, preset, report, server, storage};
 
 /// Measurements of Graven.
 #[derive(Parser)]
@@ -54,6 +54,8 @@ enum Command {
     /// Two or more servers on the same disk, in turns: requests/s, latencies, CPU, memory, bytes written.
     #[command(after_help = COMPARE_HELP)]
     Compare(Box<compare::Arguments>),
+    /// Starts a cluster on this machine, prints its endpoints, and runs it until Ctrl-C.
+    Cluster(local_cluster::Arguments),
     /// etcd's `check perf`: does a cluster carry the puts of its size, and how long does each take?
     #[command(after_help = CHECK_HELP)]
     Perf(Box<preset::PerfArguments>),
@@ -73,7 +75,9 @@ enum Command {
 
 const COMPARE_HELP: &str = "Commands are run by the shell, with {dir} replaced by a fresh folder, {client-port} and {peer-port} by free ports, \
     {endpoint} by 127.0.0.1:PORT:\n  --b 'etcd --data-dir {dir}/data --listen-client-urls http://{endpoint} --advertise-client-urls http://{endpoint} \
-    --listen-peer-urls http://127.0.0.1:{peer-port}'\n\nA command with https://{endpoint} is spoken to over TLS, with certificates \
+    --listen-peer-urls http://127.0.0.1:{peer-port}'\n\nWith --members a command is run once for each, with {name} and \
+    {initial-cluster}. {flags} stands for all flags that a member without TLS needs:\n  --b 'etcd {flags}'\n\n\
+    A command with https://{endpoint} is spoken to over TLS, with certificates \
     made for it: {cert} and {key}, and their authority {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync, 2 the request cannot be \
     carried out or a server ended in the middle, 130 interrupted.";
 
@@ -129,6 +133,7 @@ pub fn run() -> ExitCode {
         }
         Command::Storage(arguments) => storage::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),
+        Command::Cluster(arguments) => local_cluster::run(&arguments),
         Command::Perf(arguments) => preset::run_perf(&arguments),
         Command::Datascale(arguments) => preset::run_datascale(&arguments),
         Command::Report(arguments) => report::run(&arguments),

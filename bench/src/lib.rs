@@ -7,6 +7,7 @@ mod compare;
 mod error;
 mod etcd_check;
 mod load;
+mod local_cluster;
 #[cfg(feature = "testing")]
 pub mod parsers;
 mod prefix;

@@ -41,6 +41,9 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME", requires = "d")]
     name_d: Option<String>,
 
+    /// How many members each server has. Loads go to the leader; CPU, memory and bytes written are summed over all.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub(super) members: u8,
     /// The directory on the disk they are to use; each gets a fresh one below it in every round.
     #[arg(long, default_value = ".")]
     pub(super) dir: PathBuf,
@@ -98,6 +101,8 @@ pub(super) enum Workload {
     Range,
     /// The same, serializable.
     RangeSerializable,
+    /// Linearizable reads of single keys at the members that do not lead.
+    RangeFollowers,
     /// Half puts, half linearizable reads.
     Mixed,
 }
@@ -109,6 +114,7 @@ impl Workload {
             Workload::Put => "put",
             Workload::Range => "range",
             Workload::RangeSerializable => "range-serializable",
+            Workload::RangeFollowers => "range-followers",
             Workload::Mixed => "mixed",
         }
     }
@@ -116,7 +122,7 @@ impl Workload {
     pub(super) fn kind(self) -> Kind {
         match self {
             Workload::Put => Kind::Put,
-            Workload::Range => Kind::Range(What::default()),
+            Workload::Range | Workload::RangeFollowers => Kind::Range(What::default()),
             Workload::RangeSerializable => Kind::Range(What { serializable: true, ..What::default() }),
             Workload::Mixed => Kind::Mixed { reads: 0.5, what: What::default() },
         }
@@ -137,6 +143,13 @@ impl Arguments {
             .map(|(letter, line, name)| Command::parse(letter, line, name.as_deref()))
             .collect::<Result<Vec<Command>>>()?;
         distinct(&mut commands);
+        if let Some(command) = commands.iter().find(|command| self.members > 1 && !command.forms_cluster()) {
+            let what = "has neither {flags} nor {initial-cluster}: its members would not find each other";
+            return Err(Error::Usage(format!("{}: {what}", command.flag)));
+        }
+        if self.members == 1 && self.loads.contains(&Workload::RangeFollowers) {
+            return Err(Error::Usage("--loads range-followers needs followers: give --members 3".to_owned()));
+        }
         check_dir(&self.dir)?;
         let asked = [("--json", &self.json), ("--html", &self.html)];
         check_outputs(asked.map(|(option, path)| (option, path.as_deref())))?;

@@ -5,11 +5,23 @@ use std::path::Path;
 
 use super::certificates::{AUTHORITY, CERTIFICATE, KEY};
 use crate::error::{Error, Result};
+use crate::server::Seat;
 
 /// Switches that trade durability for speed, and what they are of.
 const UNSAFE: [&str; 3] = ["unsafe-no-fsync", "ETCD_UNSAFE_NO_FSYNC", "GRAVEN_UNSAFE_NO_FSYNC"];
 /// What may stand in braces.
-const PLACES: [&str; 7] = ["dir", "client-port", "peer-port", "endpoint", "cacert", "cert", "key"];
+const PLACES: [&str; 10] = [
+    "dir",
+    "client-port",
+    "peer-port",
+    "endpoint",
+    "cacert",
+    "cert",
+    "key",
+    "name",
+    "initial-cluster",
+    "flags",
+];
 
 /// One of the servers that are compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +36,9 @@ pub(super) struct Command {
 /// What the places become.
 pub(super) struct Places<'a> {
     pub(super) dir: &'a Path,
-    pub(super) client: u16,
-    pub(super) peer: u16,
+    /// Where those lie that all members share.
+    pub(super) certificates: &'a Path,
+    pub(super) seat: Seat,
 }
 
 impl Command {
@@ -40,10 +53,11 @@ impl Command {
         if let Some(found) = UNSAFE.iter().find(|flag| line.contains(**flag)) {
             return wrong(&format!("{found} makes puts that a power cut loses; compare servers that sync"));
         }
-        if !line.contains("{dir}") {
+        let lacks = |place| !line.contains(place) && !line.contains("{flags}");
+        if lacks("{dir}") {
             return wrong("has no {dir}: say where its data goes, as in --data-dir {dir}/data");
         }
-        if !line.contains("{client-port}") && !line.contains("{endpoint}") {
+        if lacks("{client-port}") && lacks("{endpoint}") {
             return wrong("has neither {client-port} nor {endpoint}: say where it listens for clients");
         }
         if let Some(other) = unknown_place(line) {
@@ -64,6 +78,11 @@ impl Command {
         Ok(Command { flag, name, line: line.to_owned() })
     }
 
+    /// Whether several that are started with it find each other.
+    pub(super) fn forms_cluster(&self) -> bool {
+        self.line.contains("{flags}") || self.line.contains("{initial-cluster}")
+    }
+
     /// As it was given.
     pub(super) fn line(&self) -> &str {
         &self.line
@@ -76,15 +95,18 @@ impl Command {
 
     /// For the shell.
     pub(super) fn filled(&self, places: &Places<'_>) -> String {
-        let file = |name| places.dir.join(name).display().to_string();
+        let file = |name| places.certificates.join(name).display().to_string();
         self.line
             .replace("{cacert}", &file(AUTHORITY))
             .replace("{cert}", &file(CERTIFICATE))
             .replace("{key}", &file(KEY))
+            .replace("{flags}", &places.seat.flags(places.dir).join(" "))
+            .replace("{name}", &places.seat.name)
+            .replace("{initial-cluster}", &places.seat.all)
             .replace("{dir}", &places.dir.display().to_string())
-            .replace("{client-port}", &places.client.to_string())
-            .replace("{peer-port}", &places.peer.to_string())
-            .replace("{endpoint}", &format!("127.0.0.1:{}", places.client))
+            .replace("{client-port}", &places.seat.client.to_string())
+            .replace("{peer-port}", &places.seat.peer.to_string())
+            .replace("{endpoint}", &format!("127.0.0.1:{}", places.seat.client))
     }
 }
 
@@ -149,6 +171,11 @@ pub(super) fn distinct(commands: &mut [Command]) {
 mod tests {
     use super::*;
 
+    fn places() -> Places<'static> {
+        let dir = Path::new("/t");
+        Places { dir, certificates: dir, seat: Seat { client: 5, peer: 6, ..Seat::default() } }
+    }
+
     fn refused(line: &str) -> String {
         Command::parse('a', line, None).unwrap_err().to_string()
     }
@@ -159,7 +186,7 @@ mod tests {
             "x=1 bin/etcd --data-dir {dir}/d --l http://{endpoint} --p {peer-port} --c {client-port} ${HOME}";
         let command = Command::parse('a', line, None).unwrap();
         assert_eq!(command.name, "etcd");
-        let filled = command.filled(&Places { dir: Path::new("/t"), client: 5, peer: 6 });
+        let filled = command.filled(&places());
         assert_eq!(filled, "x=1 bin/etcd --data-dir /t/d --l http://127.0.0.1:5 --p 6 --c 5 ${HOME}");
     }
 
@@ -173,7 +200,7 @@ mod tests {
         let secure =
             command("etcd --l=https://{endpoint},http://h --cert-file {cert} --key-file {key} --ca {cacert}");
         assert!(secure.speaks_tls() && command("etcd 'https://localhost:{client-port}' {cert}").speaks_tls());
-        let filled = secure.filled(&Places { dir: Path::new("/t"), client: 5, peer: 6 });
+        let filled = secure.filled(&places());
         let expected = "etcd --l=https://127.0.0.1:5,http://h --cert-file /t/cert.pem --key-file /t/key.pem --ca /t/cacert.pem /t";
         assert_eq!(filled, expected);
     }

@@ -40,6 +40,9 @@ pub(crate) struct Document {
 /// With what.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
+    /// Of each server, where it has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) members: Option<u8>,
     pub(super) rounds: u32,
     pub(super) warm_up_seconds: f64,
     pub(super) duration_seconds: f64,

@@ -94,6 +94,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         started: started.duration_since(SystemTime::UNIX_EPOCH).map_or(0.0, |time| time.as_secs_f64()),
         machine,
         settings: Settings {
+            members: Some(arguments.members).filter(|members| *members > 1),
             rounds: arguments.rounds,
             warm_up_seconds: arguments.warm_up.as_secs_f64(),
             duration_seconds: arguments.duration.as_secs_f64(),
@@ -139,7 +140,8 @@ fn announce(arguments: &Arguments, commands: &[Command], dir: &WorkDir) -> Resul
         units::seconds(turn * commands.len() as f64 * f64::from(arguments.rounds))
     ));
     // Whoever fills the key space writes it to a log and to a store.
-    let needed = LEAST_FREE_BYTES.saturating_add(arguments.fill_bytes().saturating_mul(2));
+    let needed = LEAST_FREE_BYTES
+        .saturating_add(arguments.fill_bytes().saturating_mul(2 * u64::from(arguments.members)));
     if free < needed {
         return Err(Error::Usage(format!(
             "too little space: {} are needed and {} are free in {}; choose another --dir, or a smaller --key-space or \

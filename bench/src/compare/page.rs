@@ -13,8 +13,9 @@ use super::table;
 pub(super) fn page(document: &Document) -> Page {
     let names: Vec<&str> = document.servers.iter().map(|server| server.name.as_str()).collect();
     let settings = &document.settings;
+    let members = settings.members.map(|members| format!("{members} members each, ")).unwrap_or_default();
     let subtitle = format!(
-        "{} rounds in turns on one disk, {} of each load after a warm-up of {}; medians",
+        "{members}{} rounds in turns on one disk, {} of each load after a warm-up of {}; medians",
         settings.rounds,
         units::seconds(settings.duration_seconds),
         units::seconds(settings.warm_up_seconds)

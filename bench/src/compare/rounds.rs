@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
 use measure::machine::{Counters, Device};
-use measure::{Floor, Latencies, Progress, Scratch, Stop, WorkDir, free_bytes, units};
+use measure::{Floor, Latencies, Progress, Stop, WorkDir, free_bytes, units};
 use prost::Message;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
@@ -21,7 +21,7 @@ use crate::client::{Client, Method, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Pace, Plan, Shape, Spread};
 use crate::process::usage_of_all;
-use crate::server::{Heir, Server, free_ports};
+use crate::server::{Cluster, Heir, Role, Seat, Server};
 
 /// Of rest and of puts, each, when parity is checked.
 const MOMENT: Duration = Duration::from_millis(250);
@@ -52,8 +52,8 @@ impl Rounds<'_> {
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("parity and fill"));
         let before = self.floor.probe(self.arguments.probe, self.stop)?;
-        let fresh = self.dir.fresh("server")?;
-        let mut server = self.start(command, fresh)?;
+        let certificates = self.dir.fresh("certificates")?;
+        let mut server = self.start(command, certificates.path())?;
         let parity = self.parity(&mut server)?;
         self.fill(&mut server)?;
         let mut samples = Vec::new();
@@ -64,7 +64,7 @@ impl Rounds<'_> {
             }
         }
         server.check()?;
-        let version = server.version.clone();
+        let version = server.first().version.clone();
         drop(server);
         self.settle()?;
         let after = self.floor.probe(self.arguments.probe, self.stop)?;
@@ -73,13 +73,16 @@ impl Rounds<'_> {
         Ok((Measured { round, server, before, after, moved, dropped: false, parity, samples }, version))
     }
 
-    fn start(&self, command: &Command, dir: Scratch) -> Result<Server> {
-        let (client, peer) = free_ports()?;
-        let tls = if command.speaks_tls() { Some(certificates::make(dir.path())?.config()?) } else { None };
-        let target = Target::local(client, tls);
-        let mut shell = process::Command::new("/bin/sh");
-        shell.arg("-c").arg(command.filled(&Places { dir: dir.path(), client, peer }));
-        Server::start(shell, &command.flag, &command.name, target, dir, &self.heir, self.stop)
+    fn start(&self, command: &Command, certificates: &Path) -> Result<Cluster> {
+        let tls = if command.speaks_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
+        let mut members = Vec::new();
+        for seat in Seat::free(self.arguments.members)? {
+            let (dir, target) = (self.dir.fresh(&seat.name)?, Target::local(seat.client, tls.clone()));
+            let mut shell = process::Command::new("/bin/sh");
+            shell.arg("-c").arg(command.filled(&Places { dir: dir.path(), certificates, seat }));
+            members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.heir)?);
+        }
+        Cluster::form(members, self.stop)
     }
 
     /// Lets the disk finish what the server's turn has left it to do, so that the probe is of the disk alone.
@@ -91,7 +94,7 @@ impl Rounds<'_> {
     }
 
     /// Rests and puts in turns, with the device's counters around them.
-    fn parity(&self, server: &mut Server) -> Result<Vec<Turn>> {
+    fn parity(&self, server: &mut Cluster) -> Result<Vec<Turn>> {
         let counters = || self.device.as_ref().and_then(Device::counters);
         let between = |before: Option<Counters>, after: Option<Counters>| Some(after?.since(before?));
         let mut turns = Vec::new();
@@ -99,13 +102,13 @@ impl Rounds<'_> {
             let first = counters();
             self.stop.sleep(MOMENT)?;
             let second = counters();
-            let mut client = Client::connect(&server.target, 1)?;
+            let mut client = Client::connect(&server.target(Role::Leader, self.stop)?, 1)?;
             let mut puts = OneClient::new(Instant::now() + MOMENT);
             drive(&mut client, 1, self.stop, &mut puts)?;
             let third = counters();
             if let Some(why) = puts.failed {
                 server.check_gone()?;
-                return Err(Error::Wrong(format!("{}: a put failed: {why}", server.name)));
+                return Err(Error::Wrong(format!("{}: a put failed: {why}", server.first().name)));
             }
             turns.push(Turn {
                 puts: puts.latencies.count(),
@@ -118,21 +121,23 @@ impl Rounds<'_> {
     }
 
     /// Puts every key once.
-    fn fill(&self, server: &mut Server) -> Result<()> {
+    fn fill(&self, server: &mut Cluster) -> Result<()> {
         let plan = Plan {
             spread: Spread::Sequential,
             end: End::Total(self.arguments.key_space),
             clients: FILLERS,
             connections: FILLERS.div_ceil(self.arguments.clients_per_connection as usize),
-            ..self.plan(server, Kind::Put)
+            ..self.plan(server.target(Role::Leader, self.stop)?, Kind::Put)
         };
         self.measure(server, &plan).map(drop)
     }
 
-    fn load(&self, server: &mut Server, workload: Workload, clients: u32) -> Result<Sample> {
+    fn load(&self, server: &mut Cluster, workload: Workload, clients: u32) -> Result<Sample> {
         check_reserve(free_bytes(self.dir.path())?)?;
         let connections = self.arguments.connections(clients);
-        let plan = Plan { clients: clients as usize, connections, ..self.plan(server, workload.kind()) };
+        let role = if workload == Workload::RangeFollowers { Role::Followers } else { Role::Leader };
+        let target = server.target(role, self.stop)?;
+        let plan = Plan { clients: clients as usize, connections, ..self.plan(target, workload.kind()) };
         if !self.arguments.warm_up.is_zero() {
             // A load of its own, so that the server's usage can be read between it and what counts.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
@@ -163,7 +168,7 @@ impl Rounds<'_> {
         })
     }
 
-    fn measure(&self, server: &mut Server, plan: &Plan) -> Result<load::Document> {
+    fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
         let measured = load::measure(plan, self.stop, &mut Progress::silent());
         self.stop.check()?;
         // Whatever went wrong, a server that has ended is the reason.
@@ -173,15 +178,15 @@ impl Rounds<'_> {
         };
         if let Some(complaint) = complaint {
             server.check_gone()?;
-            return Err(Error::Wrong(format!("{}: {complaint}", server.name)));
+            return Err(Error::Wrong(format!("{}: {complaint}", server.first().name)));
         }
         measured
     }
 
-    fn plan(&self, server: &Server, kind: Kind) -> Plan {
+    fn plan(&self, target: Target, kind: Kind) -> Plan {
         Plan {
             kind,
-            target: server.target.clone(),
+            target,
             credentials: None,
             process: None,
             threads: 1,

@@ -1,20 +1,21 @@
 //! Servers that a measurement starts: each in a process group of its own, which is ended as a whole when the measurement ends,
 //! however it ends ([`heir`]).
 
+mod cluster;
 mod heir;
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use measure::{Scratch, Stop, Undo};
+use measure::{Scratch, Undo};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
+pub(crate) use self::cluster::{Cluster, Role, Seat};
 pub(crate) use self::heir::{HEIR, Heir, run_heir};
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
@@ -36,6 +37,8 @@ const LINE_CHARS: usize = 300;
 pub(crate) struct Server {
     child: Child,
     group: Pid,
+    /// What asked for it.
+    flag: String,
     /// In the results.
     pub(crate) name: String,
     pub(crate) target: Target,
@@ -50,18 +53,14 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts `command`, which is to serve clients at `target`, and waits until it answers. `flag` is what asked for it.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] with its last words when it does not.
-    pub(crate) fn start(
+    /// Starts `command`, which is to serve clients at `target`. `flag` is what asked for it.
+    pub(crate) fn spawn(
         mut command: Command,
         flag: &str,
         name: &str,
         target: Target,
         dir: Scratch,
         heir: &Rc<Heir>,
-        stop: &Stop,
     ) -> Result<Server> {
         let refused = |what: String| Error::Usage(format!("{flag}: {what}"));
         // A group of its own: Ctrl-C in the terminal reaches us and not it, and all it starts ends with it.
@@ -80,28 +79,47 @@ impl Server {
         let name = name.to_owned();
         let version = String::new();
         let (heir, _undo) = (heir.clone(), Undo::new(move || kill(group)));
-        let mut server = Server { child, group, name, target, version, said, heir, _undo, _dir: dir };
-        let begun = Instant::now();
-        loop {
-            stop.check()?;
-            if let Some(status) = server.ended() {
-                return Err(refused(format!("does not start: it ended with {}", server.last_words(status))));
-            }
-            match log_in(&mut server.target, None) {
-                Ok(version) => {
-                    server.version = version;
-                    return Ok(server);
-                }
-                Err(why) if begun.elapsed() > START => {
-                    let heard = server.said.last();
-                    return Err(refused(format!(
-                        "does not answer {} s after its start: {why}; {heard}",
-                        START.as_secs()
-                    )));
-                }
-                Err(_) => stop.sleep(ASK)?,
-            }
+        Ok(Server {
+            child,
+            group,
+            flag: flag.to_owned(),
+            name,
+            target,
+            version,
+            said,
+            heir,
+            _undo,
+            _dir: dir,
+        })
+    }
+
+    /// [`Error::Usage`] with its last words if it has ended before anything was asked of it.
+    fn check_started(&mut self) -> Result<()> {
+        match self.ended() {
+            None => Ok(()),
+            Some(how) => Err(Error::Usage(format!("{}: does not start: it ended with {how}", self.flag))),
         }
+    }
+
+    /// Whether it does by now; [`Error::Usage`] when it has had its time.
+    fn answers(&mut self, begun: Instant) -> Result<bool> {
+        match log_in(&mut self.target, None) {
+            Ok(version) => {
+                self.version = version;
+                Ok(true)
+            }
+            Err(why) if begun.elapsed() > START => {
+                let (flag, seconds, heard) = (&self.flag, START.as_secs(), self.said.last());
+                Err(Error::Usage(format!(
+                    "{flag}: does not answer {seconds} s after its start: {why}; {heard}"
+                )))
+            }
+            Err(_) => Ok(false),
+        }
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Its processes that live now.
@@ -113,34 +131,21 @@ impl Server {
     pub(crate) fn check(&mut self) -> Result<()> {
         match self.ended() {
             None => Ok(()),
-            Some(status) => {
-                let words = self.last_words(status);
+            Some(words) => {
                 Err(Error::Died(format!("{}: the server ended in the middle of a round: {words}", self.name)))
             }
         }
     }
 
-    /// The same when something has failed: a process closes its sockets a moment before it has ended.
-    pub(crate) fn check_gone(&mut self) -> Result<()> {
-        let by = Instant::now() + CLOSING;
-        while Instant::now() < by {
-            self.check()?;
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        Ok(())
-    }
-
-    fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().ok().flatten()
-    }
-
-    fn last_words(&self, status: ExitStatus) -> String {
+    /// How, with its last words, if it has.
+    pub(crate) fn ended(&mut self) -> Option<String> {
+        let status = self.child.try_wait().ok()??;
         let how = match (status.code(), status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),
             (None, None) => "no status".to_owned(),
         };
-        format!("{how}; {}", self.said.last())
+        Some(format!("{how}; {}", self.said.last()))
     }
 
     /// Asks all its processes to end, and kills those that do not.
@@ -222,13 +227,4 @@ impl Said {
     fn lock(&self) -> MutexGuard<'_, Heard> {
         self.heard.0.lock().expect("nothing panics while it is held")
     }
-}
-
-/// Two ports that nobody listens on right now.
-pub(crate) fn free_ports() -> Result<(u16, u16)> {
-    let listen = || TcpListener::bind("127.0.0.1:0").and_then(|one| Ok((one.local_addr()?.port(), one)));
-    let failed = |error| Error::Wrong(format!("no free port: {error}"));
-    let ((a, one), (b, other)) = (listen().map_err(failed)?, listen().map_err(failed)?);
-    drop((one, other));
-    Ok((a, b))
 }

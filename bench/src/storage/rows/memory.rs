@@ -8,7 +8,7 @@ use super::{Kind, Space};
 use crate::client::Target;
 use crate::error::{Error, Result};
 use crate::process::usage_of_all;
-use crate::server::{Heir, Server, free_ports};
+use crate::server::{Cluster, Heir, Seat, Server};
 use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, Rows, skipped};
@@ -58,23 +58,25 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-fn start(program: &Path, dir: Scratch, stop: &Stop) -> Result<Server> {
-    let (client, peer) = free_ports()?;
-    let [client_url, peer_url] = [client, peer].map(|port| format!("http://127.0.0.1:{port}"));
+fn start(program: &Path, dir: Scratch, stop: &Stop) -> Result<Cluster> {
+    let seat = &Seat::free(1)?[0];
     let mut command = Command::new(program);
-    command
-        .args(["--name", "m", "--data-dir"])
-        .arg(dir.path().join("data"))
-        .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-        .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-        .args(["--initial-cluster", &format!("m={peer_url}"), "--quota-backend-bytes", QUOTA]);
+    command.args(seat.flags(dir.path())).args(["--quota-backend-bytes", QUOTA]);
     let flag = format!("--server {}", program.display());
-    Server::start(command, &flag, "graven", Target::local(client, None), dir, &Rc::new(Heir::start()?), stop)
+    let server = Server::spawn(
+        command,
+        &flag,
+        "graven",
+        Target::local(seat.client, None),
+        dir,
+        &Rc::new(Heir::start()?),
+    )?;
+    Cluster::form(vec![server], stop)
 }
 
 /// Puts every key once; returns how many a second.
-fn fill(server: &Server, keys: u64, stop: &Stop) -> Result<f64> {
-    let (endpoint, keys) = (server.target.name(0), keys.to_string());
+fn fill(server: &Cluster, keys: u64, stop: &Stop) -> Result<f64> {
+    let (endpoint, keys) = (server.first().target.name(0), keys.to_string());
     let plan = put_load::plan(
         &[
             &["--endpoints", &endpoint, "--clients", CALLERS, "--warm-up", "0", "--total", &keys][..],
