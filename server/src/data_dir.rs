@@ -6,6 +6,7 @@
 //!   member/db            the engine's file
 //!   member/wal-method    how the log writes fastest here; may be deleted at any time
 //!   member/quota         whether the default quota holds for this store
+//!   member/first-peers   who the others are, until the database knows
 //!   member/wal/          log segments (unless --wal-dir says otherwise)
 //! ```
 //!
@@ -183,6 +184,11 @@ impl DataDir {
     /// Where it is kept whether the default quota holds.
     pub fn quota_file(&self) -> PathBuf {
         self.path.join("member/quota")
+    }
+
+    /// Where a new member of several keeps who they are.
+    pub fn first_peers_file(&self) -> PathBuf {
+        self.path.join("member/first-peers")
     }
 
     /// The log's directory.

@@ -41,14 +41,15 @@ mod wire;
 
 pub use config::table as flag_table;
 pub use config::{
-    Address, Auth, AuthTokens, AutoCompaction, Browsers, Clients, Cluster, Config, ConfigError, FlagError,
-    Flags, Gate, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, Names, Parsed, Past,
-    Remark, Rotation, SHADOWED, Security, SelfSigned, Slow, Storage, Tls, help,
+    Address, Auth, AuthTokens, AutoCompaction, Bootstrap, Browsers, Clients, Cluster, Config, ConfigError,
+    FlagError, Flags, Gate, InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput,
+    Logging, MemberSource, Names, Parsed, Remark, Rotation, SHADOWED, Security, SelfSigned, Slow, Storage,
+    Tls, help,
 };
 pub use data_dir::{DataDir, DataDirError};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{reasons, start as start_log, start_default as start_default_log};
 pub use processor::refused_processor;
-pub use run::Server;
+pub use run::{Removal, Removed, Server};
 pub use systemd::{Pulse, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};

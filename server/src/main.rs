@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
-use server::{Config, ConfigError, FlagError, Flags, Logging, Parsed, Server, ServiceManager};
+use server::{
+    Config, ConfigError, FlagError, Flags, Logging, Parsed, Removal, Removed, Server, ServiceManager,
+};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
@@ -42,7 +44,9 @@ fn main() -> ExitCode {
         Err(refusal) => return refusal.tell(),
     };
     match run(&config) {
-        Ok(signal) => {
+        Ok(None) => ExitCode::SUCCESS,
+        Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
+        Ok(Some(signal)) => {
             if !is_init() {
                 // The shell sees what ended us, as with etcd.
                 let _ = signal_hook::low_level::emulate_default_handler(signal);
@@ -56,8 +60,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs until a signal asks to stop, and says which.
-fn run(config: &Config) -> Result<i32> {
+/// Runs until a signal asks to stop, and says which; or until the cluster removes the member.
+fn run(config: &Config) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     config.remarks.iter().for_each(server::Remark::log);
     for notice in &config.notices {
@@ -75,9 +79,11 @@ fn run(config: &Config) -> Result<i32> {
     let server = Server::start(config)?;
     manager.ready();
     manager.watch(server.pulse()).context("no thread for the init daemon's watchdog")?;
-    let signal = signals.wait().context("no signal can come any more")?;
-    let name = if signal == SIGINT { "interrupt" } else { "terminated" };
-    info!(signal = name, "received signal; shutting down");
+    let signal = signals.wait(server.removal()).context("no thread to wait for a removal")?;
+    if let Some(signal) = signal {
+        let name = if signal == SIGINT { "interrupt" } else { "terminated" };
+        info!(signal = name, "received signal; shutting down");
+    }
     manager.stopping();
     server.stop()?;
     Ok(signal)
@@ -104,10 +110,15 @@ impl StopSignals {
         Ok(StopSignals { at_once, signals: Signals::new([SIGINT, SIGTERM])? })
     }
 
-    /// The next signal, of which the member takes care itself.
-    fn wait(&mut self) -> Option<i32> {
+    /// The next signal, of which the member takes care itself; none if it is removed before.
+    fn wait(&mut self, removal: Removal) -> io::Result<Option<i32>> {
+        let waiting = self.signals.handle();
+        std::thread::Builder::new().name("graven-removal".into()).spawn(move || {
+            removal.wait();
+            waiting.close();
+        })?;
         self.at_once.store(false, Ordering::SeqCst);
-        self.signals.forever().next()
+        Ok(self.signals.forever().next())
     }
 }
 

@@ -6,10 +6,9 @@
 
 use std::path::PathBuf;
 
-use super::flags::{FlagError, Flags, Source, checked, env_name};
+use super::flags::{FlagError, Flags, Source, checked, env_name, shown};
 use super::remarks::Remark;
 use super::table::{FLAGS, Flag, IGNORED};
-use super::urls::without_passwords;
 
 const PREFIX: &str = "ETCD_";
 
@@ -57,11 +56,11 @@ impl Flags {
             match checked(flag, value) {
                 Ok(checked) => self.set(flag, checked, Source::Env),
                 Err(reason) => {
-                    let value = without_passwords(value);
+                    let value = shown(flag, value);
                     result = Err(FlagError::Refused(format!("invalid value {value:?} for {name}: {reason}")));
                 }
             }
-            self.remarks.push(Remark::UsedVariable { name, value: value.to_owned() });
+            self.remarks.push(Remark::UsedVariable { name, value: shown(flag, value) });
         }
         // Flags that do nothing any more still have their variables.
         for name in IGNORED.iter().map(|flag| env_name(flag)) {

@@ -156,7 +156,7 @@ impl Flags {
                     FlagError::Usage(format!("invalid boolean value {value:?} for -{name}: {reason}"))
                 }
                 _ => {
-                    let value = urls::without_passwords(&value);
+                    let value = shown(flag, &value);
                     FlagError::Usage(format!("invalid value {value:?} for flag -{name}: {reason}"))
                 }
             })?;
@@ -173,6 +173,7 @@ impl Flags {
                 Source::Env => env_name(flag.name),
                 Source::File(_) => file::key_of(flag.name),
             };
+            let value = shown(flag, &value);
             self.notices.push(format!("the value of {place} has quotes as a part of it: {value}"));
         }
         self.given.insert(flag.name, source);
@@ -243,6 +244,14 @@ enum Line {
 /// The value of a flag that is not given.
 pub(super) fn default_of(name: &str) -> &'static str {
     FLAGS.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default)
+}
+
+/// A flag's value, for the log.
+pub(super) fn shown(flag: &Flag, value: &str) -> String {
+    match flag.name {
+        "discovery-user" | "discovery-password" => "...".to_owned(),
+        _ => urls::without_passwords(value),
+    }
 }
 
 /// The environment variable of a flag.
@@ -373,7 +382,7 @@ mod tests {
             ("--pre-vote false", "\"false\" is not a valid flag"),
             ("-- x", "\"x\" is not a valid flag"),
             ("--unsafe-no-fsync", "--unsafe-no-fsync is not supported yet; leave it at its default"),
-            ("--discovery-srv x", "--discovery-srv is not supported yet; leave it at its default"),
+            ("--enable-pprof", "--enable-pprof is not supported yet; leave it at its default"),
         ];
         for (line, text) in cases {
             assert_eq!(parse(line, &[]).unwrap_err().to_string(), text, "{line}");

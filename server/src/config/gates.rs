@@ -1,7 +1,7 @@
 //! Feature gates (`--feature-gates`): those of etcd 3.7, and what each comes to here.
 //!
-//! They are taken because tools pass them: a gate steers a part of etcd that Graven has in another form, always has, or
-//! does not have yet. Which one it is gets logged when a gate is set to anything but its default.
+//! Some steer a part of etcd that Graven has in another form, or always has. They are taken because tools pass them, and
+//! the log says so when one is set to anything but its default.
 
 use std::fmt::Write as _;
 
@@ -27,12 +27,17 @@ struct Known {
     name: &'static str,
     default: bool,
     stage: Stage,
-    /// What it comes to here.
-    here: &'static str,
+    /// Why it changes nothing here, unless it does.
+    here: Option<&'static str>,
 }
 
 const fn known(name: &'static str, default: bool, stage: Stage, here: &'static str) -> Known {
-    Known { name, default, stage, here }
+    Known { name, default, stage, here: Some(here) }
+}
+
+/// One that does what it does in etcd.
+const fn used(name: &'static str) -> Known {
+    Known { name, default: false, stage: Stage::Alpha, here: None }
 }
 
 const ALL_ALPHA: &str = "AllAlpha";
@@ -40,20 +45,15 @@ const ALL_BETA: &str = "AllBeta";
 
 /// By name, as etcd lists them.
 const KNOWN: [Known; 11] = [
-    known(ALL_ALPHA, false, Stage::Alpha, "sets every ALPHA gate that is not set by itself"),
+    used(ALL_ALPHA),
     known(ALL_BETA, false, Stage::Beta, "sets every BETA gate that is not set by itself"),
-    known("CompactHashCheck", false, Stage::Alpha, "a single member has no peer to compare hashes with"),
+    used("CompactHashCheck"),
     known("FastLeaseKeepAlive", true, Stage::Beta, "keep-alives never wait for entries to be applied"),
-    known(
-        "InitialCorruptCheck",
-        false,
-        Stage::Alpha,
-        "a single member has no peer to compare with; all that is read is verified by its checksum, always",
-    ),
-    known("LeaseCheckpoint", false, Stage::Alpha, "remaining times to live are not stored yet"),
-    known("LeaseCheckpointPersist", false, Stage::Alpha, "remaining times to live are not stored yet"),
+    used("InitialCorruptCheck"),
+    used("LeaseCheckpoint"),
+    known("LeaseCheckpointPersist", false, Stage::Alpha, "remaining times to live are always stored"),
     known("PriorityRequest", false, Stage::Alpha, "what frees room is always let in before what takes some"),
-    known("SetMemberLocalAddr", false, Stage::Alpha, "a single member dials nobody"),
+    used("SetMemberLocalAddr"),
     known("StopGRPCServiceOnDefrag", false, Stage::Alpha, "requests are served during a defragmentation"),
     known("TxnModeWriteWithSharedBuffer", true, Stage::Beta, "transactions never copy a buffer of reads"),
 ];
@@ -95,10 +95,13 @@ pub(super) fn parse(text: &str) -> Result<Vec<Gate>, String> {
     Ok(gates.collect())
 }
 
+pub(super) fn is_on(gates: &[Gate], name: &str) -> bool {
+    gates.iter().any(|gate| gate.name == name && gate.enabled)
+}
+
 /// Refuses what does not go together.
 pub(super) fn check(gates: &[Gate]) -> Result<(), ConfigError> {
-    let is_on = |name: &str| gates.iter().any(|gate| gate.name == name && gate.enabled);
-    match is_on("LeaseCheckpointPersist") && !is_on("LeaseCheckpoint") {
+    match is_on(gates, "LeaseCheckpointPersist") && !is_on(gates, "LeaseCheckpoint") {
         true => refuse(
             "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint",
         ),
@@ -108,9 +111,11 @@ pub(super) fn check(gates: &[Gate]) -> Result<(), ConfigError> {
 
 /// What setting some of them has come to, a line for each.
 pub(super) fn notices(gates: &[Gate]) -> impl Iterator<Item = String> {
-    gates.iter().zip(&KNOWN).filter(|(gate, known)| gate.enabled != known.default).map(|(gate, known)| {
-        format!("feature gate {}={} changes nothing here: {}", gate.name, gate.enabled, known.here)
-    })
+    gates.iter().zip(&KNOWN).filter(|(gate, known)| gate.enabled != known.default).filter_map(
+        |(gate, known)| {
+            Some(format!("feature gate {}={} changes nothing here: {}", gate.name, gate.enabled, known.here?))
+        },
+    )
 }
 
 /// Lines for the help.
@@ -164,11 +169,9 @@ mod tests {
     #[test]
     fn what_is_set_without_an_effect_is_told() {
         assert_eq!(notices(&parse("FastLeaseKeepAlive=true").unwrap()).count(), 0);
-        let told: Vec<_> = notices(&parse("InitialCorruptCheck=true").unwrap()).collect();
+        let told: Vec<_> =
+            notices(&parse("InitialCorruptCheck=true,PriorityRequest=true").unwrap()).collect();
         assert_eq!(told.len(), 1);
-        assert!(
-            told[0].starts_with("feature gate InitialCorruptCheck=true changes nothing here: "),
-            "{told:?}"
-        );
+        assert!(told[0].starts_with("feature gate PriorityRequest=true changes nothing here: "), "{told:?}");
     }
 }

@@ -6,9 +6,10 @@
 //!
 //! Everything is decided before a socket or a file other than that of the configuration is touched. Where
 //! flags only matter to a member that begins, their verdict is kept until it is known whether this one does:
-//! [`Cluster::initial`].
+//! [`Bootstrap`].
 
 mod auth;
+mod bootstrap;
 mod browsers;
 mod clients;
 mod cluster;
@@ -18,6 +19,7 @@ mod file;
 mod flags;
 mod gates;
 mod logging;
+mod membership;
 mod remarks;
 mod slow;
 mod storage;
@@ -29,10 +31,13 @@ mod values;
 
 use std::time::Duration;
 
+use crate::cluster::ClusterOptions;
+
 pub use auth::{Auth, AuthTokens, JwtOptions};
+pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use browsers::{Browsers, Names};
 pub use clients::Clients;
-pub use cluster::{Cluster, InitialMember, Past};
+pub use cluster::Cluster;
 pub use compaction::AutoCompaction;
 pub use flags::{FlagError, Flags, Parsed, SHADOWED, help};
 pub use gates::Gate;
@@ -77,6 +82,8 @@ pub struct Config {
     pub clients: Clients,
     /// Who the members are.
     pub cluster: Cluster,
+    /// How they change, and check on each other.
+    pub membership: ClusterOptions,
     /// TLS of the listeners for clients.
     pub client_tls: Tls,
     /// TLS of the listeners for peers.
@@ -114,14 +121,14 @@ impl Config {
         }
         let clients = Clients::from_flags(flags, &mut notices)?;
         let auth = Auth::from_flags(flags, &mut notices)?;
-        let cluster = Cluster::from_flags(flags, &name)?;
+        let gates = gates::parse(flags.text("feature-gates")).expect("checked when it was read");
+        let cluster = Cluster::from_flags(flags, &gates)?;
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut notices)?;
         let auto_compaction = AutoCompaction::from_flags(flags)?;
         refuse_nonsense(flags)?;
         let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients.all_listeners())?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;
         let traces = traces::from_flags(flags, &mut notices)?;
-        let gates = gates::parse(flags.text("feature-gates")).expect("checked when it was read");
         gates::check(&gates)?;
         notices.extend(gates::notices(&gates));
         let reuse_port = flags.bool("socket-reuse-port");
@@ -130,6 +137,7 @@ impl Config {
             name,
             auth,
             clients,
+            membership: membership::from_flags(flags, &gates, cluster.election)?,
             cluster,
             client_tls,
             peer_tls,
@@ -147,7 +155,7 @@ impl Config {
     }
 }
 
-/// Values that mean nothing to etcd either, of flags without an effect here.
+/// Values that mean nothing to etcd either.
 fn refuse_nonsense(flags: &Flags) -> Result<(), ConfigError> {
     if flags.text("discovery-fallback") == "proxy" {
         return refuse("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"");
@@ -198,7 +206,10 @@ mod tests {
 
     /// What a new member's cluster begins with, or why it can't.
     fn initial(line: &str) -> Result<Vec<InitialMember>, ConfigError> {
-        config(line)?.cluster.initial(Past::New)
+        match config(line)?.cluster.bootstrap.source {
+            MemberSource::Listed(members) => Ok(members?.0),
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]
@@ -208,7 +219,7 @@ mod tests {
         assert_eq!(c.clients.listeners[0].address.to_string(), "127.0.0.1:2379");
         assert_eq!(c.cluster.listeners[0].address.to_string(), "127.0.0.1:2380");
         assert_eq!(c.storage.quota_bytes, 2_147_483_648);
-        assert_eq!(c.cluster.initial(Past::New).unwrap()[0].peer_urls, ["http://localhost:2380"]);
+        assert_eq!(initial("").unwrap()[0].peer_urls, ["http://localhost:2380"]);
         assert_eq!((c.cluster.heartbeat.as_millis(), c.cluster.election.as_millis()), (100, 1000));
         assert_eq!(
             (c.storage.auto_defragment, c.storage.scrub_interval, c.storage.disk_stall_warning),
@@ -233,16 +244,20 @@ mod tests {
 
     #[test]
     fn bootstrap_flags_do_not_matter_to_a_member_that_exists() {
-        for line in [
-            "--initial-cluster-state existing",
-            "--initial-cluster a=http://h:1",
-            "--name x --initial-cluster x=http://h:1,y=http://g:1",
-        ] {
-            assert!(initial(line).is_err(), "{line}");
-            let config = config(line).unwrap_or_else(|e| panic!("{line}: {e}"));
-            let known = config.cluster.initial(Past::Exists).unwrap();
-            assert_eq!((known.len(), &known[0].name), (1, &config.name), "{line}");
-        }
+        let line = "--initial-cluster nonsense";
+        assert!(config(line).is_ok() && initial(line).is_err());
+    }
+
+    #[test]
+    fn the_password_for_discovery_is_never_shown() {
+        let words =
+            ["--discovery-token=t", "--discovery-endpoints=127.0.0.1:1", "--discovery-user='u:planted'"];
+        let environment = [("ETCD_DISCOVERY_PASSWORD".to_owned(), "planted".to_owned())];
+        let Ok(Parsed::Run(flags)) = Flags::parse(words.map(str::to_owned), environment) else {
+            panic!("refused")
+        };
+        let Config { notices, remarks, .. } = Config::from_flags(&flags).unwrap();
+        assert!(!format!("{notices:?}{remarks:?}").contains("planted"));
     }
 
     #[test]
@@ -348,29 +363,8 @@ mod tests {
             ("--logger x", "unknown logger option \"x\""),
             ("--log-format x", "unknown log format: x, supported values json, console"),
             (
-                "--name b --initial-cluster a=http://h:1",
-                "couldn't find local name \"b\" in the initial cluster configuration",
-            ),
-            (
-                "--initial-cluster default=http://h:1",
-                "--initial-cluster has default=http://h:1 but missing from --initial-advertise-peer-urls=http://localhost:2380 (resolved urls: \"http://localhost:2380\" != \"http://h:1\")",
-            ),
-            (
-                "--name a --initial-cluster b=http://h:1,a=http://h:1 --initial-advertise-peer-urls http://h:1",
-                "initial cluster a=http://h:1,b=http://h:1 has duplicate url",
-            ),
-            (
-                "--name a --initial-cluster a=http://h:1,a=http://h:2 --initial-advertise-peer-urls http://h:1",
-                "--initial-cluster has a=http://h:2 but missing from --initial-advertise-peer-urls=http://h:1 (len([\"http://h:1\"]) != len([\"http://h:1\" \"http://h:2\"]))",
-            ),
-            (
                 "--initial-cluster default",
                 "error setting up initial cluster: URL scheme must be http, https, unix, or unixs: ",
-            ),
-            ("--name=", "couldn't find local name \"\" in the initial cluster configuration"),
-            (
-                "--initial-cluster=",
-                "couldn't find local name \"default\" in the initial cluster configuration",
             ),
             (
                 "--initial-advertise-peer-urls http://h",
@@ -419,13 +413,15 @@ mod tests {
                 "--max-request-bytes 1000 --wal-segment-bytes 4096",
                 "--wal-segment-bytes must be a multiple of 4096 from 262144 to 1073741824 (set to 4096)",
             ),
+            ("--discovery-token t", "both --discovery-token and --discovery-endpoints must be set"),
             (
-                "--initial-cluster-state existing",
-                "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs",
+                "--discovery-token t --discovery-endpoints ,",
+                "--discovery-endpoints must not contain empty endpoints",
             ),
+            ("--discovery-srv-resolver h", "--discovery-srv-resolver must be IP or IP:PORT (set to \"h\")"),
             (
-                "--initial-cluster-state existing --initial-cluster default=http://h:1,b=http://h:2",
-                "--initial-cluster-state existing is not supported yet: a member can't join others",
+                "--peer-cert-bind-member",
+                "--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file",
             ),
             (
                 "--feature-gates LeaseCheckpointPersist=true",
@@ -448,10 +444,6 @@ mod tests {
             (
                 "--listen-peer-urls https://127.0.0.1:1",
                 "cannot listen on TLS for 127.0.0.1:1: KeyFile and CertFile are not presented",
-            ),
-            (
-                "--listen-peer-urls unix:///s",
-                "--listen-peer-urls: unix sockets are not supported yet (unix:///s)",
             ),
             (
                 "--peer-cert-allowed-cn a,b --peer-cert-allowed-hostname c",

@@ -17,6 +17,8 @@ pub struct Tls {
     pub made: Option<SelfSigned>,
     /// A certificate was to be made, and one was given.
     pub ignores_auto: bool,
+    /// Certificate and key to show when dialing, in place of those of the listeners.
+    pub dials_with: Option<(PathBuf, PathBuf)>,
 }
 
 /// A certificate that the member signs itself.
@@ -73,7 +75,20 @@ impl Tls {
 
     /// For the listeners of peers.
     pub(super) fn of_peers(flags: &Flags, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
-        let tls = Tls::from_flags(flags, &PEER, data, urls)?;
+        let dials_with = match ["peer-client-cert-file", "peer-client-key-file"].map(|name| flags.text(name))
+        {
+            ["", ""] => None,
+            [certificate, key] if certificate.is_empty() || key.is_empty() => {
+                return refuse(format!(
+                    "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {certificate}]"
+                ));
+            }
+            [certificate, key] => Some((certificate.into(), key.into())),
+        };
+        let tls = Tls { dials_with, ..Tls::from_flags(flags, &PEER, data, urls)? };
+        if flags.bool("peer-cert-bind-member") && tls.settings.callers.is_none() {
+            return refuse("--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file");
+        }
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
             return refuse(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
@@ -114,7 +129,7 @@ impl Tls {
         if made.as_ref().is_some_and(|made| made.years == 0) {
             return refuse("selfSignedCertValidity is invalid,it should be greater than 0");
         }
-        Ok(Tls { settings, made, ignores_auto: auto && given })
+        Ok(Tls { settings, made, ignores_auto: auto && given, dials_with: None })
     }
 
     /// What etcd finds out when it begins to listen.

@@ -1,17 +1,18 @@
 //! The state machine on the driver's thread and the services on the loops, over what both have in common.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use api::etcdserverpb::ResponseHeader;
 use api::membershippb::Attributes;
-use front::loops::{Loops, Prepared};
+use front::loops::{Listener, Loops, Prepared};
 use replication::{Driver, Identity, Opening, StateMachine as _};
 use tracing::info;
 
-use super::quota;
+use super::peering::Links;
 use super::storage::{Opened, fail, name_both, since_epoch};
+use super::{quota, readiness};
 use crate::alarm::Alarms;
 use crate::apply::{FailStop, Machine, Parts};
 use crate::auth::Rights;
@@ -24,33 +25,51 @@ use crate::lease::{Clock, Lessor};
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
 use crate::metrics::Metrics;
+use crate::services::PeerPages;
 use crate::upkeep::{
     CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Upkeep, UpkeepParts, Watchdog,
     Watched, Writes,
 };
 use crate::watch::{Hub, WatchOptions};
 
-/// How long a member may take, once its log is read, to apply the rest and become the leader of itself.
-const START_LIMIT: Duration = Duration::from_secs(60);
-
-/// A member that is ready for clients and has none yet.
+/// A member that runs and listens to nobody yet. Its parts stand in the order in which they must end.
 pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
-    pub(super) loops: Prepared,
-    pub(super) errands: Errands,
-    pub(super) driver: Driver<Machine>,
-    pub(super) watchdog: Option<Watchdog>,
-    pub(super) data_dir: DataDir,
+    errands: Errands,
+    pub(super) links: Links,
+    driver: Driver<Machine>,
+    _watchdog: Option<Watchdog>,
+    data_dir: DataDir,
 }
 
-/// Replays the log, starts the driver and waits until the member leads itself.
+impl Assembled {
+    pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
+        let pages = PeerPages::new(Arc::clone(&self.member));
+        self.links.peers.serve(listeners, Arc::new(self.driver.peers().clone()), Arc::new(pages));
+    }
+
+    pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
+        readiness::wait(config, &self.member, &mut self.links, &self.data_dir.first_peers_file())
+    }
+
+    pub(super) fn stop(self) -> Result<()> {
+        drop(self.errands);
+        drop(self.links);
+        self.driver.stop()?;
+        Ok(())
+    }
+}
+
+/// Replays the log and starts the driver.
 pub(super) fn assemble(
     config: &Config,
     opened: Opened,
+    client: peers::Client,
     rights: Arc<Rights>,
     metrics: Arc<Metrics>,
-) -> Result<Assembled> {
-    let Opened { data_dir, io, replication, store, opening } = opened;
+) -> Result<(Assembled, Prepared)> {
+    let Opened { data_dir, io, replication, store, opening, first } = opened;
+    let links = Links::new(config, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
@@ -61,12 +80,15 @@ pub(super) fn assemble(
     let database_watch = upkeep.writes();
     let mut machine = common.machine(store, upkeep)?;
     let log = replay(opening, &mut machine).map_err(|error| name_both(error, &data_dir))?;
+    links.follow(&common.members);
+    links.removal.check()?;
     let watchdog = common.start_watchdog(config, log_watch.clone(), database_watch)?;
     // The driver writes to the log.
     data_dir.raise_format()?;
     verdict.keep();
-    let driver = replication::start_with(replication, log, machine, Box::new(replication::NoPeers))
-        .map_err(|error| name_both(error, &data_dir))?;
+    let driver =
+        replication::start_with(replication, log, machine, Box::new(links.guard(links.peers.clone())))
+            .map_err(|error| name_both(error, &data_dir))?;
     common.status.set(driver.status().clone()).expect("set once, here");
 
     let (member, loops) = common.into_member(config, &driver, log_watch);
@@ -74,10 +96,8 @@ pub(super) fn assemble(
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;
-    wait_until_ready(&member, &config.name)?;
     member.connect_metrics(&config.gates);
-    info!("published local member to cluster through raft");
-    Ok(Assembled { member, loops, errands, driver, watchdog, data_dir })
+    Ok((Assembled { member, errands, links, driver, _watchdog: watchdog, data_dir }, loops))
 }
 
 /// What the state machine shares with the services.
@@ -130,7 +150,7 @@ impl Common {
             identity,
             rights,
             lessor: Arc::new(Lessor::new(Arc::clone(&clock), config.cluster.election)),
-            members: Members::default(),
+            members: Members::new(config.membership.clone()),
             alarms: Alarms::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
@@ -267,20 +287,4 @@ fn replay(opening: Opening, machine: &mut Machine) -> Result<replication::Log, r
         "read the log and applied what it calls committed"
     );
     Ok(log)
-}
-
-/// Clients are let in when the member leads, has said who it is and knows the cluster's version.
-fn wait_until_ready(member: &Member, name: &str) -> Result<()> {
-    let begun = Instant::now();
-    loop {
-        let membership = member.members.get();
-        let published = membership.member(member.member_id).is_some_and(|known| known.name == name);
-        if member.status.leader() != 0 && published && membership.cluster_version.is_some() {
-            return Ok(());
-        }
-        if begun.elapsed() > START_LIMIT {
-            bail!("no leader after {START_LIMIT:?}");
-        }
-        std::thread::park_timeout(Duration::from_millis(1));
-    }
 }

@@ -1,7 +1,11 @@
-//! A member put together: storage, state machine and driver, then clients; and taken apart in the opposite order.
+//! A member put together: storage, state machine and driver, peers, then clients; and taken apart in the opposite order.
 
 mod assembly;
+mod bootstrap;
+mod peering;
 mod quota;
+mod readiness;
+mod removal;
 mod secrets;
 mod self_signed;
 mod sockets;
@@ -13,66 +17,65 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use front::loops::{LoopInbox, Loops, Options};
-use replication::Driver;
+use front::loops::{Loops, Options, Prepared};
 use spans::Exporter;
 use tracing::info;
 
-use crate::apply::Machine;
 use crate::auth::Rights;
-use crate::config::{Config, InitialMember, Past};
-use crate::data_dir::{self, DataDir};
-use crate::member::Errands;
+use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::Pulse;
-use crate::upkeep::{Defragments, Watchdog};
-use crate::version::ETCD_VERSION;
 
 use assembly::Assembled;
+pub use removal::{Removal, Removed};
 use secrets::Secrets;
-use sockets::{Sockets, Told};
+use sockets::{Audience, Sockets};
 
 /// A running member.
 pub struct Server {
     // In the order in which they must end.
     loops: Loops,
-    errands: Errands,
-    driver: Driver<Machine>,
-    watchdog: Option<Watchdog>,
+    assembled: Assembled,
     exporter: Option<Exporter>,
-    defragments: Arc<Defragments>,
     grace: Duration,
-    inbox: LoopInbox,
     client_addresses: Vec<SocketAddr>,
-    _data_dir: DataDir,
 }
 
 impl Server {
-    /// Opens the data directory, replays the log and serves.
+    /// Opens the data directory, replays the log, waits for a quorum and serves.
+    ///
+    /// # Errors
+    /// [`Removed`] among them.
     pub fn start(config: &Config) -> Result<Server> {
-        let initial = initial_members(config)?;
         // Sockets first: an address in use is found before anything is touched.
-        let sockets = Sockets::bind(config)?;
+        let mut sockets = Sockets::bind(config)?;
         let mut secrets = Secrets::open(config)?;
         let rights = Rights::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
-        let metrics = Metrics::new(config.clients.loops, ETCD_VERSION)
+        let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        let opened = storage::open(config, &initial, &metrics)?;
+        let client = peering::client(config)?;
+        let opened = storage::open(config, &client, &metrics)?;
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
-        let assembled = assembly::assemble(config, opened, Arc::new(rights), metrics)?;
-        Server::listen(config, sockets, &secrets, assembled)
+        let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
+        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
+        server.assembled.serve_peers(sockets.take(Audience::Peers, &secrets));
+        server.loops.listen(sockets.take(Audience::Metrics, &secrets));
+        server.assembled.wait_until_ready(config)?;
+        info!("ready to serve client requests");
+        server.loops.listen(sockets.take(Audience::Clients, &secrets));
+        Ok(server)
     }
 
-    fn listen(config: &Config, sockets: Sockets, secrets: &Secrets, assembled: Assembled) -> Result<Server> {
-        let Assembled { member, loops, errands, driver, watchdog, data_dir } = assembled;
-        let client_addresses = sockets.of_clients();
-        let (listeners, served) = sockets.into_listeners(secrets);
-        let (inbox, defragments, counters) =
-            (loops.inbox(), Arc::clone(&member.defragments), member.metrics.front());
-        let services = Arc::new(Router::new(member, config.clients.browsers.clone()));
+    fn run_loops(
+        config: &Config,
+        assembled: Assembled,
+        loops: Prepared,
+        client_addresses: Vec<SocketAddr>,
+    ) -> Result<Server> {
+        let services = Arc::new(Router::new(Arc::clone(&assembled.member), config.clients.browsers.clone()));
         let (tracer, exporter) = match &config.traces {
             Some(options) => {
                 let (tracer, exporter) = Exporter::start(options.clone()).context("no thread for traces")?;
@@ -82,22 +85,8 @@ impl Server {
             None => (None, None),
         };
         let options = Options { tracer, ..sockets::options(config) };
-        let loops = loops.start(options, listeners, services, counters)?;
-        info!("ready to serve client requests");
-        served.iter().for_each(Told::log);
-        let grace = Duration::from_secs(5) + 2 * config.cluster.election;
-        Ok(Server {
-            loops,
-            errands,
-            driver,
-            watchdog,
-            exporter,
-            defragments,
-            grace,
-            inbox,
-            client_addresses,
-            _data_dir: data_dir,
-        })
+        let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
+        Ok(Server { loops, assembled, exporter, grace: config.cluster.request_timeout(), client_addresses })
     }
 
     /// Where clients connect over the network, with the ports that were chosen.
@@ -107,30 +96,24 @@ impl Server {
 
     /// Tells whether the member still serves.
     pub fn pulse(&self) -> Pulse {
-        Pulse::new(self.inbox.clone())
+        Pulse::new(self.assembled.member.inbox.clone())
     }
 
-    /// Lets requests in progress end, then closes the log and the engine.
+    /// Tells when the cluster has removed it.
+    pub fn removal(&self) -> Removal {
+        self.assembled.links.removal.clone()
+    }
+
+    /// Hands over if it leads, lets requests in progress end, then closes the log and the engine.
     pub fn stop(self) -> Result<()> {
         info!("closing etcd server");
+        self.assembled.member.hand_over();
         // May take minutes, and nobody is to wait for it now.
-        self.defragments.close();
+        self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
-        drop(self.errands);
-        self.driver.stop()?;
-        drop(self.watchdog);
+        self.assembled.stop()?;
         drop(self.exporter);
         info!("closed etcd server");
         Ok(())
     }
-}
-
-/// Who the members are at bootstrap. A member that exists knows that from its log.
-fn initial_members(config: &Config) -> Result<Vec<InitialMember>> {
-    let storage = &config.storage;
-    let past = match data_dir::holds_log(&storage.data_dir, storage.wal_dir.as_deref()) {
-        true => Past::Exists,
-        false => Past::New,
-    };
-    Ok(config.cluster.initial(past)?)
 }

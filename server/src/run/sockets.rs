@@ -18,7 +18,7 @@ use crate::descriptors;
 use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MOST_STREAMS, unsent_bytes};
 use crate::memory;
 use crate::os_error::reason;
-use crate::services::{METRICS, PEER};
+use crate::services::METRICS;
 
 /// Connections that the kernel keeps until they are accepted.
 const BACKLOG: i32 = 4096;
@@ -35,14 +35,13 @@ struct Place {
     /// With the port that was chosen.
     address: Address,
     security: Security,
-    traffic: Traffic,
+    audience: Audience,
     serves: Serves,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Traffic {
-    /// In etcd's word for what they may speak.
-    Clients(&'static str),
+pub(super) enum Audience {
+    Clients,
     Metrics,
     Peers,
 }
@@ -50,16 +49,13 @@ enum Traffic {
 impl Sockets {
     pub(super) fn bind(config: &Config) -> Result<Sockets> {
         let clients = &config.clients;
-        let for_clients = match clients.http_listeners.as_slice() {
-            [] => (Traffic::Clients("grpc+http"), Serves::EVERYTHING),
-            _ => (Traffic::Clients("grpc"), Serves::GRPC),
-        };
+        let for_clients = if clients.http_listeners.is_empty() { Serves::EVERYTHING } else { Serves::GRPC };
         let mut places = Vec::new();
-        for (listeners, (traffic, serves)) in [
-            (&clients.listeners, for_clients),
-            (&clients.http_listeners, (Traffic::Clients("http"), Serves::HTTP)),
-            (&clients.metrics_listeners, (Traffic::Metrics, METRICS)),
-            (&config.cluster.listeners, (Traffic::Peers, PEER)),
+        for (listeners, audience, serves) in [
+            (&clients.listeners, Audience::Clients, for_clients),
+            (&clients.http_listeners, Audience::Clients, Serves::HTTP),
+            (&clients.metrics_listeners, Audience::Metrics, METRICS),
+            (&config.cluster.listeners, Audience::Peers, Serves::HTTP),
         ] {
             for Listener { address, security, .. } in listeners {
                 let socket = bind(address, config.reuse_port)?;
@@ -67,7 +63,7 @@ impl Sockets {
                     Bound::Tcp(socket) => Address::Tcp(socket.local_addr()?),
                     Bound::Unix(_) => address.clone(),
                 };
-                places.push(Place { socket, address, security: *security, traffic, serves });
+                places.push(Place { socket, address, security: *security, audience, serves });
             }
         }
         Ok(Sockets(places))
@@ -75,7 +71,7 @@ impl Sockets {
 
     /// Where clients connect over the network.
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
-        let of_clients = self.0.iter().filter(|place| matches!(place.traffic, Traffic::Clients(_)));
+        let of_clients = self.0.iter().filter(|place| place.audience == Audience::Clients);
         let address = |place: &Place| match place.address {
             Address::Tcp(address) => Some(address),
             Address::Unix(_) => None,
@@ -83,20 +79,21 @@ impl Sockets {
         of_clients.filter_map(address).collect()
     }
 
-    /// To be served; and what the log says of them once they are.
-    pub(super) fn into_listeners(self, secrets: &Secrets) -> (Vec<loops::Listener>, Vec<Told>) {
-        self.0.into_iter().map(|place| place.open(secrets)).unzip()
+    /// Those for some, which the log is told are served from now on.
+    pub(super) fn take(&mut self, audience: Audience, secrets: &Secrets) -> Vec<loops::Listener> {
+        let taken = self.0.extract_if(.., |place| place.audience == audience);
+        taken.inspect(Place::log).map(|place| place.open(secrets)).collect()
     }
 }
 
 impl Place {
-    fn open(self, secrets: &Secrets) -> (loops::Listener, Told) {
-        let Place { socket, address, security, traffic, serves } = self;
+    fn open(self, secrets: &Secrets) -> loops::Listener {
+        let Place { socket, security, audience, serves, .. } = self;
         let tls = || {
-            let tls = if traffic == Traffic::Peers { secrets.peers() } else { secrets.clients() };
+            let tls = if audience == Audience::Peers { secrets.peers() } else { secrets.clients() };
             Arc::clone(tls.expect("opened if a listener needs it"))
         };
-        let listener = loops::Listener {
+        loops::Listener {
             socket,
             serves,
             security: match security {
@@ -104,23 +101,18 @@ impl Place {
                 Security::Tls => loops::Security::Tls(tls()),
                 Security::Either => loops::Security::Either(tls()),
             },
-        };
-        (listener, Told { traffic, address, security })
+        }
     }
-}
 
-/// What is served where.
-pub(super) struct Told {
-    traffic: Traffic,
-    address: Address,
-    security: Security,
-}
-
-impl Told {
-    pub(super) fn log(&self) {
-        let Told { traffic, address, security } = self;
-        match traffic {
-            Traffic::Clients(traffic) => {
+    fn log(&self) {
+        let Place { audience, address, security, serves, .. } = self;
+        match audience {
+            Audience::Clients => {
+                let traffic = match (serves.grpc, serves.http) {
+                    (true, true) => "grpc+http",
+                    (true, false) => "grpc",
+                    (false, _) => "http",
+                };
                 if *security != Security::Tls {
                     warn!(traffic, %address, "serving client traffic insecurely; this is strongly discouraged!");
                 }
@@ -128,11 +120,11 @@ impl Told {
                     info!(traffic, %address, "serving client traffic securely");
                 }
             }
-            Traffic::Metrics => {
+            Audience::Metrics => {
                 let scheme = if *security == Security::Plain { "http" } else { "https" };
                 info!(address = format!("{scheme}://{address}"), "serving metrics");
             }
-            Traffic::Peers => info!(%address, "serving peer traffic"),
+            Audience::Peers => info!(%address, "serving peer traffic"),
         }
     }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
-use api::graven::MemberRecord;
-use replication::{Bootstrap, Identity, Opening};
+use replication::{Identity, Opening};
 use tracing::{error, info, warn};
 
-use crate::cluster;
-use crate::config::{Config, InitialMember};
-use crate::data_dir::DataDir;
+use super::bootstrap::{self, FirstPeers, Standing};
+use crate::config::{Config, MemberSource};
+use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
 use crate::logging;
 use crate::metrics::Metrics;
@@ -24,13 +23,14 @@ pub(super) struct Opened {
     pub(super) replication: replication::Config,
     pub(super) store: engine::Store,
     pub(super) opening: Opening,
+    pub(super) first: FirstPeers,
 }
 
-/// Takes the data directory, and makes a member of `initial` in one that is new.
-pub(super) fn open(config: &Config, initial: &[InitialMember], metrics: &Metrics) -> Result<Opened> {
-    let data_dir = DataDir::open(&config.storage.data_dir, config.storage.wal_dir.as_deref())?;
+/// Takes the data directory, and makes a member in one that is new.
+pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
+    let (data_dir, mut first) = take_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
-    let mut replication = replication_config(config, initial, &data_dir);
+    let mut replication = replication_config(config, &first, &data_dir);
     replication.wal.method = wal_method::choose(
         &config.storage.wal_method,
         data_dir.wal_dir(),
@@ -40,7 +40,14 @@ pub(super) fn open(config: &Config, initial: &[InitialMember], metrics: &Metrics
     );
     let (store, opening) = open_both(&replication, Arc::clone(&io), &data_dir, config.storage.lock_memory)?;
     let Identity { cluster_id, member_id } = opening.identity();
-    let opening = refuse_foreign_engine(&store, opening, &data_dir)?;
+    let opening = refuse_foreign_engine(&store, opening, first.standing, &data_dir)?;
+    first.adopt(opening.identity());
+    if first.standing != Standing::Unconfirmed && knows(&store, member_id)? {
+        FirstPeers::forget(&data_dir.first_peers_file())?;
+    }
+    if config.cluster.force_new {
+        warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
+    }
     if let Some(reason) = store.opened().fell_back {
         warn!(
             path = %data_dir.engine_file().display(),
@@ -56,7 +63,27 @@ pub(super) fn open(config: &Config, initial: &[InitialMember], metrics: &Metrics
         revision = store.revision(),
         "opened data directory"
     );
-    Ok(Opened { data_dir, io, replication, store, opening })
+    Ok(Opened { data_dir, io, replication, store, opening, first })
+}
+
+/// A member without a log finds its cluster before a directory is made, so that a refusal leaves nothing behind. One that
+/// is there is taken before: nobody is asked on behalf of a directory that is etcd's or in use.
+fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, FirstPeers)> {
+    let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
+    let take = || DataDir::open(path, wal_dir);
+    if data_dir::holds_log(path, wal_dir) {
+        if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
+            warn!("discovery token is ignored since cluster already initialized; valid logs are found");
+        }
+        let taken = take()?;
+        let first = FirstPeers::read(&taken.first_peers_file())?;
+        return Ok((taken, first.unwrap_or_else(|| bootstrap::alone(config))));
+    }
+    let taken = path.join("member").exists().then(take).transpose()?;
+    let first = bootstrap::begin(config, client)?;
+    let taken = taken.map_or_else(take, Ok)?;
+    first.keep(&taken.first_peers_file())?;
+    Ok((taken, first))
 }
 
 /// Opens the engine, and finds the log, or makes both. The log is made first: an engine file without a log is never a
@@ -140,11 +167,22 @@ pub(super) fn name_both(error: replication::Error, data_dir: &DataDir) -> anyhow
     }
 }
 
-/// Log and engine must be of one member: after the first applied entry the engine knows who that is.
-fn refuse_foreign_engine(store: &engine::Store, opening: Opening, data_dir: &DataDir) -> Result<Opening> {
+/// Whether the database lists the member, or has done so.
+fn knows(store: &engine::Store, member_id: u64) -> Result<bool> {
+    let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
+    Ok(has(engine::SystemBucket::Members)? || has(engine::SystemBucket::MembersRemoved)?)
+}
+
+/// Log and engine must be of one member: after the first applied entry the engine knows who that is, unless the member has
+/// joined and is still reading what happened before.
+fn refuse_foreign_engine(
+    store: &engine::Store,
+    opening: Opening,
+    standing: Standing,
+    data_dir: &DataDir,
+) -> Result<Opening> {
     let member_id = opening.identity().member_id;
-    let known = store.system_get(engine::SystemBucket::Members, &member_id.to_be_bytes())?;
-    if store.applied().index > 0 && known.is_none() {
+    if store.applied().index > 0 && standing != Standing::Joiner && !knows(store, member_id)? {
         // A log with a strange segment among its own is damaged, and is told so.
         opening.verify().map_err(|error| name_both(error, data_dir))?;
         bail!(
@@ -166,27 +204,12 @@ pub(super) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-fn replication_config(config: &Config, initial: &[InitialMember], data_dir: &DataDir) -> replication::Config {
+fn replication_config(config: &Config, first: &FirstPeers, data_dir: &DataDir) -> replication::Config {
     let (cluster, storage) = (&config.cluster, &config.storage);
-    let ids = |member: &InitialMember| cluster::member_id(&member.peer_urls, &cluster.initial_token, None);
-    let member_ids: Vec<u64> = initial.iter().map(ids).collect();
-    let own = initial.iter().position(|member| member.name == config.name);
-    let own = own.expect("the configuration was checked to name this member");
-    let members = initial.iter().zip(&member_ids).map(|(member, id)| {
-        let record = MemberRecord {
-            id: *id,
-            name: String::new(),
-            peer_urls: member.peer_urls.clone(),
-            client_urls: Vec::new(),
-            is_learner: false,
-        };
-        replication::InitialMember { id: *id, context: cluster::context_of(&record) }
-    });
-    let identity = Identity { cluster_id: cluster::cluster_id(&member_ids), member_id: member_ids[own] };
     let log_failed: replication::FailStop = Arc::new(|error| fail(error));
     let mut replicated = replication::Config::new(
-        identity,
-        Bootstrap::New(members.collect()),
+        first.identity,
+        first.bootstrap(),
         data_dir.wal_dir().to_owned(),
         since_epoch().as_nanos() as u64,
         log_failed,
@@ -194,6 +217,7 @@ fn replication_config(config: &Config, initial: &[InitialMember], data_dir: &Dat
     replicated.tick = cluster.heartbeat;
     replicated.election_ticks =
         (cluster.election.as_millis() / cluster.heartbeat.as_millis()).max(2) as usize;
+    replicated.advance_election = cluster.advance_first_election;
     replicated.limits.proposal_bytes = config.clients.max_request_bytes;
     replicated.limits.catch_up_entries = cluster.catch_up_entries;
     replicated.limits.batch_bytes = batch_bytes(storage.segment_bytes);

@@ -1,0 +1,63 @@
+//! The rules by which a member changes its cluster and checks on the others.
+
+use std::time::Duration;
+
+use super::flags::Flags;
+use super::gates::{Gate, is_on};
+use super::{ConfigError, refuse};
+use crate::cluster::ClusterOptions;
+use crate::version::ETCD_VERSION;
+
+/// The releases of etcd that a member can stand in for, and the version it reports for each. Clients such as Kubernetes
+/// turn features off for early patches.
+const RELEASES: [(&str, &str); 3] = [("3.5", "3.5.36"), ("3.6", "3.6.17"), ("3.7", ETCD_VERSION)];
+
+pub(super) fn from_flags(
+    flags: &Flags,
+    gates: &[Gate],
+    election: Duration,
+) -> Result<ClusterOptions, ConfigError> {
+    Ok(ClusterOptions {
+        strict_reconfig_check: flags.bool("strict-reconfig-check"),
+        max_learners: usize::try_from(flags.int("max-learners")).unwrap_or(0),
+        auto_promote: flags.bool("learner-auto-promote"),
+        version: reported_version(flags.text("reported-version"))?,
+        election,
+        downgrade_check: flags.duration("downgrade-check-time"),
+        corrupt_check: flags.duration("corrupt-check-time"),
+        compact_hash_check: match is_on(gates, "CompactHashCheck") {
+            true => flags.duration("compact-hash-check-time"),
+            false => Duration::ZERO,
+        },
+        lease_checkpoint_gate: is_on(gates, "LeaseCheckpoint"),
+    })
+}
+
+fn reported_version(text: &str) -> Result<String, ConfigError> {
+    let version = RELEASES.iter().find_map(|(release, full)| match text.strip_prefix(release)? {
+        "" => Some((*full).to_owned()),
+        patch => Some(format!("{release}.{}", patch.strip_prefix('.')?.parse::<u16>().ok()?)),
+    });
+    match version {
+        Some(version) => Ok(version),
+        None => refuse(format!(
+            "--reported-version must be 3.5, 3.6 or 3.7, with or without a patch (set to {text:?})"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_one_of_three_releases() {
+        assert_eq!(
+            ["3.5", "3.6.2", "3.7"].map(|text| reported_version(text).unwrap()),
+            ["3.5.36", "3.6.2", "3.7.1"]
+        );
+        for bad in ["", "3", "3.4", "3.8.0", "3.55", "3.6.", "3.6.x", "3.6.1.1"] {
+            assert!(reported_version(bad).is_err(), "{bad}");
+        }
+    }
+}

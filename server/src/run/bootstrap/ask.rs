@@ -1,0 +1,79 @@
+//! Questions to the peers of a member that is not one of them yet.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use api::graven::MemberRecord;
+use peers::{Answer, Client, Request};
+
+/// How long the others are waited for once one has answered.
+const STRAGGLERS: Duration = Duration::from_secs(1);
+
+/// What came back from one URL.
+pub(super) struct Reply<T> {
+    pub(super) url: String,
+    pub(super) answer: Result<T, String>,
+}
+
+/// A cluster as one of its members knows it.
+pub(super) struct Listing {
+    pub(super) cluster_id: u64,
+    pub(super) members: Vec<MemberRecord>,
+}
+
+impl Listing {
+    pub(super) fn member(&self, id: u64) -> Option<&MemberRecord> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub(super) fn has_seen_running(&self, id: u64) -> bool {
+        self.member(id).is_some_and(|member| !member.client_urls.is_empty())
+    }
+}
+
+pub(super) fn listings(client: &Client, urls: &[String], limit: Duration) -> Vec<Reply<Listing>> {
+    all(client, urls, "/members", limit, |answer| {
+        let members = members_in(&serde_json::from_slice(&answer.body).ok()?)?;
+        Some(Listing { cluster_id: answer.cluster_id()?, members })
+    })
+}
+
+/// A list in etcd's JSON, unless it is empty.
+pub(super) fn members_in(list: &serde_json::Value) -> Option<Vec<MemberRecord>> {
+    let member = |one: &serde_json::Value| {
+        snapshot::member_in(one.to_string().as_bytes()).filter(|member| one.is_object() && member.id != 0)
+    };
+    list.as_array().filter(|list| !list.is_empty())?.iter().map(member).collect()
+}
+
+/// Asks all at once, so that one that is down holds up nobody.
+pub(super) fn all<T>(
+    client: &Client,
+    urls: &[String],
+    path: &'static str,
+    limit: Duration,
+    read: impl Fn(&Answer) -> Option<T>,
+) -> Vec<Reply<T>> {
+    let (sender, answers) = mpsc::channel();
+    for url in urls {
+        let (asking, sender, url) = (client.clone(), sender.clone(), url.clone());
+        client.spawn(async move {
+            let answer = asking.ask(&url, Request::get(path), limit).await;
+            // It may come too late for anybody to listen.
+            let _ = sender.send((url, answer));
+        });
+    }
+    drop(sender);
+    let (mut replies, mut patience) = (Vec::new(), Duration::MAX);
+    while let Ok((url, answer)) = answers.recv_timeout(patience) {
+        let answer = answer.map_err(|error| error.to_string()).and_then(|answer| match answer.status {
+            200 => read(&answer).ok_or_else(|| format!("the answer to GET {path} is not that of a member")),
+            status => Err(format!("GET {path} was answered with status {status}")),
+        });
+        if answer.is_ok() {
+            patience = STRAGGLERS;
+        }
+        replies.push(Reply { url, answer });
+    }
+    replies
+}

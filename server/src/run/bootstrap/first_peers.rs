@@ -1,0 +1,125 @@
+//! What a member knows of its cluster before its database does.
+//!
+//! It is kept in `member/first-peers` from before the log is made until a start finds the member in its database. So a
+//! member that stops at any moment in between comes back as what it was, whatever its flags say then, and never as a
+//! cluster of its own. A member that begins alone has no such file.
+
+use std::path::Path;
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use api::graven::MemberRecord;
+use replication::{Bootstrap, Identity, InitialMember};
+use serde::{Deserialize, Serialize};
+
+use super::ask::members_in;
+use crate::cluster::context_of;
+use crate::run::whole_file::write_whole;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::run) struct FirstPeers {
+    pub(in crate::run) identity: Identity,
+    pub(in crate::run) standing: Standing,
+    /// This one among them. Those of a new cluster ascend by id: all founders must write the same log.
+    pub(in crate::run) members: Vec<MemberRecord>,
+}
+
+/// How a member came to its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(in crate::run) enum Standing {
+    /// A founder of which too few others have said that it has never run.
+    Unconfirmed,
+    Founder,
+    Joiner,
+}
+
+/// The file, in JSON.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    cluster_id: u64,
+    member_id: u64,
+    standing: Standing,
+    members: serde_json::Value,
+}
+
+impl FirstPeers {
+    pub(in crate::run) fn read(path: &Path) -> Result<Option<FirstPeers>> {
+        let bytes = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        let damaged = || format!("{} is damaged", path.display());
+        let Stored { cluster_id, member_id, standing, members } =
+            serde_json::from_slice(&bytes).with_context(damaged)?;
+        let members = members_in(&members).context("it lists no members").with_context(damaged)?;
+        Ok(Some(FirstPeers { identity: Identity { cluster_id, member_id }, standing, members }))
+    }
+
+    pub(in crate::run) fn keep(&self, path: &Path) -> Result<()> {
+        if self.members.len() == 1 {
+            return FirstPeers::forget(path);
+        }
+        let Identity { cluster_id, member_id } = self.identity;
+        let members = self.members.iter().map(|member| serde_json::from_slice(&context_of(member)));
+        let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
+        let text =
+            serde_json::to_string(&Stored { cluster_id, member_id, standing: self.standing, members })?;
+        write_whole(path, 0o600, &text).with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    pub(in crate::run) fn forget(path: &Path) -> Result<()> {
+        match fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", path.display())),
+        }
+    }
+
+    /// The log says who a member is. If that is somebody else than the flags make of it, they say nothing of its peers either.
+    pub(in crate::run) fn adopt(&mut self, identity: Identity) {
+        if identity != self.identity {
+            self.identity = identity;
+            self.members.clear();
+        }
+    }
+
+    /// What an empty log begins with.
+    pub(in crate::run) fn bootstrap(&self) -> Bootstrap {
+        let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
+        match self.standing {
+            Standing::Joiner => Bootstrap::Join,
+            Standing::Founder | Standing::Unconfirmed => {
+                Bootstrap::New(self.members.iter().map(initial).collect())
+            }
+        }
+    }
+
+    pub(super) fn urls_of_others(&self) -> Vec<String> {
+        let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
+        others.flat_map(|member| member.peer_urls.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_is_read_back_whole_or_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("first-peers");
+        assert_eq!(FirstPeers::read(&path).unwrap(), None);
+        let member =
+            |id| MemberRecord { id, peer_urls: vec![format!("unix://{id}")], ..MemberRecord::default() };
+        let identity = Identity { cluster_id: 7, member_id: u64::MAX };
+        let first =
+            FirstPeers { identity, standing: Standing::Joiner, members: vec![member(1), member(u64::MAX)] };
+        first.keep(&path).unwrap();
+        assert_eq!(FirstPeers::read(&path).unwrap(), Some(first));
+        let whole = fs::read(&path).unwrap();
+        for length in 0..whole.len() {
+            fs::write(&path, &whole[..length]).unwrap();
+            assert!(FirstPeers::read(&path).unwrap_err().to_string().ends_with("first-peers is damaged"));
+        }
+    }
+}

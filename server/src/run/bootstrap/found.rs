@@ -1,0 +1,118 @@
+//! `--initial-cluster-state new`: every member computes the same ids from the same list.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use api::graven::MemberRecord;
+use replication::Identity;
+use tracing::warn;
+
+use super::{FirstPeers, RESOLVE_LIMIT, Standing, ask, has_run_before, own, refuse_duplicate_urls};
+use crate::cluster::{cluster_id, member_id};
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+
+/// Founders that start together listen already, and answer only when they have stopped asking.
+const FIRST_LOOK: Duration = Duration::from_secs(1);
+
+pub(super) fn found(
+    config: &Config,
+    mut listed: InitialCluster,
+    client: &peers::Client,
+) -> Result<FirstPeers> {
+    let bootstrap = &config.cluster.bootstrap;
+    let own = own(&listed, &config.name)?;
+    refuse_other_urls(own, &config.cluster.peer_urls)?;
+    refuse_duplicate_urls(&listed)?;
+    let id = member_id(&own.peer_urls, &bootstrap.token, None);
+    if let MemberSource::Service(service) = &bootstrap.source {
+        listed = meet(service, id, &listed)?;
+    }
+    let mut first = founders(&listed, id, &bootstrap.token);
+    ensure!(
+        first.members.iter().any(|member| member.id == id),
+        "discovery cluster {listed} has another member called {:?}: each needs a --name of its own",
+        config.name
+    );
+    if !confirm(&first, client, FIRST_LOOK)? {
+        first.standing = Standing::Unconfirmed;
+    }
+    Ok(first)
+}
+
+/// A cluster of this member and no other.
+pub(in crate::run) fn alone(config: &Config) -> FirstPeers {
+    let (urls, token) = (&config.cluster.peer_urls, &config.cluster.bootstrap.token);
+    founders(&InitialCluster::of_one(&config.name, urls), member_id(urls, token, None), token)
+}
+
+/// Whether this founder and those that say it has never run are a majority. An error if one knows better.
+pub(in crate::run) fn confirm(first: &FirstPeers, client: &peers::Client, limit: Duration) -> Result<bool> {
+    let Identity { cluster_id, member_id } = first.identity;
+    let mut witnesses = Vec::new();
+    for reply in ask::listings(client, &first.urls_of_others(), limit) {
+        let Ok(listing) = reply.answer else { continue };
+        if listing.has_seen_running(member_id) {
+            return Err(has_run_before(member_id));
+        }
+        if listing.cluster_id == cluster_id && listing.member(member_id).is_some() {
+            witnesses.push(reply.url);
+        }
+    }
+    let is_witness = |member: &&MemberRecord| member.peer_urls.iter().any(|url| witnesses.contains(url));
+    Ok(first.members.iter().filter(is_witness).count() >= first.members.len() / 2)
+}
+
+fn founders(listed: &InitialCluster, own_id: u64, token: &str) -> FirstPeers {
+    let record = |InitialMember { name, peer_urls }| MemberRecord {
+        id: member_id(&peer_urls, token, None),
+        name,
+        peer_urls,
+        ..MemberRecord::default()
+    };
+    let mut members: Vec<_> = listed.0.iter().cloned().map(record).collect();
+    members.sort_by_key(|member| member.id);
+    let ids: Vec<_> = members.iter().map(|member| member.id).collect();
+    let identity = Identity { cluster_id: cluster_id(&ids), member_id: own_id };
+    FirstPeers { identity, standing: Standing::Founder, members }
+}
+
+fn meet(service: &discovery::Service, id: u64, own: &InitialCluster) -> Result<InitialCluster> {
+    let failed = |why: &dyn std::fmt::Display| anyhow!("failed to join discovery cluster ({why})");
+    let found = discovery::register(service, id, &own.to_string()).map_err(|error| {
+        if error == discovery::Error::Full {
+            warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+        }
+        failed(&error)
+    })?;
+    let listed = InitialCluster::parse(&found).map_err(|_| failed(&"discovery: invalid peer URL"))?;
+    ensure!(!listed.has_duplicate_url(), "discovery cluster {listed} has duplicate url");
+    Ok(listed)
+}
+
+/// What the cluster is told about this member must be what this member says of itself.
+fn refuse_other_urls(listed: &InitialMember, advertised: &[String]) -> Result<()> {
+    let Err(why) = discovery::compare_urls(advertised, &listed.peer_urls, Instant::now() + RESOLVE_LIMIT)
+    else {
+        return Ok(());
+    };
+    let only_in = |urls: &[String], others: &[String]| -> Vec<String> {
+        urls.iter().filter(|url| !others.contains(url)).cloned().collect()
+    };
+    let named = |urls: &[String]| InitialCluster::of_one(&listed.name, urls);
+    let (unannounced, unlisted) =
+        (only_in(&listed.peer_urls, advertised), only_in(advertised, &listed.peer_urls));
+    let (advertised, own) = (advertised.join(","), named(&listed.peer_urls));
+    if !unannounced.is_empty() {
+        let missing = named(&unannounced);
+        bail!(
+            "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} ({why})"
+        );
+    }
+    if !unlisted.is_empty() {
+        bail!(
+            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={own}",
+            unlisted.join(",")
+        );
+    }
+    bail!("failed to resolve {advertised} to match --initial-cluster={own} ({why})")
+}

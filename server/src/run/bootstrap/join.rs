@@ -1,0 +1,158 @@
+//! `--initial-cluster-state existing`: the cluster has been told of this member, and has given it an id.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use api::graven::MemberRecord;
+use replication::Identity;
+use tracing::warn;
+
+use super::ask::{self, Listing, Reply};
+use super::{FirstPeers, RESOLVE_LIMIT, Standing, has_run_before, own, refuse_duplicate_urls};
+use crate::cluster::Version;
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+
+/// For the list of members.
+const LIST_LIMIT: Duration = Duration::from_secs(10);
+
+pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Client) -> Result<FirstPeers> {
+    own(&listed, &config.name)?;
+    refuse_duplicate_urls(&listed)?;
+    if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
+        bail!("discovery URL should not be set when joining existing initial cluster");
+    }
+    let others = listed.0.iter().filter(|member| member.name != config.name);
+    let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    let listings = answered(ask::listings(client, &urls, LIST_LIMIT), "failed to get cluster response");
+    let first = place_in(&listings, &listed, &config.name)?;
+    ensure!(is_compatible(config, client, &urls), "incompatible with current running cluster");
+    let learners = first.members.iter().filter(|member| member.is_learner).count();
+    ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
+    Ok(first)
+}
+
+fn answered<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
+    let logged =
+        |Reply { url, answer }| answer.map_err(|error| warn!(address = url, error, "{failure}")).ok();
+    replies.into_iter().filter_map(logged).collect()
+}
+
+/// A peer that lags does not list this member yet, or still lists the one it replaces: any other one will do.
+fn place_in(listings: &[Listing], listed: &InitialCluster, name: &str) -> Result<FirstPeers> {
+    let mut refusal = anyhow!(
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
+    );
+    let mut wiped = None;
+    let deadline = Instant::now() + RESOLVE_LIMIT;
+    for listing in listings {
+        match own_id(listing, listed, name, deadline) {
+            Ok(id) if listings.iter().any(|any| any.has_seen_running(id)) => wiped = Some(id),
+            Ok(member_id) => {
+                let identity = Identity { cluster_id: listing.cluster_id, member_id };
+                return Ok(FirstPeers {
+                    identity,
+                    standing: Standing::Joiner,
+                    members: listing.members.clone(),
+                });
+            }
+            Err(why) => refusal = why.context(format!("error validating peerURLs {}", describe(listing))),
+        }
+    }
+    Err(wiped.map_or(refusal, has_run_before))
+}
+
+fn own_id(listing: &Listing, listed: &InitialCluster, name: &str, deadline: Instant) -> Result<u64> {
+    ensure!(listing.members.len() == listed.0.len(), "member count is unequal");
+    let mut own = None;
+    for member in &listing.members {
+        if counterpart(member, listed, deadline)?.name == name {
+            own = Some(member.id);
+        }
+    }
+    own.with_context(|| format!("no member has the peer URLs of {name:?}"))
+}
+
+/// Names are looked up only where no text is equal.
+fn counterpart<'a>(
+    member: &MemberRecord,
+    listed: &'a InitialCluster,
+    deadline: Instant,
+) -> Result<&'a InitialMember> {
+    let mut urls = member.peer_urls.clone();
+    urls.sort();
+    let mut last = String::new();
+    for one in listed.0.iter().filter(|one| one.peer_urls == urls).chain(&listed.0) {
+        match discovery::compare_urls(&urls, &one.peer_urls, deadline) {
+            Ok(()) => return Ok(one),
+            Err(why) => last = why.to_string(),
+        }
+    }
+    let (id, urls) = (member.id, urls.join(" "));
+    bail!("PeerURLs: no match found for existing member ({id:x}, [{urls}]), last resolver error ({last})")
+}
+
+/// As etcd prints a cluster.
+fn describe(listing: &Listing) -> String {
+    let member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }: &MemberRecord| {
+        let (peer_urls, client_urls) = (peer_urls.join(" "), client_urls.join(" "));
+        format!(
+            "&{{ID:{id:x} RaftAttributes:{{PeerURLs:[{peer_urls}] IsLearner:{is_learner}}} \
+             Attributes:{{Name:{name} ClientURLs:[{client_urls}]}}}}"
+        )
+    };
+    let members: Vec<_> = listing.members.iter().map(member).collect();
+    format!("{{ClusterID:{:x} Members:[{}] RemovedMemberIDs:[]}}", listing.cluster_id, members.join(" "))
+}
+
+/// The cluster's version must be decided, and no newer than the one that this member reports. During a downgrade the leader
+/// lowers it before any member is replaced.
+fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bool {
+    let replies = ask::all(client, urls, "/version", config.cluster.request_timeout(), |answer| {
+        Version::parse(
+            serde_json::from_slice::<serde_json::Value>(&answer.body).ok()?["etcdcluster"].as_str()?,
+        )
+    });
+    let Some(newest) = answered(replies, "failed to get version").into_iter().max() else { return false };
+    let fits = newest >= Version::PROVISIONAL && Some(newest) <= Version::parse(&config.membership.version);
+    if !fits {
+        warn!(
+            remote_member_cluster_version = %newest,
+            reported_version = config.membership.version,
+            "cluster version of remote member is not compatible"
+        );
+    }
+    fits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members by id, socket and whether they have run.
+    fn listing(members: &[(u64, &str, bool)]) -> Listing {
+        let member = |&(id, socket, has_run): &(u64, &str, bool)| MemberRecord {
+            id,
+            peer_urls: vec![format!("unix://{socket}")],
+            client_urls: has_run.then(|| "unix://clients".to_owned()).into_iter().collect(),
+            ..MemberRecord::default()
+        };
+        Listing { cluster_id: 9, members: members.iter().map(member).collect() }
+    }
+
+    fn id_by(listings: &[Listing]) -> Result<u64, String> {
+        let listed = InitialCluster::parse("a=unix://a,b=unix://b").unwrap();
+        place_in(listings, &listed, "b")
+            .map(|first| first.identity.member_id)
+            .map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn peers_that_lag_neither_keep_a_new_member_out_nor_let_a_wiped_one_in() {
+        let with = |id, has_run| listing(&[(1, "a", true), (id, "b", has_run)]);
+        assert_eq!(id_by(&[listing(&[(1, "a", true)]), with(2, true), with(3, false)]), Ok(3));
+        assert_eq!(
+            id_by(&[with(2, false), with(2, true)]).unwrap_err(),
+            "member 2 has already been bootstrapped"
+        );
+    }
+}

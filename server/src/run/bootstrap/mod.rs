@@ -1,0 +1,67 @@
+//! How a member without a log learns who it is, and who the others are.
+//!
+//! ```text
+//!  --initial-cluster ─┐             ┌─ new:      ids follow from URLs and token (found.rs) ─┐
+//!  SRV records ───────┼─> names and ┤                                                       ├─> FirstPeers
+//!  discovery service ─┘   URLs      └─ existing: ids are the cluster's (join.rs) ───────────┘
+//! ```
+//!
+//! A member whose disk was wiped looks like one that has never run, but has forgotten its votes and what it acknowledged.
+//! The others know the difference: a member that has run has published client URLs. One that joins always reads their
+//! list. A founder may find nobody up, so it starts, but says nothing to raft's peers until enough of them for a majority
+//! have answered that it is new ([`confirm`]).
+
+mod ask;
+mod first_peers;
+mod found;
+mod join;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use discovery::Resolver;
+
+pub(super) use first_peers::{FirstPeers, Standing};
+pub(super) use found::{alone, confirm};
+
+use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+
+/// How long names in URLs may take to appear in the DNS.
+const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Asks whoever the flags name. Nothing is written.
+pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<FirstPeers> {
+    let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
+    let listed = match &config.cluster.bootstrap.source {
+        MemberSource::Listed(listed) => listed.clone()?,
+        MemberSource::Service(_) => InitialCluster::of_one(name, peer_urls),
+        MemberSource::Dns { domain, cluster, name_server } => {
+            let resolver =
+                name_server.map_or_else(Resolver::of_system, |server| Resolver::at(server, Vec::new()));
+            let found = discovery::members_in_dns(&resolver, domain, cluster, name, peer_urls);
+            InitialCluster::parse(&found.context("error setting up initial cluster")?)?
+        }
+    };
+    match config.cluster.bootstrap.joins {
+        true => join::join(config, listed, client),
+        false => found::found(config, listed, client),
+    }
+}
+
+fn own<'a>(listed: &'a InitialCluster, name: &str) -> Result<&'a InitialMember> {
+    let own = listed.0.iter().find(|member| member.name == name);
+    own.with_context(|| format!("couldn't find local name {name:?} in the initial cluster configuration"))
+}
+
+fn refuse_duplicate_urls(listed: &InitialCluster) -> Result<()> {
+    ensure!(!listed.has_duplicate_url(), "initial cluster {listed} has duplicate url");
+    Ok(())
+}
+
+fn has_run_before(member_id: u64) -> anyhow::Error {
+    tracing::warn!(
+        "this member has run before and has lost its data: remove it from the cluster, add it again, and start it on an \
+         empty directory with --initial-cluster-state existing"
+    );
+    anyhow!("member {member_id:x} has already been bootstrapped")
+}

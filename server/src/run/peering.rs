@@ -1,0 +1,137 @@
+//! The member's connections to the others: how they are dialed, who they are, and from when on raft may speak to them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use peers::{Client, Dialing, Peers};
+use replication::{Message, Snapshot, Transport};
+
+use super::bootstrap::{self, FirstPeers, Standing};
+use super::removal::Removal;
+use crate::cluster::{Members, Membership};
+use crate::config::{Config, MemberSource};
+use crate::descriptors;
+use crate::metrics::Metrics;
+
+/// For a peer to say whether this founder has run before.
+const WITNESS_LIMIT: Duration = Duration::from_secs(5);
+
+pub(super) fn client(config: &Config) -> Result<Client> {
+    let (tls, settings) = (&config.peer_tls, &config.peer_tls.settings);
+    // Members that make their own certificates neither ask for one nor can check one.
+    let verify = tls.made.is_none();
+    let listens_with =
+        (verify && !tls.is_empty()).then(|| (settings.certificate.clone(), settings.key.clone()));
+    let authorities = settings.callers.as_ref().and_then(|callers| callers.authorities.clone());
+    // Forged records could name any host that a public authority vouches for.
+    let server_name = match &config.cluster.bootstrap.source {
+        MemberSource::Dns { domain, .. } if authorities.is_none() => Some(domain.clone()),
+        _ => None,
+    };
+    let dialing = Dialing {
+        identity: tls.dials_with.clone().or(listens_with),
+        authorities,
+        verify,
+        server_name,
+        suites: settings.suites.clone(),
+        versions: settings.versions,
+        local_address: config.cluster.local_address,
+        timeout: Duration::from_secs(1) + config.cluster.election,
+    };
+    Client::start(dialing).context("cannot prepare connections to peers")
+}
+
+/// The transport, which stops when this is dropped.
+pub(super) struct Links {
+    pub(super) peers: Peers,
+    pub(super) removal: Removal,
+    first: FirstPeers,
+    may_speak: Arc<AtomicBool>,
+}
+
+impl Links {
+    pub(super) fn new(config: &Config, first: FirstPeers, client: Client, metrics: &Metrics) -> Links {
+        let cluster = &config.cluster;
+        let options = peers::Options {
+            member_id: first.identity.member_id,
+            cluster_id: first.identity.cluster_id,
+            peer_urls: cluster.peer_urls.clone(),
+            version: config.membership.version.clone(),
+            read_timeout: cluster.read_timeout,
+            write_timeout: cluster.write_timeout,
+            max_request_bytes: config.clients.max_request_bytes,
+            max_connections: descriptors::for_connections(),
+            bind_ids: cluster.bind_ids,
+        };
+        let peers = Peers::new(client, options, crate::transfer::meters(metrics));
+        let removal = Removal::default();
+        let told = removal.clone();
+        peers.on_removed(move || told.announce());
+        let may_speak = Arc::new(AtomicBool::new(first.standing != Standing::Unconfirmed));
+        Links { peers, removal, first, may_speak }
+    }
+
+    /// Keeps the transport told of who the members are.
+    pub(super) fn follow(&self, members: &Members) {
+        let (peers, removal, first) = (self.peers.clone(), self.removal.clone(), self.first.clone());
+        let own = first.identity.member_id;
+        members.on_change(move |membership: &Membership| {
+            if membership.removed.contains(&own) {
+                return removal.announce();
+            }
+            // Until a member that joins finds itself in the log, it reads history: those addresses may be long gone.
+            let current = if membership.member(own).is_some() { &membership.members } else { &first.members };
+            let urls = current.iter().map(|member| (member.id, member.peer_urls.clone()));
+            peers.set_members(urls.collect(), &membership.removed);
+        });
+    }
+
+    /// `transport`, silent until this member is [confirmed](Links::confirm).
+    pub(super) fn guard<T>(&self, transport: T) -> Guarded<T> {
+        Guarded { transport, may_speak: Arc::clone(&self.may_speak) }
+    }
+
+    /// Whether raft may speak. If not yet, the peers are asked once more, and their word is kept in `file`.
+    pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
+        if self.first.standing == Standing::Unconfirmed
+            && bootstrap::confirm(&self.first, self.peers.client(), WITNESS_LIMIT)?
+        {
+            // On disk first: as soon as it has spoken, the peers say that it has run.
+            self.first.standing = Standing::Founder;
+            self.first.keep(file)?;
+            self.may_speak.store(true, Ordering::Release);
+        }
+        Ok(self.first.standing != Standing::Unconfirmed)
+    }
+}
+
+impl Drop for Links {
+    fn drop(&mut self) {
+        self.peers.stop();
+    }
+}
+
+/// Loses all votes and acknowledgments of a member that might have been wiped.
+pub(super) struct Guarded<T> {
+    transport: T,
+    may_speak: Arc<AtomicBool>,
+}
+
+impl<V, T: Transport<V>> Transport<V> for Guarded<T> {
+    fn send(&mut self, messages: Vec<Message>) {
+        if self.may_speak.load(Ordering::Acquire) {
+            self.transport.send(messages);
+        }
+    }
+
+    fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>) {
+        self.transport.send_snapshot(to, term, snapshot);
+    }
+
+    fn members(&mut self, ids: &[u64]) {
+        self.transport.members(ids);
+    }
+}

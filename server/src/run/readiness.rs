@@ -1,0 +1,75 @@
+//! The time between a member's start and its first client. Without a quorum it lasts for ever, as in etcd: peers, metrics
+//! and probes are served, clients wait in the kernel's queue, and a signal ends the process at once.
+
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use replication::ReadGate;
+use tracing::{info, warn};
+
+use super::peering::Links;
+use crate::config::Config;
+use crate::member::Member;
+
+/// How long a member without peers may take, once its log is read, to apply the rest and become the leader of itself.
+const ALONE_LIMIT: Duration = Duration::from_secs(60);
+
+/// Between two looks: a tenth of the time waited so far, within these.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+
+/// Waits until the cluster knows this member, and the member has all that was committed before.
+pub(super) fn wait(config: &Config, member: &Member, links: &mut Links, first_peers: &Path) -> Result<()> {
+    let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
+    let mut warned = begun;
+    loop {
+        links.removal.check()?;
+        let lack = match links.confirm(first_peers)? {
+            true => lack(config, member),
+            false => Some("no answer from a majority of the initial cluster"),
+        };
+        let Some(lack) = lack else { break };
+        ensure!(!is_alone(member) || begun.elapsed() < ALONE_LIMIT, "{lack} after {ALONE_LIMIT:?}");
+        if warned.elapsed() > patience {
+            warn!(error = lack, "failed to publish local member to cluster through raft");
+            warned = Instant::now();
+        }
+        std::thread::sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
+    }
+    info!("published local member to cluster through raft");
+    Ok(())
+}
+
+fn lack(config: &Config, member: &Member) -> Option<&'static str> {
+    let membership = member.members.get();
+    let is_published = membership.member(member.member_id).is_some_and(|known| {
+        // A sole member whose disk is full can't publish new URLs, and needs a client to delete something.
+        let has_urls = known.client_urls == config.clients.advertise_urls
+            || is_alone(member) && !known.client_urls.is_empty();
+        known.name == config.name && has_urls
+    });
+    if member.status.leader() == 0 {
+        Some("no leader")
+    } else if !is_published {
+        Some("no entry with this member's name and client URLs")
+    } else if membership.cluster_version.is_none() {
+        Some("no cluster version")
+    } else if !is_alone(member) && !has_caught_up(member, config.cluster.request_timeout()) {
+        Some("not caught up with the leader")
+    } else {
+        None
+    }
+}
+
+fn is_alone(member: &Member) -> bool {
+    matches!(member.members.get().members.as_slice(), [only] if only.id == member.member_id)
+}
+
+fn has_caught_up(member: &Member, patience: Duration) -> bool {
+    let ReadGate::Wait(waiter) = member.reads.read_index() else { return true };
+    let (sender, outcome) = mpsc::channel();
+    waiter.then(move |read| _ = sender.send(read.is_ok()));
+    outcome.recv_timeout(patience) == Ok(true)
+}
