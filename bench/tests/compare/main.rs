@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
 
+mod cluster;
 #[path = "../load/fake.rs"]
 #[expect(dead_code, reason = "not all its faults are planted here")]
 mod fake;

@@ -43,7 +43,7 @@ impl Resolver {
     }
 
     /// What of it nobody understands is passed over, as everywhere.
-    fn read(text: &str) -> Resolver {
+    pub(crate) fn read(text: &str) -> Resolver {
         let mut found = Resolver {
             servers: Vec::new(),
             search: Vec::new(),
@@ -109,7 +109,7 @@ impl Resolver {
     }
 }
 
-fn records(answer: &Packet<'_>) -> Result<Vec<Record>, String> {
+pub(crate) fn records(answer: &Packet<'_>) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
     for record in &answer.answers {
         // One without a name says that there is no server.

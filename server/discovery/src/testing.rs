@@ -61,3 +61,9 @@ pub fn name_server(records: &[(&str, u16, u16, &str)]) -> SocketAddr {
     });
     server
 }
+
+/// Reads any bytes as `resolv.conf`, and as the answer of a name server.
+pub fn read(bytes: &[u8]) {
+    crate::Resolver::read(&String::from_utf8_lossy(bytes));
+    drop(Packet::parse(bytes).map(|answer| crate::dns::records(&answer)));
+}

@@ -44,7 +44,8 @@ pub(super) struct Assembled {
 
 impl Assembled {
     pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
-        let pages = PeerPages::new(Arc::clone(&self.member));
+        readiness::finish_replay(&self.member);
+        let pages = PeerPages::new(&self.member);
         self.links.peers.serve(listeners, Arc::new(self.driver.peers().clone()), Arc::new(pages));
     }
 
@@ -93,6 +94,7 @@ pub(super) fn assemble(
 
     let (member, loops) = common.into_member(config, &driver, log_watch);
     let member = Arc::new(member);
+    member.peering.connect(links.peers.clone());
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;

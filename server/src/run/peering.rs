@@ -100,8 +100,7 @@ impl Links {
             && bootstrap::confirm(&self.first, self.peers.client(), WITNESS_LIMIT)?
         {
             // On disk first: as soon as it has spoken, the peers say that it has run.
-            self.first.standing = Standing::Founder;
-            self.first.keep(file)?;
+            self.first.confirm(file)?;
             self.may_speak.store(true, Ordering::Release);
         }
         Ok(self.first.standing != Standing::Unconfirmed)

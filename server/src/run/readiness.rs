@@ -20,6 +20,14 @@ const ALONE_LIMIT: Duration = Duration::from_secs(60);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
+/// Waits until the driver has applied what the log calls committed: before that, peers would be told of a past membership.
+pub(super) fn finish_replay(member: &Member) {
+    let (begun, committed) = (Instant::now(), member.status.commit());
+    while member.status.applied() < committed && begun.elapsed() < ALONE_LIMIT {
+        std::thread::sleep(SHORTEST_PAUSE);
+    }
+}
+
 /// Waits until the cluster knows this member, and the member has all that was committed before.
 pub(super) fn wait(config: &Config, member: &Member, links: &mut Links, first_peers: &Path) -> Result<()> {
     let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
@@ -37,6 +45,10 @@ pub(super) fn wait(config: &Config, member: &Member, links: &mut Links, first_pe
             warned = Instant::now();
         }
         std::thread::sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
+    }
+    member.check_version()?;
+    if config.cluster.initial_corrupt_check {
+        member.check_initial_hashes()?;
     }
     info!("published local member to cluster through raft");
     Ok(())

@@ -28,6 +28,7 @@ pub(super) struct Opened {
 
 /// Takes the data directory, and makes a member in one that is new.
 pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
+    let is_forced = config.cluster.force_new && has_log(config);
     let (data_dir, mut first) = take_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
@@ -42,11 +43,14 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     let Identity { cluster_id, member_id } = opening.identity();
     let opening = refuse_foreign_engine(&store, opening, first.standing, &data_dir)?;
     first.adopt(opening.identity());
+    if is_forced {
+        first.confirm(&data_dir.first_peers_file())?;
+        replication.force_new_cluster =
+            Some(serde_json::json!({ "id": member_id, "isPromote": true }).to_string().into());
+        warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
+    }
     if first.standing != Standing::Unconfirmed && knows(&store, member_id)? {
         FirstPeers::forget(&data_dir.first_peers_file())?;
-    }
-    if config.cluster.force_new {
-        warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
     }
     if let Some(reason) = store.opened().fell_back {
         warn!(
@@ -66,12 +70,16 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     Ok(Opened { data_dir, io, replication, store, opening, first })
 }
 
+fn has_log(config: &Config) -> bool {
+    data_dir::holds_log(&config.storage.data_dir, config.storage.wal_dir.as_deref())
+}
+
 /// A member without a log finds its cluster before a directory is made, so that a refusal leaves nothing behind. One that
 /// is there is taken before: nobody is asked on behalf of a directory that is etcd's or in use.
 fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, FirstPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
-    if data_dir::holds_log(path, wal_dir) {
+    if has_log(config) {
         if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
             warn!("discovery token is ignored since cluster already initialized; valid logs are found");
         }

@@ -44,8 +44,9 @@ fn metrics_and_health_have_listeners_of_their_own() {
     let mut command = graven(dir.path());
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
     let mut member = Member::start(command);
+    let metrics = [0; 2].map(|_| address_in(&member.line("serving metrics")));
     let clients = member.address();
-    for address in [0; 2].map(|_| address_in(&member.line("serving metrics"))) {
+    for address in metrics {
         for path in
             ["/metrics", "/health", "/livez", "/readyz", "/readyz/linearizable_read", "/readyz?verbose"]
         {

@@ -6,6 +6,7 @@
 
 mod client;
 mod database;
+mod dns;
 mod etcd;
 mod http;
 mod log;
@@ -38,6 +39,7 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
     Body { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
     Body { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
+    Body { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
     Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
     Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
     Body { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },

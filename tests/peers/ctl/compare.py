@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the command lines of cases.txt and users.txt through etcdctl and through gravenctl, each time against a fresh etcd of the
+"""Runs the command lines of the tables (TABLES) through etcdctl and through gravenctl, each time against a fresh etcd of the
 same configuration, and compares what they print to stdout and stderr and how they exit.
 
 gravenctl has two turns. Called as `etcdctl` it has to do what etcdctl does, faults included. By its own name it has to do
@@ -9,6 +9,7 @@ usage: GRAVEN_PEERS=<where tests/peers/install put them> compare.py <gravenctl>
        ... compare.py --canary      etcdctl 3.5.1 in gravenctl's place has to be told apart
 """
 
+import hashlib
 import os
 import re
 import shlex
@@ -27,14 +28,17 @@ import terminal
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TIME_LIMIT = 20
-
-# What etcdctl has and gravenctl does not have yet: left out of etcdctl's overviews and suggestions.
-MISSING_COMMANDS = "downgrade move-leader add promote remove update".split()
-MISSING = re.compile(rf"^(?:  (?:{'|'.join(MISSING_COMMANDS)}) +[A-Zc].*|\t(?:{'|'.join(MISSING_COMMANDS)}))\n", re.M)
-
+TABLES = os.environ.get("TABLES", "cases.txt users.txt cluster.txt").split()
 
 # Everything on stderr around a check but errors.
 CHECKING = re.compile(r"^(?:.*\r)?[ 0-9]+ / 10000 .*\n?|^.*(?:puts/s|; from when they were due: ).*\n|^check \w+\b.*\n", re.M)
+
+
+def in_order(text: str) -> str:
+    """Members are listed by id, and the id of an added one follows from the time. So does the padding before it."""
+    text = re.sub(r"Member +<", "Member <", text)
+    text = re.sub(r'(?<=INITIAL_CLUSTER=")[^"]*', lambda found: ",".join(sorted(found[0].split(","))), text)
+    return re.sub(r'(?<="members":\[{).*(?=}\])', lambda found: "},{".join(sorted(found[0].split("},{"))), text)
 
 
 class Case:
@@ -143,6 +147,8 @@ class Side:
         self.as_etcdctl = os.path.join(directory, "etcdctl")
         self.etcd = Etcd(etcd_binary, directory, ports, places["PKI"])
         self.places = {**places, "ENDPOINT": self.etcd.endpoint, "SECURE": self.etcd.secure, "SOCKET": self.etcd.socket}
+        self.places["PEER"] = f"http://127.0.0.1:{ports[1]}"
+        self.places["SELF"] = hashlib.sha1(f"{self.places['PEER']}etcd-cluster".encode()).hexdigest()[:16]
         self.captured = {}
 
     def run(self, case):
@@ -211,9 +217,9 @@ class Side:
         return b"".join(lines), errors[0], process.returncode if case.stdin else None
 
     def capture(self, name, text):
-        match = re.search(r"lease ([0-9a-f]{16})", text)
+        match = re.search(r'(?:lease |Member +|"member":{"ID":")([0-9a-f]{8,16})', text)
         if not match:
-            sys.exit(f"no lease to remember in {text!r}")
+            sys.exit(f"no id to remember in {text!r}")
         self.captured[name] = match.group(1)
 
     def expand(self, word):
@@ -231,10 +237,10 @@ class Side:
             text = re.sub(r"used : -?[0-9.]+ MB", "used : <size> MB", text)
             # Exceptions before it may have written more or less.
             text = re.sub(r"(Compact(?:ing|ed) with revision) \d+", r"\1 <revision>", text)
-            text = MISSING.sub("", text)
             text = "".join(line for line in text.splitlines(True) if not line.startswith(('{"level":', "stty: ")))
             for name, value in self.captured.items():
                 text = re.sub(rf"{value}|\b{int(value, 16)}\b|\b{value.lstrip('0')}\b", f"<{name}>", text)
+            text = in_order(text)
             text = re.sub(r"^([le]/)[0-9a-f]{15,16}$", r"\1<lease>", text, flags=re.M)
             text = re.sub(r"\b[0-9.]+(ns|\xc2\xb5s|ms|s)\b", "<duration>", text)
             text = re.sub(r'("?)(dbSize(InUse)?|DBSize(InUse)?)\1( ?): ?\d+', r"\2: <size>", text, flags=re.I)
@@ -298,7 +304,7 @@ def main():
     for binary in (etcd, etcdctl, program):
         if not os.access(binary, os.X_OK):
             sys.exit(f"{binary} is missing")
-    tables = [list(cases(name)) for name in ("cases.txt", "users.txt")]
+    tables = [list(cases(name)) for name in TABLES]
     only = os.environ.get("ONLY")
     directory = tempfile.mkdtemp(prefix="ctl-compare-")
     names = ["etcdctl"] if canary else ["etcdctl", "gravenctl"]

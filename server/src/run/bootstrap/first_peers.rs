@@ -57,7 +57,7 @@ impl FirstPeers {
     }
 
     pub(in crate::run) fn keep(&self, path: &Path) -> Result<()> {
-        if self.members.len() == 1 {
+        if self.members.len() <= 1 {
             return FirstPeers::forget(path);
         }
         let Identity { cluster_id, member_id } = self.identity;
@@ -73,6 +73,15 @@ impl FirstPeers {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.with_context(|| format!("cannot remove {}", path.display())),
         }
+    }
+
+    /// From now on it is nobody's question whether this founder has run before.
+    pub(in crate::run) fn confirm(&mut self, path: &Path) -> Result<()> {
+        if self.standing != Standing::Unconfirmed {
+            return Ok(());
+        }
+        self.standing = Standing::Founder;
+        self.keep(path)
     }
 
     /// The log says who a member is. If that is somebody else than the flags make of it, they say nothing of its peers either.
