@@ -26,6 +26,7 @@ use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
 use crate::metrics::Metrics;
 use crate::services::PeerPages;
+use crate::transfer::Carrier;
 use crate::upkeep::{
     CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Upkeep, UpkeepParts, Watchdog,
     Watched, Writes,
@@ -37,6 +38,7 @@ pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
     errands: Errands,
     pub(super) links: Links,
+    carrier: Carrier,
     driver: Driver<Machine>,
     _watchdog: Option<Watchdog>,
     data_dir: DataDir,
@@ -46,7 +48,7 @@ impl Assembled {
     pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
         readiness::finish_replay(&self.member);
         let pages = PeerPages::new(&self.member);
-        self.links.peers.serve(listeners, Arc::new(self.driver.peers().clone()), Arc::new(pages));
+        self.links.peers.serve(listeners, Arc::new(self.carrier.clone()), Arc::new(pages));
     }
 
     pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
@@ -83,23 +85,24 @@ pub(super) fn assemble(
     let log = replay(opening, &mut machine).map_err(|error| name_both(error, &data_dir))?;
     links.follow(&common.members);
     links.removal.check()?;
-    let watchdog = common.start_watchdog(config, log_watch.clone(), database_watch)?;
     // The driver writes to the log.
     data_dir.raise_format()?;
     verdict.keep();
-    let driver =
-        replication::start_with(replication, log, machine, Box::new(links.guard(links.peers.clone())))
-            .map_err(|error| name_both(error, &data_dir))?;
+    let carrier = common.carrier(config, &links, &data_dir);
+    let driver = replication::start_with(replication, log, machine, Box::new(links.guard(carrier.clone())))
+        .map_err(|error| name_both(error, &data_dir))?;
+    carrier.connect(driver.peers().clone(), common.reader.clone());
     common.status.set(driver.status().clone()).expect("set once, here");
 
-    let (member, loops) = common.into_member(config, &driver, log_watch);
+    let (member, loops) = common.into_member(config, &driver, log_watch.clone());
     let member = Arc::new(member);
     member.peering.connect(links.peers.clone());
+    let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
-    Ok((Assembled { member, errands, links, driver, _watchdog: watchdog, data_dir }, loops))
+    Ok((Assembled { member, errands, links, carrier, driver, _watchdog: watchdog, data_dir }, loops))
 }
 
 /// What the state machine shares with the services.
@@ -217,27 +220,15 @@ impl Common {
         Ok(Machine::new(store, parts)?)
     }
 
-    /// Watches the disks of log and database, unless the flag says not to.
-    fn start_watchdog(
-        &self,
-        config: &Config,
-        log: wal::Watch,
-        database: wal::Watch,
-    ) -> Result<Option<Watchdog>> {
-        let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
-        // A cluster would hand over leadership here; alone there is nobody to hand over to.
-        let on_stall: OnStall = Arc::new(|_, _| {});
-        let (metrics, clock) = (&self.metrics, Arc::clone(&self.clock));
-        let watched = vec![
-            Watched { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
-            Watched {
-                writes: Writes::Database,
-                watch: database,
-                stalls: metrics.database_stalls_total.clone(),
-            },
-        ];
-        let watchdog = Watchdog::start(watched, limit, clock, on_stall);
-        Ok(Some(watchdog.context("no thread for the watchdog")?))
+    fn carrier(&self, config: &Config, links: &Links, data_dir: &DataDir) -> Carrier {
+        let (metrics, fail_stop) = (Arc::clone(&self.metrics), Arc::clone(&self.fail_stop));
+        Carrier::new(
+            links.peers.clone(),
+            data_dir.engine_file(),
+            config.storage.lock_memory,
+            metrics,
+            fail_stop,
+        )
     }
 
     fn into_member(self, config: &Config, driver: &Driver<Machine>, log: wal::Watch) -> (Member, Prepared) {
@@ -275,6 +266,29 @@ impl Common {
         };
         (member, self.loops)
     }
+}
+
+/// Watches the disks of log and database, unless the flag says not to.
+fn start_watchdog(
+    config: &Config,
+    member: &Arc<Member>,
+    log: wal::Watch,
+    database: wal::Watch,
+) -> Result<Option<Watchdog>> {
+    let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
+    let stalled = Arc::clone(member);
+    let on_stall: OnStall = Arc::new(move |writes, _| {
+        if writes == Writes::Log {
+            stalled.disk_stalled();
+        }
+    });
+    let metrics = &member.metrics;
+    let watched = vec![
+        Watched { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
+        Watched { writes: Writes::Database, watch: database, stalls: metrics.database_stalls_total.clone() },
+    ];
+    let watchdog = Watchdog::start(watched, limit, Arc::new(Instant::now), on_stall);
+    Ok(Some(watchdog.context("no thread for the watchdog")?))
 }
 
 /// Applies what the log calls committed.

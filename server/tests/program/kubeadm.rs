@@ -59,8 +59,8 @@ fn the_pod_of_kubeadm_starts_and_answers_its_probes() {
     let [data, pki] = [&data, &pki].map(|path| path.to_str().unwrap());
     command.args(ARGUMENTS.map(|argument| argument.replace("{dir}", data).replace("{pki}", pki)));
     let mut member = Member::start(command);
-    let clients = [member.address(), member.address()];
     let metrics = address_in(&member.line("serving metrics"));
+    let clients = [member.address(), member.address()];
     for probe in ["/readyz", "/livez", "/health?serializable=true", "/metrics"] {
         assert_eq!(status(metrics, probe), Some(200), "{probe}");
     }

@@ -97,10 +97,10 @@ async fn s12_every_listener_asks_callers_for_the_same() {
     let mut member = guarded(dir.path(), &authority);
     let mut listener = |serves, page| (address_in(&member.line(serves)), page);
     let listeners = [
+        listener("serving peer traffic", "/members"),
+        listener("serving metrics", "/metrics"),
         listener("serving client traffic securely", ""),
         listener("serving client traffic securely", "/health"),
-        listener("serving metrics", "/metrics"),
-        listener("serving peer traffic", "/members"),
     ];
     for (who, identity, refusal) in callers(&authority) {
         for (address, page) in listeners {

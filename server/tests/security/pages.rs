@@ -26,9 +26,9 @@ fn start(dir: &std::path::Path, flags: &[&str]) -> (Member, [SocketAddr; 3]) {
     let mut command = graven(dir);
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0"]).args(flags);
     let mut member = Member::start(command);
-    let addresses = ["serving client traffic", "serving metrics", "serving peer traffic"]
+    let [peers, metrics, clients] = ["serving peer traffic", "serving metrics", "serving client traffic"]
         .map(|line| address_in(&member.line(line)));
-    (member, addresses)
+    (member, [clients, metrics, peers])
 }
 
 #[test]
