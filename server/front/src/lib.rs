@@ -15,3 +15,4 @@ mod unsent;
 mod wire;
 
 pub use counters::Counters;
+pub use wire::{Arrival, Wire};

@@ -26,7 +26,7 @@ pub(crate) const LONGEST_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// An accepted connection on its way to its loop.
-pub(crate) struct Arrival {
+pub struct Arrival {
     pub(crate) socket: Accepted,
     pub(crate) serves: Serves,
     pub(crate) security: Security,
@@ -47,14 +47,21 @@ pub(crate) struct Place {
 }
 
 /// An open connection on its loop.
-pub(crate) enum Wire {
+pub enum Wire {
+    /// Over the network.
     Tcp(TcpStream),
+    /// On this machine.
     Unix(UnixStream),
     /// Around one of the others.
     Tls(Box<TlsStream>),
 }
 
 impl Wire {
+    /// A connection that this side has made, with the options of an accepted one.
+    pub fn dialed(socket: TcpStream) -> io::Result<Wire> {
+        Wire::open(Accepted::Tcp(socket.into_std()?))
+    }
+
     pub(crate) fn open(socket: Accepted) -> io::Result<Wire> {
         match socket {
             Accepted::Tcp(socket) => {
@@ -69,7 +76,7 @@ impl Wire {
 
     /// For how long the kernel tries to send to a client that has vanished: as grpc-go says it, for without it that is a
     /// quarter of an hour.
-    pub(crate) fn give_up_after(&self, limit: Duration) -> io::Result<()> {
+    pub fn give_up_after(&self, limit: Duration) -> io::Result<()> {
         match self {
             Wire::Tcp(socket) => {
                 SockRef::from(socket).set_tcp_user_timeout(Some(limit.min(LONGEST_USER_TIMEOUT)))
@@ -81,12 +88,12 @@ impl Wire {
     }
 
     /// Where it comes from.
-    pub(crate) fn caller(&self) -> Option<SocketAddr> {
+    pub fn caller(&self) -> Option<SocketAddr> {
         SockRef::from(self).peer_addr().ok()?.as_socket()
     }
 
     /// Resolves when there may be something to read.
-    pub(crate) async fn readable(&self) -> io::Result<()> {
+    pub async fn readable(&self) -> io::Result<()> {
         match self {
             Wire::Tcp(socket) => socket.readable().await,
             Wire::Unix(socket) => socket.readable().await,

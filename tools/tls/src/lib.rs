@@ -51,23 +51,37 @@ impl Settings {
     /// # Errors
     /// When one can't be read or holds something else.
     pub fn config(&self) -> Result<ClientConfig, Unusable> {
-        let provider = Arc::new(provider());
+        Ok(self
+            .config_with(provider(), rustls::DEFAULT_VERSIONS)?
+            .expect("the provider knows the default versions"))
+    }
+
+    /// As [`Settings::config`], with chosen suites and versions. `None` if no suite is of one of the versions.
+    ///
+    /// # Errors
+    /// When a file can't be read or holds something else.
+    pub fn config_with(
+        &self,
+        provider: CryptoProvider,
+        versions: &[&'static rustls::SupportedProtocolVersion],
+    ) -> Result<Option<ClientConfig>, Unusable> {
+        let provider = Arc::new(provider);
         let identity = self.identity()?;
         let verifier = match (self.authorities()?, self.skip_verify) {
             (_, true) => trust::anyone(&provider),
             (authorities, false) => trust::signed_by(authorities, &provider),
         };
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("the provider knows the default versions")
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
+        let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
+        else {
+            return Ok(None);
+        };
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let mut config = match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
+        Ok(Some(config))
     }
 }
 

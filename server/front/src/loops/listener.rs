@@ -93,29 +93,44 @@ pub struct Listener {
     pub security: Security,
 }
 
-/// Accepts until the loop stops. An error of one accept never ends the server.
+/// Accepts until the loop stops.
 pub(crate) async fn accept(event_loop: Rc<EventLoop>, inboxes: Arc<[Arc<Inbox>]>, listener: Listener) {
-    let socket = match Accepting::open(listener.socket) {
-        Ok(socket) => socket,
-        Err(error) => {
-            tracing::error!(%error, "listener is unusable");
-            return;
-        }
-    };
+    let Some(door) = Door::open(listener) else { return };
     while !event_loop.is_stopping() {
-        match socket.accept().await {
-            Ok(Ok(socket)) => {
-                let arrival =
-                    Arrival { socket, serves: listener.serves, security: listener.security.clone() };
-                let next = event_loop.next_turn(inboxes.len());
-                inboxes[next].send(Parcel::Connection(arrival));
-            }
-            Ok(Err(error)) => tracing::warn!(%error, "connection lost before it began"),
-            Err(error) => {
-                tracing::warn!(%error, "accept failed");
-                if !concerns_one_connection(&error) {
-                    // Out of descriptors or memory: give connections time to end.
-                    tokio::time::sleep(Duration::from_millis(50)).await;
+        let arrival = door.next().await;
+        inboxes[event_loop.next_turn(inboxes.len())].send(Parcel::Connection(arrival));
+    }
+}
+
+/// A listener that takes connections, for the loops or for a server of another protocol.
+pub struct Door {
+    socket: Accepting,
+    serves: Serves,
+    security: Security,
+}
+
+impl Door {
+    /// On the current runtime. `None` if the socket is unusable; the log knows why.
+    pub fn open(Listener { socket, serves, security }: Listener) -> Option<Door> {
+        let socket =
+            Accepting::open(socket).inspect_err(|error| tracing::error!(%error, "listener is unusable"));
+        Some(Door { socket: socket.ok()?, serves, security })
+    }
+
+    /// The next connection. An error of one accept never ends the server.
+    pub async fn next(&self) -> Arrival {
+        loop {
+            match self.socket.accept().await {
+                Ok(Ok(socket)) => {
+                    return Arrival { socket, serves: self.serves, security: self.security.clone() };
+                }
+                Ok(Err(error)) => tracing::warn!(%error, "connection lost before it began"),
+                Err(error) => {
+                    tracing::warn!(%error, "accept failed");
+                    if !concerns_one_connection(&error) {
+                        // Out of descriptors or memory: give connections time to end.
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
                 }
             }
         }

@@ -27,7 +27,7 @@ pub(crate) use event_loop::{EventLoop, Mailbox};
 pub(crate) use inbox::Contents;
 pub(crate) use inbox::{Completion, Inbox, Parcel};
 pub(crate) use listener::Origin;
-pub use listener::{Bound, Listener, Security, Serves};
+pub use listener::{Bound, Door, Listener, Security, Serves};
 pub use options::Options;
 
 /// Numbers the loops from zero.

@@ -49,6 +49,13 @@ pub(crate) async fn serve(event_loop: Rc<EventLoop>, arrival: Arrival, guard: Op
     drop(guard);
 }
 
+impl Arrival {
+    /// Opens it with the checks of its listener, for a server of another protocol. `None` if the caller was turned away.
+    pub async fn admit(self, patience: Duration) -> Option<Wire> {
+        Some(admit(self, patience).await?.wire)
+    }
+}
+
 /// Opens the connection, with a handshake if it is under TLS.
 async fn admit(arrival: Arrival, patience: Duration) -> Option<Admitted> {
     let wire = match Wire::open(arrival.socket) {

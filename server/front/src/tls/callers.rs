@@ -14,6 +14,7 @@ use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertSto
 
 use super::revoked::Revoked;
 use super::{Allowed, TlsError};
+use crate::wire::Wire;
 
 /// Who may sign certificates of callers.
 #[derive(Debug)]
@@ -125,6 +126,23 @@ impl ClientCertVerifier for Verifier {
     }
 
     ::tls::asks_for_the_key!();
+}
+
+/// The certificate with which a caller was let in.
+#[derive(Clone, Debug)]
+pub struct Shown(CertificateDer<'static>);
+
+impl Shown {
+    /// `None` if it had to show none.
+    pub fn on(wire: &Wire) -> Option<Shown> {
+        let Wire::Tls(stream) = wire else { return None };
+        stream.get_ref().1.peer_certificates()?.first().cloned().map(Shown)
+    }
+
+    /// Whether it is valid for a host name or an address.
+    pub fn is_good_for(&self, host: &str) -> bool {
+        is_good_for(&self.0, host)
+    }
 }
 
 /// Whether a server of that name or address could show it.

@@ -17,7 +17,7 @@ use crate::wire::Wire;
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// A connection under TLS.
-pub(crate) type TlsStream = tokio_rustls::server::TlsStream<Wire>;
+pub(crate) type TlsStream = tokio_rustls::TlsStream<Wire>;
 
 /// Who may go on.
 pub(crate) struct Admitted {
@@ -58,6 +58,6 @@ impl Tls {
             common_name =
                 (rules.tell_name && !parsed.common_name.is_empty()).then(|| parsed.common_name.into());
         }
-        Ok(Admitted { wire: Wire::Tls(Box::new(stream)), common_name })
+        Ok(Admitted { wire: Wire::Tls(Box::new(stream.into())), common_name })
     }
 }

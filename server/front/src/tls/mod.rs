@@ -17,6 +17,7 @@
 
 mod address;
 mod callers;
+mod connector;
 mod files;
 mod handshake;
 mod rejections;
@@ -39,6 +40,8 @@ use revoked::Revoked;
 
 use crate::loops::Serves;
 
+pub use callers::Shown;
+pub use connector::Connector;
 pub(crate) use handshake::{Admitted, TlsStream};
 pub use suites::{Suite, SuiteError, Version};
 
