@@ -96,6 +96,11 @@ impl OsFile {
         Ok(OsFile { file, direct, name: path.display().to_string(), locked: false })
     }
 
+    /// Errors call it by the path that it is going to be renamed to.
+    pub fn named(self, path: &Path) -> Self {
+        OsFile { name: path.display().to_string(), ..self }
+    }
+
     /// Opens the file at `path` to look at it: whatever would change it fails.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;

@@ -35,6 +35,7 @@ mod os_error;
 mod processor;
 mod run;
 mod systemd;
+mod transfer;
 mod version;
 mod wal_method;
 mod wire;

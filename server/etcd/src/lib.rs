@@ -29,4 +29,5 @@ pub use log::{Cut, Identity};
 pub use members::Member;
 pub use request::{added_member, portable};
 pub use snapshot::Position;
+pub use v2_store::{membership_in, store_of};
 pub use write::{Beginning, NewLog};

@@ -96,7 +96,7 @@ pub(crate) fn write(dir: &Path, at: Position, members: &[Member], version: &str)
         index: Some(at.index),
         term: Some(at.term),
     };
-    let snapshot = Snapshot { data: Some(store_of(members, version).into()), metadata: Some(metadata) };
+    let snapshot = Snapshot { data: Some(store_of(members, &[], version).into()), metadata: Some(metadata) };
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));

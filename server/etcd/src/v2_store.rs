@@ -66,8 +66,14 @@ pub(crate) fn members_in(json: &[u8]) -> Result<Members, String> {
     Ok(members)
 }
 
-/// A store with these members and nothing else, as etcd writes it.
-pub(crate) fn store_of(members: &[Member], version: &str) -> Vec<u8> {
+/// The members in a store of the v2 API, and the ids of removed ones. `None` if it is none that is understood.
+pub fn membership_in(json: &[u8]) -> Option<(Vec<Member>, Vec<u64>)> {
+    let Members { known, removed } = members_in(json).ok()?;
+    Some((known.into_values().collect(), removed.into_iter().collect()))
+}
+
+/// A store of the v2 API with this membership and nothing else, as etcd writes it. The version may be empty.
+pub fn store_of(members: &[Member], removed: &[u64], version: &str) -> Vec<u8> {
     let member = |member: &Member| {
         let path = format!("/0/members/{:x}", member.id);
         let raft = match member.is_learner {
@@ -82,8 +88,15 @@ pub(crate) fn store_of(members: &[Member], version: &str) -> Vec<u8> {
         (format!("{:x}", member.id), directory(&path, children))
     };
     let members: serde_json::Map<String, Value> = members.iter().map(member).collect();
-    let own =
-        json!({ "members": directory("/0/members", members.into()), "version": file("/0/version", version) });
+    let mut own = json!({ "members": directory("/0/members", members.into()) });
+    if !version.is_empty() {
+        own["version"] = file("/0/version", version);
+    }
+    if !removed.is_empty() {
+        let files =
+            removed.iter().map(|id| (format!("{id:x}"), file(&format!("/0/removed_members/{id:x}"), "")));
+        own["removed_members"] = directory("/0/removed_members", files.collect());
+    }
     let root = json!({ "0": directory("/0", own), "1": directory("/1", json!({})) });
     // etcd writes into the list of events without looking how long it is.
     let events =
@@ -139,9 +152,10 @@ mod tests {
             client_urls: Vec::new(),
             ..learner.clone()
         };
-        let store = store_of(&[learner.clone(), voter.clone()], "3.5.0");
+        let store = store_of(&[learner.clone(), voter.clone()], &[0xab], "3.5.0");
         let members = members_in(&store).expect("it was just written");
         assert_eq!(members.known.into_values().collect::<Vec<_>>(), [voter, learner]);
+        assert_eq!(members.removed, [0xab].into());
         let text = String::from_utf8(store).expect("JSON");
         let with_key = text.replace(r#""1":{"Children":{}"#, r#""1":{"Children":{"k":{}}"#);
         assert_ne!(with_key, text);

@@ -42,7 +42,8 @@ impl Claims {
 
     /// etcd's storage has a version of its own since 3.6.
     pub(crate) fn storage_version(&self) -> Option<&str> {
-        Some(self.version.as_str()).filter(|version| !version.is_empty() && !version.starts_with("3.5."))
+        let minor: u32 = self.version.split('.').nth(1)?.parse().ok()?;
+        (minor >= 6).then_some(&self.version)
     }
 
     /// As JSON.

@@ -17,6 +17,7 @@ mod claims;
 mod error;
 mod identity;
 mod member;
+mod membership;
 mod name_key;
 mod new_member;
 mod save;
@@ -26,6 +27,7 @@ pub use claims::Claims;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
 pub use member::{context_of, member_in};
+pub use membership::Membership;
 pub use name_key::name_key;
 pub use new_member::{Beginning, NewMember};
 pub use save::Saving;
@@ -33,3 +35,6 @@ pub use take::{Compacted, take};
 
 /// The cluster's version in the bucket `cluster`, here and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
+
+/// Whether a downgrade is under way, as JSON in the same bucket.
+pub const DOWNGRADE_KEY: &[u8] = b"downgrade";

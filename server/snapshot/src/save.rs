@@ -8,7 +8,7 @@ use bolt::{Layout, Sizes, Writer};
 use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
 
-use crate::{Claims, Error, VERSION_KEY, context_of};
+use crate::{Claims, DOWNGRADE_KEY, Error, VERSION_KEY, context_of};
 
 /// A view that is going to be a snapshot. Keeps the pages it can see from being used again until it is dropped.
 pub struct Saving {
@@ -93,6 +93,9 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
     pass.bucket("cluster")?;
     if !claims.version.is_empty() {
         pass.record(VERSION_KEY, claims.version.as_bytes())?;
+    }
+    if let Some(downgrade) = view.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
+        pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket("key")?;
     let mut records = view.etcd_records();

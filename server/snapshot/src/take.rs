@@ -126,7 +126,7 @@ fn take_bucket<S: Source>(
 }
 
 /// Returns whether there is such a bucket.
-fn each_record<S: Source>(
+pub(crate) fn each_record<S: Source>(
     snapshot: &Reader<S>,
     name: &str,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
@@ -155,7 +155,7 @@ fn is_lease(id: &[u8], lease: &[u8]) -> bool {
     leasepb::Lease::decode(lease).is_ok_and(|lease| lease.id.to_be_bytes() == id)
 }
 
-fn garbled(bucket: &str, key: &[u8]) -> Error {
+pub(crate) fn garbled(bucket: &str, key: &[u8]) -> Error {
     let shown = key[..key.len().min(64)].escape_ascii();
     Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which makes no sense there"))
 }

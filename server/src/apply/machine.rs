@@ -20,7 +20,7 @@ use super::answer::{Answer, Desk, damaged};
 use super::auth::{Book, Entry, is_about_users};
 use super::reasons::{NotApplied, NotInstalled, decode, refusal, undecodable};
 use super::stopwatch::{Stopwatch, is_success};
-use super::{Errand, EventSink, Ticket, Waiter, delete, lease, put, txn};
+use super::{Errand, EventSink, Received, Ticket, Waiter, delete, lease, put, txn};
 use crate::alarm::{Alarms, Raised};
 use crate::auth::{Access, Rights, Rules};
 use crate::cluster::{self, Members, Membership};
@@ -339,8 +339,8 @@ impl Machine {
     }
 
     /// Shows nothing of the other state before all of it that is kept elsewhere has been read.
-    fn take_over(&mut self, snapshot: Snapshot<Store>) -> Result<(), NotInstalled> {
-        let Snapshot { at, conf_state, state: mut store } = snapshot;
+    fn take_over(&mut self, snapshot: Snapshot<Received>) -> Result<(), NotInstalled> {
+        let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
         let place = |store: &Store| (store.applied().index, store.revision());
         let (own, theirs) = (place(&self.store), place(&store));
         if theirs.0 > at.index || at.index <= own.0 || theirs.1 < own.1 {
@@ -350,6 +350,7 @@ impl Machine {
         cluster::store_conf_state(&mut store, &conf_state)?;
         let (leases, membership) = (lease::stored(&store)?, Membership::load(store.contents())?);
         let (raised, rules) = (Raised::load(store.contents())?, Rules::load(store.contents())?);
+        keep().map_err(NotInstalled::NotKept)?;
         store.publish();
         self.book.replace(rules);
         self.book.publish();
@@ -377,7 +378,7 @@ impl Machine {
 impl StateMachine for Machine {
     type Ticket = Waiter;
     type View = View;
-    type Received = Store;
+    type Received = Received;
 
     fn applied(&self) -> Position {
         let Applied { index, term } = self.store.applied();
@@ -549,7 +550,7 @@ impl StateMachine for Machine {
         Snapshot { at: Position { index, term }, conf_state, state: view }
     }
 
-    fn install(&mut self, snapshot: Snapshot<Store>) {
+    fn install(&mut self, snapshot: Snapshot<Received>) {
         if self.failed {
             return;
         }

@@ -34,6 +34,7 @@ mod lease;
 mod machine;
 mod put;
 mod reasons;
+mod received;
 mod responses;
 mod stopwatch;
 mod ticket;
@@ -60,6 +61,7 @@ use engine::Change;
 pub(crate) use answer::damaged;
 pub use machine::{FailStop, Machine, Parts};
 pub(crate) use reasons::refusal;
+pub use received::Received;
 pub use ticket::{Errand, Ticket, Waiter};
 
 /// Who is told about changes: the watch hub.

@@ -26,6 +26,8 @@ pub(super) struct NotApplied {
 /// A state of another member's that can't take the place of this one.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotInstalled {
+    #[error("the received database cannot be put in place")]
+    NotKept(#[source] std::io::Error),
     /// With applied indexes and revisions.
     #[error(
         "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",

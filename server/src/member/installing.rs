@@ -14,6 +14,7 @@ use prost::Message;
 use replication::{Leadership, MembershipChange, MembershipKind, Position, Progress, Snapshot, StateMachine};
 
 use super::HubSink;
+use crate::apply::Received;
 use crate::apply::rig::Rig;
 use crate::cluster::context_of;
 use crate::kv::Operation;
@@ -26,6 +27,10 @@ fn put(key: &str, value: &str) -> PutRequest {
         value: value.as_bytes().to_vec().into(),
         ..PutRequest::default()
     }
+}
+
+fn in_place(store: Store) -> Received {
+    Received { store, keep: Box::new(|| Ok(())) }
 }
 
 /// A client that watches, on the only loop.
@@ -163,7 +168,7 @@ fn everybody_goes_on_in_the_installed_state() {
         let readers = [scope.spawn(read), scope.spawn(read)];
         std::thread::yield_now();
         let Snapshot { at, conf_state, .. } = saved.clone();
-        rig.machine.install(Snapshot { at, conf_state, state });
+        rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
         installed.store(true, Ordering::SeqCst);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
@@ -208,5 +213,5 @@ fn a_state_from_before_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let file = Arc::new(OsFile::open(&folder.path().join("db")).unwrap());
     let state = Store::open(file, engine::Options::default()).unwrap();
-    rig.machine.install(Snapshot { at, conf_state, state });
+    rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
 }

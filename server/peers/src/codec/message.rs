@@ -1,0 +1,81 @@
+//! `raftpb.Message` and `raftpb.Entry`.
+
+use bytes::{Bytes, BytesMut};
+use replication::{Entry, EntryKind, Message, MessageKind};
+
+use super::fields::{self, bytes_size, number_size, put_bytes, put_length, put_number};
+use super::{ENTRIES_MAX, Malformed, within};
+
+/// Numbers are written also where they are 0, as etcd's older versions do.
+pub(crate) fn encode(message: &Message, out: &mut BytesMut) {
+    let numbers =
+        [message.kind as u64, message.to, message.from, message.term, message.log_term, message.index];
+    for (tag, number) in (1..).zip(numbers) {
+        put_number(out, tag, number);
+    }
+    for entry in &message.entries {
+        put_length(out, 7, entry_size(entry));
+        encode_entry(entry, out);
+    }
+    put_number(out, 8, message.commit);
+    put_number(out, 10, message.reject.into());
+    put_number(out, 11, message.reject_hint);
+    put_bytes(out, 12, &message.context);
+}
+
+pub(crate) fn entry_size(entry: &Entry) -> usize {
+    number_size(0) + number_size(entry.term) + number_size(entry.index) + bytes_size(&entry.data)
+}
+
+pub(super) fn encode_entry(entry: &Entry, out: &mut BytesMut) {
+    assert!(!entry.kind.is_former(), "entries of the first format never leave their log");
+    put_number(out, 1, (entry.kind == EntryKind::Membership).into());
+    put_number(out, 2, entry.term);
+    put_number(out, 3, entry.index);
+    put_bytes(out, 4, &entry.data);
+}
+
+pub(crate) fn decode(mut rest: Bytes) -> Result<Message, Malformed> {
+    let (mut number, mut message) = (0, Message::empty(MessageKind::Heartbeat));
+    while let Some((tag, value)) = fields::next(&mut rest)? {
+        match tag {
+            1 => number = value.number()?,
+            2 => message.to = value.number()?,
+            3 => message.from = value.number()?,
+            4 => message.term = value.number()?,
+            5 => message.log_term = value.number()?,
+            6 => message.index = value.number()?,
+            7 => {
+                within(message.entries.len() as u64 + 1, ENTRIES_MAX)?;
+                message.entries.push(decode_entry(value.bytes()?)?);
+            }
+            8 => message.commit = value.number()?,
+            10 => message.reject = value.number()? != 0,
+            11 => message.reject_hint = value.number()?,
+            12 => message.context = value.bytes()?,
+            _ => {}
+        }
+    }
+    message.kind = MessageKind::of(number).ok_or(Malformed::MessageKind(number))?;
+    Ok(message)
+}
+
+pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, Malformed> {
+    let mut entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: Bytes::new() };
+    while let Some((tag, value)) = fields::next(&mut rest)? {
+        match tag {
+            1 => {
+                entry.kind = match value.number()? {
+                    0 => EntryKind::Proposal,
+                    1 => EntryKind::Membership,
+                    other => return Err(Malformed::EntryKind(other)),
+                }
+            }
+            2 => entry.term = value.number()?,
+            3 => entry.index = value.number()?,
+            4 => entry.data = value.bytes()?,
+            _ => {}
+        }
+    }
+    Ok(entry)
+}

@@ -1,0 +1,167 @@
+//! A snapshot on its way out.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http_body_util::Either;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{PATH, PIECES_MAX, Patience};
+use crate::body::{Piece, Pieces};
+use crate::outlet::Compression;
+use crate::peer::Peer;
+use crate::transport::Shared;
+use crate::url::Url;
+use crate::{Answer, Error, Request, SnapshotHead, headers, lock};
+
+const PIECE_BYTES: usize = 128 << 10;
+
+/// The fastest of the ordinary levels.
+const LEVEL: i32 = 1;
+
+/// For the receiver to store what it got. No view is held by then.
+const STORING: Duration = Duration::from_secs(30 * 60);
+
+/// What compresses very well must not look like silence.
+const FLUSH: Duration = Duration::from_millis(500);
+
+pub(crate) fn send(
+    shared: &Arc<Shared>,
+    head: &SnapshotHead,
+    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<(), Error> {
+    let peer = lock(&shared.roster).member(head.to).ok_or(Error::Stopped)?;
+    let compression = peer.outlet().map_or(Compression::None, |outlet| outlet.offer);
+    let sent = shared.meters.snapshots_sent.count(&peer.label, || {
+        let ((pieces, made), (tell, told)) = (mpsc::channel(PIECES_MAX), oneshot::channel());
+        let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
+        shared.spawn(async move {
+            let _ = tell.send(to.at_url(|url| post(&transport, &to, url, compression, made)).await);
+        });
+        match write(&pieces, compression, head, database) {
+            Err(error) if !pieces.is_closed() => Err(error.into()),
+            _ => told.blocking_recv().map_err(|_| Error::Stopped)?,
+        }
+    });
+    sent.inspect_err(|_| peer.sent_failures.inc())
+}
+
+fn write(
+    pieces: &mpsc::Sender<Piece>,
+    compression: Compression,
+    head: &SnapshotHead,
+    database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let body = |out: &mut dyn Write| {
+        let (head, mut out) = (head.encode(), Flushing { out, flushed: Instant::now() });
+        out.write_all(&(head.len() as u64).to_be_bytes())?;
+        out.write_all(&head)?;
+        database(&mut out)
+    };
+    let mut out = BufWriter::with_capacity(PIECE_BYTES, Handing(pieces));
+    match compression {
+        Compression::None => body(&mut out)?,
+        Compression::Zstd => {
+            let mut encoder = zstd::Encoder::new(&mut out, LEVEL)?;
+            encoder.include_checksum(true)?;
+            body(&mut encoder)?;
+            encoder.finish()?;
+        }
+    }
+    out.flush()?;
+    Handing(pieces).hand(Piece::End)
+}
+
+/// Hands what is written to the connection, and waits while that has enough.
+struct Handing<'a>(&'a mpsc::Sender<Piece>);
+
+impl Handing<'_> {
+    fn hand(&self, piece: Piece) -> io::Result<()> {
+        self.0.blocking_send(piece).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Handing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
+        self.hand(Piece::Data(Bytes::copy_from_slice(piece))).map(|()| piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Lets nothing lie in buffers for long.
+struct Flushing<'a> {
+    out: &'a mut dyn Write,
+    flushed: Instant,
+}
+
+impl Write for Flushing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.flushed.elapsed() > FLUSH {
+            self.flush()?;
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.flushed = Instant::now();
+        self.out.flush()
+    }
+}
+
+async fn post(
+    shared: &Shared,
+    peer: &Peer,
+    url: Url,
+    compression: Compression,
+    made: mpsc::Receiver<Piece>,
+) -> Result<(), Error> {
+    let mut request = Request::post(PATH).header("Content-Type", "application/octet-stream");
+    if compression == Compression::Zstd {
+        request = request.header(headers::ENCODING, headers::ZSTD);
+    }
+    let (body, taken) = mpsc::channel(1);
+    let request =
+        headers::introduce(request, &shared.options).to(&url)?.map(|_| Either::Right(Pieces(taken)));
+    let mut connection = shared.client.dial(&url).await?;
+    let response = tokio::select! {
+        response = connection.requests.send_request(request) => response?,
+        error = pass_on(peer, made, body, Patience::new(shared.options.write_timeout)) => return Err(error),
+    };
+    let answer = Answer::read(response, shared.options.read_timeout).await?;
+    if answer.status == 204 { Ok(()) } else { Err(shared.refused(&answer)) }
+}
+
+/// Feeds the connection, and ends only when the receiver is given up.
+async fn pass_on(
+    peer: &Peer,
+    mut made: mpsc::Receiver<Piece>,
+    body: mpsc::Sender<Piece>,
+    mut patience: Patience,
+) -> Error {
+    loop {
+        let Some(piece) = made.recv().await.filter(|_| !peer.is_stopped()) else { return Error::Stopped };
+        let bytes = if let Piece::Data(data) = &piece { Some(data.len()) } else { None };
+        match (patience.wait(body.send(piece)).await, bytes) {
+            (Err(error), _) => return error,
+            (Ok(Ok(())), Some(bytes)) => {
+                patience.earn(bytes);
+                peer.sent_bytes.inc_by(bytes as u64);
+            }
+            // All is sent, or the connection knows why not.
+            _ => break,
+        }
+    }
+    made.close();
+    let (sent, heard) = (Instant::now(), peer.active_since());
+    // A receiver whose stream broke has gone, or was cut off; raft sends it nothing until this has ended.
+    while sent.elapsed() < STORING && (heard.is_none() || peer.active_since() == heard) {
+        tokio::time::sleep(FLUSH).await;
+    }
+    Error::Timeout
+}

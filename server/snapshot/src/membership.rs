@@ -1,0 +1,63 @@
+//! What a snapshot says of its cluster. It is taken along by a member of that cluster, and by nobody who restores it.
+
+use std::collections::BTreeSet;
+
+use api::graven::MemberRecord;
+use bolt::{Reader, Source};
+use engine::{Store, SystemBucket};
+use prost::Message as _;
+
+use crate::take::{each_record, garbled};
+use crate::{DOWNGRADE_KEY, Error, VERSION_KEY, member_in};
+
+/// The buckets `members`, `members_removed` and `cluster`.
+#[derive(Debug, Default)]
+pub struct Membership {
+    /// The last entry of the log whose effects the file says it has.
+    pub index: u64,
+    /// Old versions of etcd have left some here that are gone, and not noted promotions.
+    pub members: Vec<MemberRecord>,
+    /// Ids that are never used again.
+    pub removed: BTreeSet<u64>,
+    versions: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Membership {
+    /// Reads them from a snapshot.
+    pub fn read<S: Source>(snapshot: &Reader<S>) -> Result<Membership, Error> {
+        let mut found = Membership::default();
+        each_record(snapshot, "meta", |key, value| {
+            if key == b"consistent_index" {
+                found.index = u64::from_be_bytes(value.try_into().map_err(|_| garbled("meta", key))?);
+            }
+            Ok(())
+        })?;
+        each_record(snapshot, "members", |key, json| {
+            found.members.push(member_in(json).ok_or_else(|| garbled("members", key))?);
+            Ok(())
+        })?;
+        each_record(snapshot, "members_removed", |key, _| {
+            let id = u64::from_str_radix(&String::from_utf8_lossy(key), 16);
+            found.removed.insert(id.map_err(|_| garbled("members_removed", key))?);
+            Ok(())
+        })?;
+        each_record(snapshot, "cluster", |key, value| {
+            if key == VERSION_KEY || key == DOWNGRADE_KEY {
+                found.versions.push((key.to_vec(), value.to_vec()));
+            }
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Puts them into a store that has none.
+    pub fn put_into(&self, store: &mut Store) -> Result<(), engine::Error> {
+        for member in &self.members {
+            store.system_put(SystemBucket::Members, &member.id.to_be_bytes(), &member.encode_to_vec())?;
+        }
+        for id in &self.removed {
+            store.system_put(SystemBucket::MembersRemoved, &id.to_be_bytes(), b"removed")?;
+        }
+        self.versions.iter().try_for_each(|(key, value)| store.system_put(SystemBucket::Cluster, key, value))
+    }
+}
