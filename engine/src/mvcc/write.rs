@@ -1,5 +1,7 @@
 //! One applied request: its changes share a main revision and are seen by nobody else until published.
 
+use std::borrow::Cow;
+
 use bytes::{Bytes, BytesMut};
 
 use super::contents::{Contents, decode_head};
@@ -9,7 +11,7 @@ use super::long_keys::is_long;
 use super::planted::{Fault, planted};
 use super::record::{self, Links};
 use super::store::Store;
-use super::{Head, Revision};
+use super::{Head, Observed, Revision};
 use crate::btree::{Descent, Weight};
 use crate::error::Error;
 use crate::limits;
@@ -113,14 +115,8 @@ impl<'s> Write<'s> {
             let (found, limit) = ((key.len() + value.len()) as u64, MAX_PUT_BYTES as u64);
             return Err(Error::Limit { what: "length of key and value", found, limit });
         }
-        let labeled;
-        let entry = if is_long(key) {
-            labeled = self.label(key)?;
-            &labeled
-        } else {
-            key
-        };
-        let (stored, descent) = self.stored(entry)?;
+        let entry = self.entry(key)?;
+        let (stored, descent) = self.stored(&entry)?;
         let prev = existing(&stored);
         let head = next(prev, self.next_revision());
         self.begin_change()?;
@@ -185,6 +181,11 @@ impl<'s> Write<'s> {
         Ok(())
     }
 
+    /// What the bucket `keys` has a key under, or is to have it under.
+    pub(super) fn entry<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
+        Ok(if is_long(key) { Cow::Owned(self.label(key)?) } else { Cow::Borrowed(key) })
+    }
+
     /// What an entry of the bucket `keys` has, and where that is.
     pub(super) fn stored<'k>(&self, entry: &'k [u8]) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
         let (bytes, descent) = self.store.tree.find(schema::KEYS, entry)?;
@@ -230,7 +231,9 @@ impl<'s> Write<'s> {
         let prefix = 1 + super::varint::length(key.len() as u64);
         let key = if key.is_empty() { Bytes::new() } else { record.slice(prefix..prefix + key.len()) };
         let prev = existing(&stored);
-        self.changes.push(Change { revision, kind, key, record, lease: head.lease, prev });
+        let change = Change { revision, kind, key, record, lease: head.lease, prev };
+        store.tell(Observed::Change(&change));
+        self.changes.push(change);
         self.half = false;
         Ok(())
     }
