@@ -38,6 +38,8 @@ mod routes;
 mod seams;
 mod server;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 mod transport;
 mod url;
 

@@ -1,0 +1,75 @@
+//! The codec by itself.
+
+use super::*;
+
+fn decoded(kind: StreamKind, bytes: &[u8], piece: usize) -> Result<Vec<Message>, Malformed> {
+    let (mut decoder, mut messages) = (Decoder::new(kind, 1 << 20), Vec::new());
+    for piece in bytes.chunks(piece) {
+        decoder.feed(piece);
+        while let Some(message) = decoder.decode()? {
+            messages.push(message);
+        }
+    }
+    Ok(messages)
+}
+
+#[test]
+fn messages_come_back_however_the_stream_is_cut() {
+    let mut appends = vec![
+        append(1, 2, 3),
+        append(3, 0, 0),
+        append(3, 3, 200),
+        append(2, 1, 0),
+        Message { term: 6, ..append(3, 1, 1) },
+    ];
+    appends[2].entries[1].kind = EntryKind::Membership;
+    let every = |kind| Message {
+        kind,
+        reject: true,
+        reject_hint: u64::MAX,
+        context: "ctx".into(),
+        ..append(9, 1, 8)
+    };
+    let others: Vec<_> = (0..64).filter_map(MessageKind::of).map(every).collect();
+    for (kind, messages) in [(StreamKind::Appends, appends), (StreamKind::Messages, others)] {
+        let bytes = framed(kind, &messages);
+        for piece in 1..=bytes.len() {
+            assert_eq!(decoded(kind, &bytes, piece).unwrap(), messages, "{kind:?} in pieces of {piece}");
+        }
+    }
+}
+
+#[test]
+fn entries_that_follow_others_have_etcds_short_frame() {
+    let whole = b"\x08\x03\x10\x02\x18\x01\x20\x05\x28\x05\x30\x07\x40\x07\x50\x00\x58\x00";
+    let entry = b"\x08\x00\x10\x05\x18\x08\x22\x01v";
+    let expected =
+        [&[0, 2][..], &sized(whole), &[0, 1], &1u64.to_be_bytes(), &sized(entry), &7u64.to_be_bytes()];
+    assert_eq!(framed(StreamKind::Appends, &[append(7, 0, 0), append(7, 1, 1)]), expected.concat());
+}
+
+#[test]
+fn what_the_protocol_does_not_have_is_named() {
+    use StreamKind::{Appends, Messages};
+    let begun = framed(Appends, &[append(1, 1, 1)]);
+    let continued = |count: u64, rest: &[u8]| [&begun[..], &[1], &count.to_be_bytes(), rest].concat();
+    let half = sized(&[&b"\x22\x80\x80\x20"[..], &[0; 1 << 19]].concat());
+    for (kind, bytes, why) in [
+        (Messages, vec![0xff; 8], "exceeds the limit of 1048576"),
+        (Messages, sized(b"\x08"), "garbled"),
+        (Messages, sized(b"\x0a\x00"), "garbled"),
+        (Messages, sized(b"\x3a\x05a"), "garbled"),
+        (Messages, sized(b""), "message type 0"),
+        (Messages, sized(b"\x08\x07"), "message type 7"),
+        (Messages, sized(b"\x08\x13"), "message type 19"),
+        (Messages, sized(b"\x08\x03\x3a\x02\x08\x02"), "entry type 2"),
+        (Messages, sized(&b"\x3a\x00".repeat(300_000)), "exceeds the limit of 262144"),
+        (Appends, vec![3], "frame type 3"),
+        (Appends, vec![1, 0, 0, 0, 0, 0, 0, 0, 0], "continue nothing"),
+        (Appends, continued(u64::MAX, b""), "exceeds the limit of 262144"),
+        (Appends, continued(2, &half.repeat(2)), "exceeds the limit of 524284"),
+    ] {
+        let said = decoded(kind, &bytes, usize::MAX).unwrap_err().to_string();
+        assert!(said.contains(why), "{said}, not {why}");
+    }
+}

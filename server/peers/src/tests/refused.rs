@@ -1,0 +1,136 @@
+//! Who is turned away, and that raft hears nothing of it.
+
+use MessageKind::{Heartbeat, HeartbeatResponse, Propose, Vote};
+
+use super::*;
+
+const GRANTED: &str = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.6.0\r\nX-Etcd-Cluster-ID: c1\r\n\r\n";
+
+/// The body is announced and never sent: an answer shows that nobody waited for it.
+#[test]
+fn s09_a_wrong_cluster_version_or_member_is_refused_before_the_body() {
+    let one = Member::start(1);
+    one.peers.set_members(vec![(2, Vec::new())], &[3]);
+    for (line, removed) in
+        [("POST /raft", 403), ("POST /raft/snapshot", 403), ("GET /raft/stream/message/2", 410)]
+    {
+        for (header, status) in [
+            ("X-Etcd-Cluster-ID: c2", 412),
+            ("X-Etcd-Cluster-ID:", 412),
+            ("X-Server-Version: 2.3.0", 412),
+            ("X-Server-Version: nonsense", 412),
+            ("X-Min-Cluster-Version: 3.8.0", 412),
+            ("X-Server-From: 3", removed),
+            ("X-Server-From: 4", 404),
+            ("X-Server-From: 1", 404),
+            ("X-Server-From: nobody", 404),
+        ] {
+            let (head, _) = one.asked_by_hand(line, &format!("{header}\r\nContent-Length: 100\r\n"));
+            assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{line}, {header}: {head}");
+        }
+    }
+    assert_eq!((one.refusals("2"), one.refusals("0")), (15, 12));
+    assert!(one.messages.try_recv().is_err() && one.snapshots.try_recv().is_err());
+}
+
+#[test]
+fn s30_only_a_current_member_gets_a_stream_and_only_its_own() {
+    let one = Member::start(1);
+    one.peers.set_members(vec![(2, Vec::new()), (3, Vec::new())], &[]);
+    let stream = |id: u64, of: u64| {
+        from(id, Request::get(format!("/raft/stream/msgapp/{of}"))).header(headers::URLS, &one.url)
+    };
+    for (request, status, text) in [
+        (stream(4, 4), 404, "error sender not found"),
+        (stream(3, 2), 404, "invalid from"),
+        (stream(2, 2).header(headers::TO, "3"), 412, "to field mismatch"),
+        (stream(2, 2).header(headers::VERSION, "2.3.8"), 412, "incompatible version"),
+        (stream(2, 2).header(headers::CLUSTER, "c2"), 412, "cluster ID mismatch"),
+        (from(2, Request::get("/raft/snapshot")), 405, "Method Not Allowed"),
+    ] {
+        assert_eq!(one.asked(request), (status, text.to_owned()));
+    }
+    let (_, mut open) = one.asked_by_hand("GET /raft/stream/msgapp/2", "");
+    one.peers.send(vec![Message { to: 3, ..append(1, 1, 8) }]);
+    one.peers.set_members(Vec::new(), &[2]);
+    one.peers.send(vec![append(1, 1, 8)]);
+    let mut got = Vec::new();
+    open.read_to_end(&mut got).unwrap();
+    assert!(!got.contains(&b'v'), "{got:?}");
+    one.knows_of(2);
+    assert_eq!(one.asked(stream(2, 2)), (410, "removed member".to_owned()));
+}
+
+#[test]
+fn a_posted_message_must_be_whole_and_say_the_truth() {
+    let one = Member::start(1);
+    one.peers.set_members(vec![(2, Vec::new())], &[3]);
+    let through_two = |kind, from, to| posted(&message(kind, from, to)).header(headers::FROM, "2");
+    for (request, status) in [
+        (through_two(Vote, 2, 9), 412),
+        (through_two(Vote, 4, 1), 404),
+        (through_two(Propose, 3, 1), 404),
+        (through_two(Vote, 2, 1).body("\x08"), 400),
+        (through_two(Propose, 4, 1), 204),
+    ] {
+        assert_eq!(one.asked(request).0, status);
+    }
+    assert!(one.asked_by_hand("POST /raft", "Content-Length: 99999999999\r\n").0.starts_with("HTTP/1.1 400"));
+    assert_eq!(one.messages.try_iter().collect::<Vec<_>>(), [message(Propose, 4, 1)]);
+    assert_eq!(one.refusals("2"), 5);
+}
+
+#[test]
+fn an_unknown_leader_is_heard_only_by_a_member_that_has_lost_its_own() {
+    let (one, nine) = (Member::start(1), Member::start(9));
+    nine.knows_of(1);
+    let says = |kind| one.asked(posted(&message(kind, 9, 1)).header(headers::URLS, &nine.url)).0;
+    assert_eq!(says(Heartbeat), 404, "a member that is alone has missed nobody");
+    one.knows_of(2);
+    assert_eq!((says(Propose), says(Heartbeat)), (404, 204));
+    assert_eq!(one.heard().kind, Heartbeat);
+    one.peers.send(vec![message(HeartbeatResponse, 1, 9)]);
+    assert_eq!(nine.heard().kind, HeartbeatResponse);
+    until(|| one.asked(posted(&message(Heartbeat, 2, 1))).0 == 204 && says(Heartbeat) == 404);
+}
+
+#[test]
+fn a_bad_stream_costs_its_connection_and_nothing_else() {
+    let (one, (two, url)) = (Member::start(1), listen("http"));
+    one.knows(2, &url);
+    let frame = |from, to| framed(StreamKind::Messages, &[message(Vote, from, to)]);
+    let foreign = GRANTED.replace("c1", "c2");
+    let streams = [
+        (GRANTED, vec![0xff; 8]),
+        (GRANTED, sized(b"\xff")),
+        (GRANTED, frame(2, 1)[..40].to_vec()),
+        (&foreign, frame(2, 1)),
+        (GRANTED, [sized(b"\x08\x13"), frame(3, 1), frame(2, 3), frame(2, 1)].concat()),
+    ];
+    for (head, bytes) in streams {
+        assert!(one.messages.try_recv().is_err());
+        caller(&two, "GET /raft/stream/message/1").write_all(&[head.as_bytes(), &bytes].concat()).unwrap();
+    }
+    assert_eq!(one.heard(), message(Vote, 2, 1));
+    assert_eq!(one.refusals("2"), 7);
+}
+
+#[test]
+fn only_its_own_cluster_can_tell_a_member_that_it_was_removed() {
+    let (one, (other, url), (tell, told)) = (Member::start(1), listen("http"), channel());
+    one.peers.on_removed(move || tell.send(()).unwrap());
+    one.knows(2, &url);
+    for answer in [
+        "HTTP/1.1 410 Gone\r\n\r\nremoved member",
+        "HTTP/1.1 410 Gone\r\nX-Etcd-Cluster-ID: c2\r\n\r\nremoved member",
+        "HTTP/1.1 403 Forbidden\r\nX-Etcd-Cluster-ID: c1\r\n\r\ncannot process message to mismatch member",
+        "",
+    ] {
+        caller(&other, "GET /raft/stream/message/1").write_all(answer.as_bytes()).unwrap();
+    }
+    assert!(told.try_recv().is_err());
+    let three = Member::start(3);
+    three.peers.set_members(Vec::new(), &[1]);
+    one.knows(3, &three.url);
+    told.recv_timeout(LOST).unwrap();
+}

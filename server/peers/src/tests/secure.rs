@@ -1,0 +1,122 @@
+//! Mutual TLS.
+
+use std::fs;
+use std::path::PathBuf;
+
+use front::tls::{Allowed, Callers, Endpoint, Settings, Tls};
+use tls::testing::Authority;
+
+use super::*;
+
+const REVOKED: u64 = 77;
+
+struct Files(tempfile::TempDir);
+
+impl Files {
+    fn new() -> Files {
+        let (files, ours, others) = (Files(tempfile::tempdir().unwrap()), Authority::new(), Authority::new());
+        fs::write(files.path("ours"), ours.pem()).unwrap();
+        fs::write(files.path("others"), others.pem()).unwrap();
+        fs::write(files.path("list"), ours.revocations(&[REVOKED])).unwrap();
+        for (name, identity) in [
+            ("good", ours.identity_at("peer", &["127.0.0.1"])),
+            ("foreign", others.identity_at("peer", &["127.0.0.1"])),
+            ("client", ours.identity_at("client", &["127.0.0.1"])),
+            ("elsewhere", ours.identity_at("peer", &["127.0.0.2"])),
+            ("hostless", ours.identity_at("peer", &[])),
+            ("revoked", ours.identity_with("peer", |params| params.serial_number = Some(REVOKED.into()))),
+        ] {
+            fs::write(files.path(name), identity.certificate + &identity.key).unwrap();
+        }
+        files
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn dialing(&self, name: &str) -> Dialing {
+        Dialing {
+            identity: Some((self.path(name), self.path(name))),
+            authorities: Some(self.path("ours")),
+            ..dialing()
+        }
+    }
+
+    fn member(&self, options: Options) -> Member {
+        let callers = Some(Callers {
+            authorities: Some(self.path("ours")),
+            revoked: Some(self.path("list")),
+            allowed: Allowed::CommonNames(vec!["peer".to_owned()]),
+            check_address: true,
+            tell_name: false,
+        });
+        let (certificate, key, Dialing { suites, versions, .. }) =
+            (self.path("good"), self.path("good"), dialing());
+        let tls =
+            Tls::open(Settings { endpoint: Endpoint::Peer, certificate, key, callers, suites, versions });
+        let (socket, url) = listen("https");
+        Member::on((socket.into(), url), Security::Tls(Arc::new(tls.unwrap())), self.dialing("good"), options)
+    }
+}
+
+fn vote(client: &Client, member: &Member) -> Result<u16, Error> {
+    let request = posted(&message(MessageKind::Vote, 2, 1)).header("Connection", "close");
+    Ok(client.ask_blocking(&member.url, request, LOST)?.status)
+}
+
+#[test]
+fn s12_the_peer_listener_holds_callers_to_every_control() {
+    let files = Files::new();
+    let one = files.member(options(1));
+    one.knows_of(2);
+    let without = Dialing { identity: None, ..files.dialing("good") };
+    for dialing in ["foreign", "client", "elsewhere", "revoked"]
+        .map(|name| files.dialing(name))
+        .into_iter()
+        .chain([without])
+    {
+        let outcome = vote(&Client::start(dialing.clone()).unwrap(), &one);
+        assert!(matches!(outcome, Err(Error::Broken(_))), "{dialing:?}: {outcome:?}");
+    }
+    assert!(one.messages.try_recv().is_err());
+    assert_eq!(vote(&Client::start(files.dialing("hostless")).unwrap(), &one).unwrap(), 204);
+}
+
+#[test]
+fn s09_a_member_id_can_be_bound_to_the_certificate() {
+    let files = Files::new();
+    let [one, two] = [1, 2].map(|id| files.member(Options { bind_ids: true, ..options(id) }));
+    one.meets(&two);
+    for bytes in [10, 60_000, 900_000] {
+        one.peers.send(vec![append(1, 1, bytes)]);
+        assert!(two.heard() == append(1, 1, bytes));
+    }
+    assert_eq!(vote(&Client::start(files.dialing("hostless")).unwrap(), &one).unwrap(), 412);
+    assert!(one.messages.try_recv().is_err());
+}
+
+#[test]
+fn a_peer_that_is_dialed_must_be_who_the_url_says() {
+    let files = Files::new();
+    let (one, good) = (files.member(options(1)), files.dialing("good"));
+    for (dialing, why) in [
+        (Dialing { authorities: Some(files.path("others")), ..good.clone() }, "unknown authority"),
+        (Dialing { server_name: Some("127.0.0.2".to_owned()), ..good.clone() }, "not 127.0.0.2"),
+    ] {
+        let said = vote(&Client::start(dialing.clone()).unwrap(), &one).unwrap_err().to_string();
+        assert!(said.contains(why), "{said}");
+        vote(&Client::start(Dialing { verify: false, ..dialing }).unwrap(), &one).unwrap();
+    }
+}
+
+#[test]
+fn a_rotated_certificate_counts_from_the_next_connection_and_a_broken_one_does_not() {
+    let files = Files::new();
+    let (one, client) = (files.member(options(1)), Client::start(files.dialing("revoked")).unwrap());
+    vote(&client, &one).unwrap_err();
+    fs::copy(files.path("good"), files.path("revoked")).unwrap();
+    vote(&client, &one).unwrap();
+    fs::write(files.path("revoked"), "half").unwrap();
+    vote(&client, &one).unwrap();
+}

@@ -1,0 +1,94 @@
+//! Members that mean well, and are there, slow or gone.
+
+use std::os::unix::net::UnixListener;
+
+use super::*;
+
+#[test]
+fn messages_go_both_ways_and_a_long_append_is_cut() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    one.meets(&two);
+    assert_eq!(one.peers.version_of(2).unwrap(), "3.7.1");
+    let votes: Vec<_> =
+        (0..1000).map(|index| Message { index, ..message(MessageKind::Vote, 2, 1) }).collect();
+    votes.chunks(7).for_each(|turn| two.peers.send(turn.to_vec()));
+    votes.iter().for_each(|vote| assert_eq!(one.heard(), *vote));
+    one.peers.send(vec![append(10, 20, 600_000)]);
+    for index in (10..30).step_by(2) {
+        assert!(two.heard() == Message { commit: 10, ..append(index, 2, 600_000) }, "after {index}");
+    }
+    assert!(one.meters.sent_bytes.with_label_values(&["2"]).get() > 12_000_000);
+    assert!(two.meters.received_bytes.with_label_values(&["1"]).get() > 12_000_000);
+    until(|| one.meters.round_trip.with_label_values(&["2"]).get_sample_count() > 0);
+}
+
+#[test]
+fn without_a_stream_messages_are_posted() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    two.knows_of(1);
+    one.knows(2, &two.url);
+    let sent = vec![append(1, 2, 3), message(MessageKind::Heartbeat, 1, 2)];
+    one.peers.send(sent.clone());
+    assert_eq!(vec![two.heard(), two.heard()], sent);
+}
+
+#[test]
+fn a_peer_that_was_gone_is_found_again_at_its_other_url() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = |name| format!("unix://{}", folder.path().join(name).display());
+    let one = Member::start(1);
+    one.peers.set_members(vec![(2, vec![url("a"), url("b")])], &[]);
+    for (losses, name) in [(1, "a"), (2, "b")] {
+        let socket = UnixListener::bind(folder.path().join(name)).unwrap();
+        let two = Member::on((socket.into(), url(name)), Security::Plain, dialing(), options(2));
+        two.knows_of(1);
+        until(|| one.peers.active_since(2).is_some());
+        assert_eq!(one.meters.active.with_label_values(&["1", "2"]).get(), 1);
+        drop(two);
+        until(|| one.peers.active_since(2).is_none());
+        assert_eq!(one.meters.disconnected.with_label_values(&["1", "2"]).get(), losses);
+        one.peers.send(vec![append(1, 1, 1)]);
+        assert_eq!(one.unreachable.recv_timeout(LOST), Ok(2));
+    }
+}
+
+#[test]
+fn what_a_peer_does_not_read_is_bounded_and_raft_is_told() {
+    let one = Member::start(1);
+    one.knows_of(2);
+    let (head, _unread) = one.asked_by_hand("GET /raft/stream/msgapp/2", "");
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+    (0..200).for_each(|index| one.peers.send(vec![append(index, 1, 1 << 20)]));
+    assert_eq!(one.unreachable.try_recv(), Ok(2));
+    assert!(one.meters.sent_failures.with_label_values(&["2"]).get() > 50);
+}
+
+#[test]
+fn a_quiet_stream_gives_signs_of_life() {
+    let one = Member::start(1);
+    one.knows_of(2);
+    let mut chunk = [0; 13];
+    one.asked_by_hand("GET /raft/stream/msgapp/2", "").1.read_exact(&mut chunk).unwrap();
+    assert_eq!(&chunk, b"00000001\r\n\0\r\n");
+}
+
+#[test]
+fn pages_are_passed_on_within_their_limit() {
+    let one = Member::start(1);
+    assert_eq!(
+        one.asked(Request::get("/members/hashkv").body("{}")),
+        (200, "GET /members/hashkv {}".to_owned())
+    );
+    assert_eq!(one.asked(Request::get("/raft")).0, 405);
+    assert!(one.asked_by_hand("POST /leases", "Content-Length: 65537\r\n").0.starts_with("HTTP/1.1 413"));
+}
+
+#[test]
+fn connections_are_limited_and_a_silent_one_loses_its_place() {
+    let one = Member::with(Options { max_connections: 1, ..options(1) });
+    let silent = TcpStream::connect(one.url.trim_start_matches("http://")).unwrap();
+    let ask = || one.peers.client().ask_blocking(&one.url, Request::get("/version"), LOST);
+    assert!(matches!(ask(), Err(Error::Broken(_))));
+    assert_eq!(head_on(silent).0, "");
+    until(|| ask().is_ok());
+}
