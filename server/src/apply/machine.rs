@@ -11,7 +11,7 @@ use engine::{Applied, Change, CompactError, Contents, Store, View};
 use front::grpc::{self, Code, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
 use replication::{
-    Leadership, Maintenance, MembershipChange, Position, Progress, Refused, Snapshot, StateMachine,
+    Leadership, Maintenance, MembershipChange, Position, Progress, Refused, Room, Snapshot, StateMachine,
 };
 
 use super::alarm::Standing;
@@ -20,7 +20,7 @@ use super::auth::{Book, Entry, is_about_users};
 use super::reasons::{NotApplied, NotInstalled, decode, refusal, undecodable};
 use super::roster::Roster;
 use super::stopwatch::{Stopwatch, is_success};
-use super::{Errand, EventSink, Notices, Ticket, Waiter, delete, lease, put, txn};
+use super::{Errand, EventSink, Notices, Received, Ticket, Waiter, delete, lease, put, txn};
 use crate::alarm::{Alarms, Raised};
 use crate::auth::{Access, Rights, Rules};
 use crate::cluster::{self, Members, Membership};
@@ -338,8 +338,8 @@ impl Machine {
     }
 
     /// Shows nothing of the other state before all of it that is kept elsewhere has been read.
-    fn take_over(&mut self, snapshot: Snapshot<Store>) -> Result<(), NotInstalled> {
-        let Snapshot { at, conf_state, state: mut store } = snapshot;
+    fn take_over(&mut self, snapshot: Snapshot<Received>) -> Result<(), NotInstalled> {
+        let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
         let place = |store: &Store| (store.applied().index, store.revision());
         let (own, theirs) = (place(&self.store), place(&store));
         if theirs.0 > at.index || at.index <= own.0 || theirs.1 < own.1 {
@@ -349,6 +349,7 @@ impl Machine {
         cluster::store_conf_state(&mut store, &conf_state)?;
         let (leases, membership) = (lease::stored(&store)?, Membership::load(store.contents())?);
         let (raised, rules) = (Raised::load(store.contents())?, Rules::load(store.contents())?);
+        keep().map_err(NotInstalled::NotKept)?;
         store.publish();
         self.book.replace(rules);
         self.book.publish();
@@ -376,7 +377,7 @@ impl Machine {
 impl StateMachine for Machine {
     type Ticket = Waiter;
     type View = View;
-    type Received = Store;
+    type Received = Received;
 
     fn applied(&self) -> Position {
         let Applied { index, term } = self.store.applied();
@@ -389,6 +390,10 @@ impl StateMachine for Machine {
 
     fn identify(&self, proposal: &[u8]) -> Option<u64> {
         Proposal::identify(proposal).filter(|_| !Proposal::is_v2(proposal) || self.roster.speaks_v2())
+    }
+
+    fn room(&self, proposal: &[u8]) -> Room {
+        Proposal::decode(Bytes::copy_from_slice(proposal)).map_or(Room::Needs, |proposal| proposal.room())
     }
 
     fn apply(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
@@ -545,7 +550,7 @@ impl StateMachine for Machine {
         Snapshot { at: Position { index, term }, conf_state, state: view }
     }
 
-    fn install(&mut self, snapshot: Snapshot<Store>) {
+    fn install(&mut self, snapshot: Snapshot<Received>) {
         if self.failed {
             return;
         }

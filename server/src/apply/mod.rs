@@ -35,6 +35,7 @@ mod machine;
 mod notices;
 mod put;
 mod reasons;
+mod received;
 mod responses;
 mod roster;
 mod stopwatch;
@@ -63,6 +64,7 @@ pub(crate) use answer::damaged;
 pub use machine::{FailStop, Machine, Parts};
 pub use notices::Notices;
 pub(crate) use reasons::refusal;
+pub use received::Received;
 pub use ticket::{Errand, Ticket, Waiter};
 
 /// Who is told about changes: the watch hub.

@@ -15,6 +15,7 @@ use prost::encoding::{
 };
 use replication::Room;
 
+use super::Txn;
 use super::v2::V2Request;
 use crate::metrics::Request;
 
@@ -245,6 +246,14 @@ impl Proposal {
         bytes.truncate(place.end);
         bytes.advance(place.start);
         Ok(Proposal { operation, body: bytes })
+    }
+
+    /// Whether it waits while the disk has no space.
+    pub(crate) fn room(self) -> Room {
+        match self.operation {
+            Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => Room::Frees,
+            operation => operation.room(),
+        }
     }
 
     /// Who proposed it.
