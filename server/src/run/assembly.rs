@@ -14,7 +14,7 @@ use super::peering::Links;
 use super::storage::{Opened, fail, name_both, since_epoch};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
-use crate::apply::{FailStop, Machine, Parts};
+use crate::apply::{FailStop, Machine, Notices, Parts};
 use crate::auth::Rights;
 use crate::cluster::Members;
 use crate::compaction::Ended;
@@ -23,7 +23,7 @@ use crate::data_dir::DataDir;
 use crate::kv::{Hashes, Quota, RequestIds, StoreSizes};
 use crate::lease::{Clock, Lessor};
 use crate::limits::GRPC_OVERHEAD_BYTES;
-use crate::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
+use crate::member::{Errands, HubSink, LogDisk, Member, Peering, RequestLimits, Snapshots};
 use crate::metrics::Metrics;
 use crate::services::PeerPages;
 use crate::transfer::Carrier;
@@ -113,6 +113,7 @@ struct Common {
     reader: engine::Reader,
     lessor: Arc<Lessor>,
     members: Members,
+    notices: Arc<Notices>,
     alarms: Alarms,
     rights: Arc<Rights>,
     hashes: Arc<Hashes>,
@@ -156,6 +157,7 @@ impl Common {
             rights,
             lessor: Arc::new(Lessor::new(Arc::clone(&clock), config.cluster.election)),
             members: Members::new(config.membership.clone()),
+            notices: Arc::default(),
             alarms: Alarms::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
@@ -206,6 +208,7 @@ impl Common {
             events: Box::new(HubSink(Arc::clone(&self.hub))),
             lessor: Arc::clone(&self.lessor),
             members: self.members.clone(),
+            notices: Arc::clone(&self.notices),
             alarms: self.alarms.clone(),
             rights: Arc::clone(&self.rights),
             hashes: Arc::clone(&self.hashes),
@@ -249,6 +252,7 @@ impl Common {
             status: driver.status().clone(),
             lessor: self.lessor,
             members: self.members,
+            peering: Peering::new(self.notices),
             alarms: self.alarms,
             hashes: self.hashes,
             compactions: self.compactions,

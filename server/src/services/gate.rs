@@ -104,9 +104,12 @@ impl Gate<'_> {
         }
         let admitted = member.rights.admit(Sender::of(&call), access(&request), &member.reader);
         let admitted = admitted.map_err(|failure| member.status_of(failure));
-        // A token that was passed over may be from after authentication was enabled.
-        let is_sure = |caller: &Caller| caller.is_somebody() || !member.is_behind_token(call.metadata);
-        if attempt == Attempt::First && !admitted.as_ref().is_ok_and(is_sure) && member.may_lag() {
+        let is_doubtful = match &admitted {
+            // A token that was passed over may be from after authentication was enabled.
+            Ok(caller) => !caller.is_somebody() && member.is_behind_token(call.metadata),
+            Err(_) => member.may_lag() || member.is_behind_token(call.metadata),
+        };
+        if is_doubtful && attempt == Attempt::First {
             return member.retry_caught_up(&call, bytes);
         }
         match admitted {

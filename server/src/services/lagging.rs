@@ -28,7 +28,7 @@ impl Member {
     /// Whether a simple token says that its login is not applied here: it ends in the index before that entry.
     pub(super) fn is_behind_token(&self, metadata: &Metadata) -> bool {
         let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
-        index().is_some_and(|index| index >= self.status.applied())
+        index().is_some_and(|index| index >= self.status.applied()) && !self.decides_alone()
     }
 
     /// Takes a call through the gate once more, after catching up.

@@ -179,7 +179,7 @@ impl Services for Router {
         self.admit(&call)?;
         let (member, metadata) = (&self.member, call.metadata);
         let mut stream = self.stream(call, waker.clone())?;
-        if member.is_behind_token(metadata) && member.may_lag() {
+        if member.is_behind_token(metadata) {
             stream = Box::new(Held::new(member, stream, waker.clone()));
         }
         if metadata.require_leader() {
