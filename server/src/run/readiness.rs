@@ -2,7 +2,7 @@
 //! and probes are served, clients wait in the kernel's queue, and a signal ends the process at once.
 
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -29,7 +29,12 @@ pub(super) fn finish_replay(member: &Member) {
 }
 
 /// Waits until the cluster knows this member, and the member has all that was committed before.
-pub(super) fn wait(config: &Config, member: &Member, links: &mut Links, first_peers: &Path) -> Result<()> {
+pub(super) fn wait(
+    config: &Config,
+    member: &Arc<Member>,
+    links: &mut Links,
+    first_peers: &Path,
+) -> Result<()> {
     let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
     let mut warned = begun;
     loop {

@@ -21,6 +21,6 @@ mod snapshot;
 mod spans;
 mod watch;
 
-pub(crate) use pages::{METRICS, PEER};
+pub(crate) use pages::METRICS;
 pub use peer_pages::PeerPages;
 pub use router::Router;

@@ -4,18 +4,11 @@ use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
 use front::loops::Serves;
 
 use super::debug;
-use crate::cluster::members_page;
 use crate::config::Browsers;
 use crate::gateway;
 use crate::member::Member;
 use crate::metrics::Metrics;
 use std::sync::Arc;
-
-/// Tag of the listeners for peers.
-pub(super) const PEER_TAG: u16 = 1;
-
-/// What a peer listener serves: no gRPC until peers speak it.
-pub(crate) const PEER: Serves = Serves::HTTP.tagged(PEER_TAG);
 
 /// Tag of the listeners for metrics.
 pub(super) const METRICS_TAG: u16 = 2;
@@ -146,15 +139,5 @@ fn page(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
         ("/debug/vars", "GET") => HttpAnswer::json(debug::vars(member)).into(),
         ("/metrics" | "/debug/vars", _) => HttpAnswer::method_not_allowed().into(),
         _ => member.http(request),
-    }
-}
-
-/// A request to a listener for peers.
-pub(super) fn for_peers(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
-    match (request.path.as_str(), request.method.as_str()) {
-        ("/version", _) => member.http(request),
-        ("/members", "GET") => HttpAnswer::json(members_page(&member.members.get().members)).into(),
-        ("/members", _) => HttpAnswer::method_not_allowed().into(),
-        _ => HttpAnswer::not_found().into(),
     }
 }

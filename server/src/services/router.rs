@@ -14,7 +14,7 @@ use super::gate::{Attempt, Decode, Gate, StreamGate, anything};
 use super::health::HealthWatch;
 use super::keep_alive::KeepAlive;
 use super::lagging::Held;
-use super::pages::{self, METRICS_TAG, PEER_TAG};
+use super::pages::{self, METRICS_TAG};
 use super::probes;
 use super::range_stream::RangeStream;
 use super::recipes::{self, Begin, Recipe};
@@ -160,10 +160,6 @@ pub(super) fn dispatch(gate: Gate<'_>) -> Outcome {
 }
 
 impl Services for Router {
-    fn serves(&self, method: Method, listener: u16) -> bool {
-        is_open(method, listener)
-    }
-
     fn work_alone(&self, here: bool) -> bool {
         self.member.proposer.settle(here)
     }
@@ -190,7 +186,6 @@ impl Services for Router {
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
-            PEER_TAG => pages::for_peers(&self.member, &request),
             METRICS_TAG => pages::for_watchers(&self.member, &request),
             _ => pages::for_clients(&self.member, &self.browsers, &request),
         }
@@ -198,7 +193,7 @@ impl Services for Router {
 
     fn rpc(&self, head: &HttpRequest) -> Option<Rpc> {
         match head.listener {
-            PEER_TAG | METRICS_TAG => None,
+            METRICS_TAG => None,
             _ => pages::rpc(&self.member, &self.browsers, head),
         }
     }
@@ -210,40 +205,6 @@ impl Services for Router {
             later.resume(&self.member);
         } else {
             self.member.hub.on_post(id, item);
-        }
-    }
-}
-
-/// Clients and peers have listeners of their own, and nothing of the one is served on the other. All methods there are
-/// belong to clients; one that members call among themselves is to be named here.
-fn is_open(_method: Method, listener: u16) -> bool {
-    listener != PEER_TAG
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use front::loops::Serves;
-
-    /// A service that is none of these is for members among themselves.
-    const FOR_CLIENTS: [&str; 9] = [
-        "etcdserverpb.KV",
-        "etcdserverpb.Watch",
-        "etcdserverpb.Lease",
-        "etcdserverpb.Cluster",
-        "etcdserverpb.Maintenance",
-        "etcdserverpb.Auth",
-        "v3lockpb.Lock",
-        "v3electionpb.Election",
-        "grpc.health.v1.Health",
-    ];
-
-    #[test]
-    fn each_method_is_open_to_clients_or_to_peers() {
-        for &method in Method::ALL {
-            let for_clients = FOR_CLIENTS.contains(&method.service());
-            assert_eq!(is_open(method, Serves::EVERYTHING.tag), for_clients, "{method:?} for clients");
-            assert_eq!(is_open(method, PEER_TAG), !for_clients, "{method:?} for peers");
         }
     }
 }
