@@ -48,7 +48,7 @@ const KNOWN: [Known; 11] = [
     used(ALL_ALPHA),
     known(ALL_BETA, false, Stage::Beta, "sets every BETA gate that is not set by itself"),
     used("CompactHashCheck"),
-    known("FastLeaseKeepAlive", true, Stage::Beta, "keep-alives never wait for entries to be applied"),
+    known("FastLeaseKeepAlive", true, Stage::Beta, "keep-alives wait like linearizable reads"),
     used("InitialCorruptCheck"),
     used("LeaseCheckpoint"),
     known("LeaseCheckpointPersist", false, Stage::Alpha, "remaining times to live are always stored"),

@@ -28,8 +28,8 @@ use crate::metrics::Metrics;
 use crate::services::PeerPages;
 use crate::transfer::Carrier;
 use crate::upkeep::{
-    CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Upkeep, UpkeepParts, Watchdog,
-    Watched, Writes,
+    CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Stall, Upkeep, UpkeepParts,
+    Watchdog, Watched, Writes,
 };
 use crate::watch::{Hub, WatchOptions};
 
@@ -281,8 +281,9 @@ fn start_watchdog(
 ) -> Result<Option<Watchdog>> {
     let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
     let stalled = Arc::clone(member);
-    let on_stall: OnStall = Arc::new(move |writes, _| {
-        if writes == Writes::Log {
+    let on_stall: OnStall = Arc::new(move |writes, (Stall::Lasting(took) | Stall::Over(took))| {
+        // A hiccup is worth a warning, and no election.
+        if writes == Writes::Log && took / 5 >= limit {
             stalled.disk_stalled();
         }
     });

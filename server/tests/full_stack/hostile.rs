@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use api::etcdserverpb::MemberAddRequest;
 use api::etcdserverpb::kv_client::KvClient;
 use front::grpc::{Metadata, Method};
 use http::HeaderValue;
+use prost::Message as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,6 +46,12 @@ fn s17_no_bytes_of_a_user_end_the_member() {
                         2 => bytes.truncate(at),
                         _ => bytes.insert(at, dice.random()),
                     }
+                }
+                // Root may well add a voter that never starts, and then there is no quorum.
+                if method == Method::MemberAdd
+                    && MemberAddRequest::decode(&bytes[..]).is_ok_and(|add| !add.is_learner)
+                {
+                    continue;
                 }
                 let (messages, ended) = answer(&member.services, method, &bytes, &root, Instant::now());
                 if !messages.is_empty() || ended.is_none() {

@@ -195,10 +195,6 @@ fn answer_to(
     (end.take_sent().iter().map(Frame::message).collect(), end.ended().cloned())
 }
 
-fn is_served(status: Option<&Status>) -> bool {
-    status.is_none_or(|status| status.code != Code::Unimplemented)
-}
-
 #[test]
 fn s04_every_method_in_everybodys_name() {
     run(|folder| async move {
@@ -287,10 +283,8 @@ fn what_is_no_request_ends_the_call() {
     for &method in Method::ALL {
         let (metadata, now) = (Metadata::default(), Instant::now());
         let (messages, ended) = answer(&member.services, method, b"\xff\xff\xff", &metadata, now);
-        if is_served(ended.as_ref()) {
-            assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
-            assert_eq!(messages.len(), 0, "{method:?}");
-        }
+        assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
+        assert_eq!(messages.len(), 0, "{method:?}");
     }
     member.stop();
 }

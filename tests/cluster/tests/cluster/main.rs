@@ -1,3 +1,9 @@
 //! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
 
+mod corruption;
+mod hand_over;
+mod lease_time;
 mod outages;
+mod reconfiguration;
+mod verdicts;
+mod versions;
