@@ -52,9 +52,6 @@ fn blot(value: &mut Value, of_member: bool) {
     }
 }
 
-/// What Graven says of RPCs that it does not have, of which COMPATIBILITY.md knows.
-const ABSENT: &str = "{\"code\":12,\"message\":\"etcdserver: ";
-
 /// One line for the golden file: every JSON value of the body, with its fields sorted.
 fn line(answer: &Answer) -> String {
     let text = answer.body.replace('\u{a0}', " ");
@@ -89,7 +86,7 @@ fn every_path_answers_as_etcd_s_does() {
     let differing: Vec<_> = expected
         .chunks(2)
         .zip(got.chunks(2))
-        .filter(|(expected, got)| expected != got && !got[1].contains(ABSENT))
+        .filter(|(expected, got)| expected != got)
         .map(|(expected, got)| {
             format!("{}\n    expected {}\n         got {}", expected[0], expected[1], got[1])
         })
