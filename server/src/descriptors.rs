@@ -8,6 +8,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Not for connections: the log's segments, the database, the loops' own, and connections that are being turned away.
 const KEPT: u64 = 64;
 
+/// A peer has a few, and one for each renewal of a lease that it is forwarding.
+const MOST_OF_PEERS: usize = 1024;
+
 /// Raises the soft limit to the hard one, as etcd's runtime does at its start.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -23,8 +26,17 @@ pub(crate) fn limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// How many connections may be open at once.
+/// How many connections clients may have open at once.
 pub(crate) fn for_connections() -> usize {
+    for_all() - for_peers()
+}
+
+/// The same for peers. Clients can't take these, so a flood of them does not cut a member off.
+pub(crate) fn for_peers() -> usize {
+    (for_all() / 8).min(MOST_OF_PEERS)
+}
+
+fn for_all() -> usize {
     limit().map_or(usize::MAX, |limit| of_limit(limit, KEPT))
 }
 

@@ -63,7 +63,7 @@ impl Links {
             read_timeout: cluster.read_timeout,
             write_timeout: cluster.write_timeout,
             max_request_bytes: config.clients.max_request_bytes,
-            max_connections: descriptors::for_connections(),
+            max_connections: descriptors::for_peers(),
             bind_ids: cluster.bind_ids,
         };
         let peers = Peers::new(client, options, crate::transfer::meters(metrics));

@@ -25,4 +25,5 @@ pub use membership::Role;
 pub use network::Network;
 pub use plan::Plan;
 pub use port::Port;
+pub use reaper::Reaper;
 pub use wait::{PATIENCE, eventually, within};

@@ -6,17 +6,18 @@ use std::process::{Child, Command, Stdio};
 
 /// A shell that leads a new process group, and kills that group when our end of its input closes.
 #[derive(Debug)]
-pub(crate) struct Reaper(Child);
+pub struct Reaper(Child);
 
 impl Reaper {
-    pub(crate) fn start() -> io::Result<Self> {
+    /// With nobody in its group yet.
+    pub fn start() -> io::Result<Self> {
         let mut shell = Command::new("sh");
         shell.args(["-c", "trap '' HUP; read -r _; kill -s KILL -- -$$"]).process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
     }
 
     /// Starts a process in the group.
-    pub(crate) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+    pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
         command.process_group(self.0.id().cast_signed()).spawn()
     }
 }

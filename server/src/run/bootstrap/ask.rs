@@ -33,17 +33,14 @@ impl Listing {
 
 pub(super) fn listings(client: &Client, urls: &[String], limit: Duration) -> Vec<Reply<Listing>> {
     all(client, urls, "/members", limit, |answer| {
-        let members = members_in(&serde_json::from_slice(&answer.body).ok()?)?;
+        let members = members_in(&answer.body)?;
         Some(Listing { cluster_id: answer.cluster_id()?, members })
     })
 }
 
-/// A list in etcd's JSON, unless it is empty.
-pub(super) fn members_in(list: &serde_json::Value) -> Option<Vec<MemberRecord>> {
-    let member = |one: &serde_json::Value| {
-        snapshot::member_in(one.to_string().as_bytes()).filter(|member| one.is_object() && member.id != 0)
-    };
-    list.as_array().filter(|list| !list.is_empty())?.iter().map(member).collect()
+/// A list in etcd's JSON, unless it can't be a cluster's.
+pub(super) fn members_in(list: &[u8]) -> Option<Vec<MemberRecord>> {
+    crate::cluster::members_in(list).filter(|all| !all.is_empty() && all.iter().all(|member| member.id != 0))
 }
 
 /// Asks all at once, so that one that is down holds up nobody.

@@ -52,7 +52,9 @@ impl FirstPeers {
         let damaged = || format!("{} is damaged", path.display());
         let Stored { cluster_id, member_id, standing, members } =
             serde_json::from_slice(&bytes).with_context(damaged)?;
-        let members = members_in(&members).context("it lists no members").with_context(damaged)?;
+        let members = members_in(members.to_string().as_bytes())
+            .context("it lists no members")
+            .with_context(damaged)?;
         Ok(Some(FirstPeers { identity: Identity { cluster_id, member_id }, standing, members }))
     }
 
