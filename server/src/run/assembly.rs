@@ -1,19 +1,20 @@
 //! The state machine on the driver's thread and the services on the loops, over what both have in common.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use api::etcdserverpb::ResponseHeader;
 use api::membershippb::Attributes;
-use front::loops::{Loops, Prepared};
+use front::loops::{Listener, Loops, Prepared};
 use replication::{Driver, Identity, Opening, StateMachine as _};
 use tracing::info;
 
-use super::quota;
+use super::peering::Links;
 use super::storage::{Opened, fail, name_both, since_epoch};
+use super::{quota, readiness};
 use crate::alarm::Alarms;
-use crate::apply::{FailStop, Machine, Parts};
+use crate::apply::{FailStop, Machine, Notices, Parts};
 use crate::auth::Rights;
 use crate::cluster::Members;
 use crate::compaction::Ended;
@@ -22,35 +23,56 @@ use crate::data_dir::DataDir;
 use crate::kv::{Hashes, Quota, RequestIds, StoreSizes};
 use crate::lease::{Clock, Lessor};
 use crate::limits::GRPC_OVERHEAD_BYTES;
-use crate::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
+use crate::member::{Errands, HubSink, LogDisk, Member, Peering, RequestLimits, Snapshots};
 use crate::metrics::Metrics;
+use crate::services::PeerPages;
+use crate::transfer::Carrier;
 use crate::upkeep::{
-    CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Upkeep, UpkeepParts, Watchdog,
-    Watched, Writes,
+    CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Stall, Upkeep, UpkeepParts,
+    Watchdog, Watched, Writes,
 };
 use crate::watch::{Hub, WatchOptions};
 
-/// How long a member may take, once its log is read, to apply the rest and become the leader of itself.
-const START_LIMIT: Duration = Duration::from_secs(60);
-
-/// A member that is ready for clients and has none yet.
+/// A member that runs and listens to nobody yet. Its parts stand in the order in which they must end.
 pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
-    pub(super) loops: Prepared,
-    pub(super) errands: Errands,
-    pub(super) driver: Driver<Machine>,
-    pub(super) watchdog: Option<Watchdog>,
-    pub(super) data_dir: DataDir,
+    errands: Errands,
+    pub(super) links: Links,
+    carrier: Carrier,
+    driver: Driver<Machine>,
+    _watchdog: Option<Watchdog>,
+    data_dir: DataDir,
 }
 
-/// Replays the log, starts the driver and waits until the member leads itself.
+impl Assembled {
+    pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
+        readiness::finish_replay(&self.member);
+        let pages = PeerPages::new(&self.member);
+        self.links.peers.serve(listeners, Arc::new(self.carrier.clone()), Arc::new(pages));
+    }
+
+    pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
+        readiness::wait(config, &self.member, &mut self.links, &self.data_dir.first_peers_file())
+    }
+
+    pub(super) fn stop(self) -> Result<()> {
+        drop(self.errands);
+        drop(self.links);
+        self.driver.stop()?;
+        Ok(())
+    }
+}
+
+/// Replays the log and starts the driver.
 pub(super) fn assemble(
     config: &Config,
     opened: Opened,
+    client: peers::Client,
     rights: Arc<Rights>,
     metrics: Arc<Metrics>,
-) -> Result<Assembled> {
-    let Opened { data_dir, io, replication, store, opening } = opened;
+) -> Result<(Assembled, Prepared)> {
+    let Opened { data_dir, io, replication, store, opening, first } = opened;
+    let links = Links::new(config, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
@@ -61,23 +83,26 @@ pub(super) fn assemble(
     let database_watch = upkeep.writes();
     let mut machine = common.machine(store, upkeep)?;
     let log = replay(opening, &mut machine).map_err(|error| name_both(error, &data_dir))?;
-    let watchdog = common.start_watchdog(config, log_watch.clone(), database_watch)?;
+    links.follow(&common.members);
+    links.removal.check()?;
     // The driver writes to the log.
     data_dir.raise_format()?;
     verdict.keep();
-    let driver = replication::start_with(replication, log, machine, Box::new(replication::NoPeers))
+    let carrier = common.carrier(config, &links, &data_dir);
+    let driver = replication::start_with(replication, log, machine, Box::new(links.guard(carrier.clone())))
         .map_err(|error| name_both(error, &data_dir))?;
+    carrier.connect(driver.peers().clone(), common.reader.clone());
     common.status.set(driver.status().clone()).expect("set once, here");
 
-    let (member, loops) = common.into_member(config, &driver, log_watch);
+    let (member, loops) = common.into_member(config, &driver, log_watch.clone());
     let member = Arc::new(member);
+    member.peering.connect(links.peers.clone());
+    let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;
-    wait_until_ready(&member, &config.name)?;
     member.connect_metrics(&config.gates);
-    info!("published local member to cluster through raft");
-    Ok(Assembled { member, loops, errands, driver, watchdog, data_dir })
+    Ok((Assembled { member, errands, links, carrier, driver, _watchdog: watchdog, data_dir }, loops))
 }
 
 /// What the state machine shares with the services.
@@ -88,6 +113,7 @@ struct Common {
     reader: engine::Reader,
     lessor: Arc<Lessor>,
     members: Members,
+    notices: Arc<Notices>,
     alarms: Alarms,
     rights: Arc<Rights>,
     hashes: Arc<Hashes>,
@@ -130,7 +156,8 @@ impl Common {
             identity,
             rights,
             lessor: Arc::new(Lessor::new(Arc::clone(&clock), config.cluster.election)),
-            members: Members::default(),
+            members: Members::new(config.membership.clone()),
+            notices: Arc::default(),
             alarms: Alarms::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
@@ -181,6 +208,7 @@ impl Common {
             events: Box::new(HubSink(Arc::clone(&self.hub))),
             lessor: Arc::clone(&self.lessor),
             members: self.members.clone(),
+            notices: Arc::clone(&self.notices),
             alarms: self.alarms.clone(),
             rights: Arc::clone(&self.rights),
             hashes: Arc::clone(&self.hashes),
@@ -195,27 +223,15 @@ impl Common {
         Ok(Machine::new(store, parts)?)
     }
 
-    /// Watches the disks of log and database, unless the flag says not to.
-    fn start_watchdog(
-        &self,
-        config: &Config,
-        log: wal::Watch,
-        database: wal::Watch,
-    ) -> Result<Option<Watchdog>> {
-        let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
-        // A cluster would hand over leadership here; alone there is nobody to hand over to.
-        let on_stall: OnStall = Arc::new(|_, _| {});
-        let (metrics, clock) = (&self.metrics, Arc::clone(&self.clock));
-        let watched = vec![
-            Watched { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
-            Watched {
-                writes: Writes::Database,
-                watch: database,
-                stalls: metrics.database_stalls_total.clone(),
-            },
-        ];
-        let watchdog = Watchdog::start(watched, limit, clock, on_stall);
-        Ok(Some(watchdog.context("no thread for the watchdog")?))
+    fn carrier(&self, config: &Config, links: &Links, data_dir: &DataDir) -> Carrier {
+        let (metrics, fail_stop) = (Arc::clone(&self.metrics), Arc::clone(&self.fail_stop));
+        Carrier::new(
+            links.peers.clone(),
+            data_dir.engine_file(),
+            config.storage.lock_memory,
+            metrics,
+            fail_stop,
+        )
     }
 
     fn into_member(self, config: &Config, driver: &Driver<Machine>, log: wal::Watch) -> (Member, Prepared) {
@@ -236,6 +252,7 @@ impl Common {
             status: driver.status().clone(),
             lessor: self.lessor,
             members: self.members,
+            peering: Peering::new(self.notices),
             alarms: self.alarms,
             hashes: self.hashes,
             compactions: self.compactions,
@@ -255,6 +272,30 @@ impl Common {
     }
 }
 
+/// Watches the disks of log and database, unless the flag says not to.
+fn start_watchdog(
+    config: &Config,
+    member: &Arc<Member>,
+    log: wal::Watch,
+    database: wal::Watch,
+) -> Result<Option<Watchdog>> {
+    let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
+    let stalled = Arc::clone(member);
+    let on_stall: OnStall = Arc::new(move |writes, (Stall::Lasting(took) | Stall::Over(took))| {
+        // A hiccup is worth a warning, and no election.
+        if writes == Writes::Log && took / 5 >= limit {
+            stalled.disk_stalled();
+        }
+    });
+    let metrics = &member.metrics;
+    let watched = vec![
+        Watched { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
+        Watched { writes: Writes::Database, watch: database, stalls: metrics.database_stalls_total.clone() },
+    ];
+    let watchdog = Watchdog::start(watched, limit, Arc::new(Instant::now), on_stall);
+    Ok(Some(watchdog.context("no thread for the watchdog")?))
+}
+
 /// Applies what the log calls committed.
 fn replay(opening: Opening, machine: &mut Machine) -> Result<replication::Log, replication::Error> {
     let (begun, before) = (Instant::now(), machine.applied().index);
@@ -267,20 +308,4 @@ fn replay(opening: Opening, machine: &mut Machine) -> Result<replication::Log, r
         "read the log and applied what it calls committed"
     );
     Ok(log)
-}
-
-/// Clients are let in when the member leads, has said who it is and knows the cluster's version.
-fn wait_until_ready(member: &Member, name: &str) -> Result<()> {
-    let begun = Instant::now();
-    loop {
-        let membership = member.members.get();
-        let published = membership.member(member.member_id).is_some_and(|known| known.name == name);
-        if member.status.leader() != 0 && published && membership.cluster_version.is_some() {
-            return Ok(());
-        }
-        if begun.elapsed() > START_LIMIT {
-            bail!("no leader after {START_LIMIT:?}");
-        }
-        std::thread::park_timeout(Duration::from_millis(1));
-    }
 }

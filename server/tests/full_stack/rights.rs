@@ -142,6 +142,11 @@ pub(crate) fn request(method: Method) -> Vec<u8> {
         Method::LeaseRevoke => LeaseRevokeRequest { id: 8 }.encode_to_vec(),
         Method::LeaseKeepAlive => LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
         Method::LeaseTimeToLive => LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
+        // The member's own address: whoever may add it is refused later.
+        Method::MemberAdd => {
+            MemberAddRequest { peer_urls: vec!["http://localhost:2380".into()], is_learner: true }
+                .encode_to_vec()
+        }
         _ => Vec::new(),
     }
 }
@@ -190,10 +195,6 @@ fn answer_to(
     (end.take_sent().iter().map(Frame::message).collect(), end.ended().cloned())
 }
 
-fn is_served(status: Option<&Status>) -> bool {
-    status.is_none_or(|status| status.code != Code::Unimplemented)
-}
-
 #[test]
 fn s04_every_method_in_everybodys_name() {
     run(|folder| async move {
@@ -229,7 +230,7 @@ fn s04_every_method_in_everybodys_name() {
             for &(method, needs) in NEEDS {
                 let now = Instant::now() + later;
                 let (messages, ended) = answer(&member.services, method, &request(method), &metadata, now);
-                if !is_served(ended.as_ref()) || needs == Needs::Parts {
+                if needs == Needs::Parts {
                     continue;
                 }
                 let expected = refusal(needs, asker);
@@ -282,10 +283,8 @@ fn what_is_no_request_ends_the_call() {
     for &method in Method::ALL {
         let (metadata, now) = (Metadata::default(), Instant::now());
         let (messages, ended) = answer(&member.services, method, b"\xff\xff\xff", &metadata, now);
-        if is_served(ended.as_ref()) {
-            assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
-            assert_eq!(messages.len(), 0, "{method:?}");
-        }
+        assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
+        assert_eq!(messages.len(), 0, "{method:?}");
     }
     member.stop();
 }

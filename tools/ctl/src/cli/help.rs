@@ -21,7 +21,7 @@ Simply type {ctl} help [path to command] for full details.",
 fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
     let root = invocation.path.commands[0];
     let (path, rest) = Path::find(invocation.path.program, root, &invocation.args);
-    if path.commands.len() == 1 && !rest.is_empty() || path.command().is_missing() {
+    if path.commands.len() == 1 && !rest.is_empty() {
         let topic: Vec<_> = invocation.args.iter().map(|word| String::from_utf8_lossy(word)).collect();
         let topic = topic.join("` `");
         let root = Path { program: path.program, commands: vec![root] };
@@ -109,7 +109,7 @@ fn above(path: &Path) -> String {
 
 fn overview(out: &mut String, path: &Path) {
     let command = path.command();
-    let mut present: Vec<_> = command.subcommands.iter().filter(|c| !c.is_missing()).copied().collect();
+    let mut present = command.subcommands.to_vec();
     present.sort_by_key(|c| c.name());
     let width = command.subcommands.iter().map(|c| c.name().len()).fold(11, usize::max);
     let entry =
