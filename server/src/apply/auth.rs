@@ -283,6 +283,23 @@ mod tests {
         rig
     }
 
+    #[test]
+    fn a_snapshot_ends_only_the_tokens_that_its_entries_would_have() {
+        let (own, mut ahead) = (rig(), rig());
+        by(&mut ahead, "root", 7, Operation::AuthUserDelete, &AuthUserDeleteRequest { name: "alice".into() })
+            .unwrap();
+        let mut book = Book::new(own.machine.store(), Arc::clone(&own.rights)).unwrap();
+        let tokens = [(1, "root"), (2, "alice")]
+            .map(|(index, user)| own.rights.assign("abcdefghijklmnop", index, user));
+        book.replace(Rules::load(ahead.view().contents()).unwrap());
+        let holds = tokens.map(|token| {
+            let metadata = grpc::Metadata::with_token(token.parse().unwrap());
+            let sender = auth::Sender::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
+            own.rights.admit(sender, Access::Identity, &own.machine.store().reader()).is_ok()
+        });
+        assert_eq!(holds, [true, false]);
+    }
+
     /// Let in, and overtaken by a change of the rules before its turn came.
     #[test]
     fn s07_what_was_allowed_is_asked_for_again() {

@@ -7,6 +7,7 @@
 mod client;
 mod database;
 mod dns;
+mod entry;
 mod etcd;
 mod http;
 mod log;
@@ -42,6 +43,7 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
     Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
     Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
+    Body { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
     Body { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
     Body { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
     Body { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },

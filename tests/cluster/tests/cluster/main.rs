@@ -6,6 +6,7 @@ mod hand_over;
 mod lease_time;
 mod manual;
 mod outages;
+mod peer_pages;
 mod reconfiguration;
 mod verdicts;
 mod versions;

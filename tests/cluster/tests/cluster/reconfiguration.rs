@@ -68,15 +68,15 @@ async fn a_learner_is_added_restricted_promoted_and_removed() -> Result<()> {
 async fn a_change_that_would_cost_the_quorum_is_refused() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     let (client, id) = (cluster[0].client(), cluster[0].id().await?);
-    cluster[2].kill()?;
-    // Its URL is taken, so that nobody is added while the member that is gone still counts.
+    // Its URL is taken, so that nobody is added once the strict check is passed.
     let add = MemberAddRequest { peer_urls: vec![cluster[2].peer_url()], is_learner: false };
+    refused("Peer URLs already exists", async || client.cluster().member_add(add.clone()).await).await?;
+    cluster[2].kill()?;
     let is_unhealthy = |status: tonic::Status| status.message() == "etcdserver: unhealthy cluster";
     until("nobody is added", async || {
         Ok(client.cluster().member_add(add.clone()).await.is_err_and(is_unhealthy))
     })
     .await?;
-    cluster[0].says("peer became inactive").await?;
     assert!(client.cluster().member_remove(MemberRemoveRequest { id }).await.is_err_and(is_unhealthy));
     cluster.remove(2).await
 }
