@@ -51,6 +51,6 @@ pub use data_dir::{DataDir, DataDirError};
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use logging::{reasons, start as start_log, start_default as start_default_log};
 pub use processor::refused_processor;
-pub use run::{Removal, Removed, Server};
+pub use run::{Removal, Removed, Server, allow_repair};
 pub use systemd::{Pulse, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};

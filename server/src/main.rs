@@ -76,6 +76,7 @@ fn run(config: &Config) -> Result<Option<i32>> {
     );
     server::raise_descriptor_limit();
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
+    server::allow_repair(config);
     let server = Server::start(config)?;
     manager.ready();
     manager.watch(server.pulse()).context("no thread for the init daemon's watchdog")?;

@@ -38,7 +38,7 @@ const ARENA_CHUNK: usize = 4 << 10;
 const MOST_KEPT_CHANGES: usize = 4096;
 
 /// Called once with the reason when storage is damaged. In a server it doesn't return.
-pub type FailStop = Arc<dyn Fn(&dyn std::error::Error) + Send + Sync>;
+pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
 /// What a machine is made of besides its store.
 pub struct Parts {
@@ -318,7 +318,7 @@ impl Machine {
     }
 
     /// Storage is damaged, or an entry can't be applied: nothing may be applied or answered any more.
-    fn fail(&mut self, error: &dyn std::error::Error) {
+    fn fail(&mut self, error: &(dyn std::error::Error + 'static)) {
         if !self.failed {
             self.failed = true;
             tracing::error!(%error, "the state can't be trusted any more, stopping");

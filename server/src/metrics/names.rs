@@ -107,6 +107,7 @@ families! {
     disk_stalls_total: IntCounter "graven_disk_stalls_total" "Times that durable writes of the log were seen to take longer than --disk-stall-warning." [] ;
     disk_stall_seconds: Gauge "graven_disk_stall_seconds" "How long the durable write of the log that is under way has taken so far. 0 while there is none." [] ;
     held_by_views_bytes: IntGauge "graven_held_by_views_bytes" "Memory and file space that is kept only because somebody, such as the receiver of a snapshot, still reads an older state." [] ;
+    last_repair_seconds: IntGauge "graven_last_repair_seconds" "Unix time at which the member last gave up damaged files for the state of its peers; 0 if never." [] ;
     log_renewals_total: IntCounter "graven_log_renewals_total" "The log was found damaged and begun anew after everything in it had been stored." [] ;
     long_views_total: IntCounter "graven_long_views_total" "Views of the store that somebody held for more than ten seconds." [] ;
     loop_turns_total: IntCounter "graven_loop_turns_total" "Writes that a network loop carried out by itself because nothing else was under way." [] ;

@@ -11,6 +11,7 @@ use replication::{Driver, Identity, Opening, StateMachine as _};
 use tracing::info;
 
 use super::peering::Links;
+use super::repair::PeersKeeper;
 use super::storage::{Opened, fail, name_both, since_epoch};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
@@ -41,6 +42,7 @@ pub(super) struct Assembled {
     carrier: Carrier,
     driver: Driver<Machine>,
     _watchdog: Option<Watchdog>,
+    _peers_keeper: PeersKeeper,
     data_dir: DataDir,
 }
 
@@ -88,6 +90,7 @@ pub(super) fn assemble(
     // The driver writes to the log.
     data_dir.raise_format()?;
     verdict.keep();
+    let _peers_keeper = PeersKeeper::start(&data_dir, common.identity, &common.members)?;
     let carrier = common.carrier(config, &links, &data_dir);
     let driver = replication::start_with(replication, log, machine, Box::new(links.guard(carrier.clone())))
         .map_err(|error| name_both(error, &data_dir))?;
@@ -102,7 +105,10 @@ pub(super) fn assemble(
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
-    Ok((Assembled { member, errands, links, carrier, driver, _watchdog: watchdog, data_dir }, loops))
+    Ok((
+        Assembled { member, errands, links, carrier, driver, _watchdog: watchdog, _peers_keeper, data_dir },
+        loops,
+    ))
 }
 
 /// What the state machine shares with the services.

@@ -6,6 +6,7 @@ mod peering;
 mod quota;
 mod readiness;
 mod removal;
+mod repair;
 mod secrets;
 mod self_signed;
 mod sockets;
@@ -29,6 +30,7 @@ use crate::systemd::Pulse;
 
 use assembly::Assembled;
 pub use removal::{Removal, Removed};
+pub use repair::allow_repair;
 use secrets::Secrets;
 use sockets::{Audience, Sockets};
 
@@ -48,6 +50,10 @@ impl Server {
     /// # Errors
     /// [`Removed`] among them.
     pub fn start(config: &Config) -> Result<Server> {
+        Server::try_start(config).inspect_err(|error| repair::attempt(error.as_ref()))
+    }
+
+    fn try_start(config: &Config) -> Result<Server> {
         // Sockets first: an address in use is found before anything is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut secrets = Secrets::open(config)?;
@@ -56,6 +62,7 @@ impl Server {
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let client = peering::client(config)?;
+        repair::carry_out(config, &metrics)?;
         let opened = storage::open(config, &client, &metrics)?;
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
@@ -64,6 +71,7 @@ impl Server {
         server.assembled.serve_peers(sockets.take(Audience::Peers, &secrets));
         server.loops.listen(sockets.take(Audience::Metrics, &secrets));
         server.assembled.wait_until_ready(config)?;
+        repair::tidy(config);
         info!("ready to serve client requests");
         server.loops.listen(sockets.take(Audience::Clients, &secrets));
         Ok(server)

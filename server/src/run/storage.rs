@@ -9,6 +9,7 @@ use replication::{Identity, Opening};
 use tracing::{error, info, warn};
 
 use super::bootstrap::{self, FirstPeers, Standing};
+use super::repair::{self, Lost};
 use crate::config::{Config, MemberSource};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
@@ -84,12 +85,17 @@ fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, F
             warn!("discovery token is ignored since cluster already initialized; valid logs are found");
         }
         let taken = take()?;
-        let first = FirstPeers::read(&taken.first_peers_file())?;
+        let first = FirstPeers::read(&taken.first_peers_file());
+        let first = first.or_else(|damaged| repair::known_peers(&taken).map(Some).ok_or(damaged))?;
         return Ok((taken, first.unwrap_or_else(|| bootstrap::alone(config))));
     }
     let taken = path.join("member").exists().then(take).transpose()?;
-    let first = bootstrap::begin(config, client)?;
+    let first =
+        taken.as_ref().and_then(repair::under_way).map_or_else(|| bootstrap::begin(config, client), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
+    if first.standing != Standing::Recovering && !taken.engine_file().exists() {
+        repair::forget_peers(&taken)?;
+    }
     first.keep(&taken.first_peers_file())?;
     Ok((taken, first))
 }
@@ -114,11 +120,11 @@ fn open_both(
     let restored = files::restored(data_dir.wal_dir())
         .with_context(|| format!("cannot read {}", data_dir.wal_dir().join(files::RESTORED).display()))?;
     let is_whole = |revision: i64| match restored {
-        Some(restored) if revision < restored => bail!(
+        Some(restored) if revision < restored => bail!(Lost(format!(
             "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is not in \
              its log: restore it again, or put the database back",
             path.display()
-        ),
+        ))),
         _ => Ok(()),
     };
     let applied = match std::fs::symlink_metadata(&path) {
@@ -139,6 +145,7 @@ fn open_both(
     };
     let applied = replication::Position { index: applied.index, term: applied.term };
     let mut opening = Opening::begin(config, io, applied)?;
+    repair::check_identity(data_dir, opening.identity())?;
     if applied.index == 0 {
         opening = opening.verify().map_err(|error| name_both(error, data_dir))?;
     }
@@ -190,7 +197,10 @@ fn refuse_foreign_engine(
     data_dir: &DataDir,
 ) -> Result<Opening> {
     let member_id = opening.identity().member_id;
-    if store.applied().index > 0 && standing != Standing::Joiner && !knows(store, member_id)? {
+    if store.applied().index > 0
+        && !matches!(standing, Standing::Joiner | Standing::Recovering)
+        && !knows(store, member_id)?
+    {
         // A log with a strange segment among its own is damaged, and is told so.
         opening.verify().map_err(|error| name_both(error, data_dir))?;
         bail!(
@@ -203,7 +213,8 @@ fn refuse_foreign_engine(
 }
 
 /// Storage can't be trusted any more: nothing may be acknowledged from here on, so the process ends.
-pub(super) fn fail(error: &dyn std::error::Error) -> ! {
+pub(super) fn fail(error: &(dyn std::error::Error + 'static)) -> ! {
+    repair::attempt(error);
     error!(error = logging::reasons(error), "storage failed; the member stops");
     std::process::exit(1);
 }

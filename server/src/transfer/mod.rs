@@ -14,6 +14,8 @@ mod meters;
 mod receive;
 mod send;
 mod staged;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use carrier::Carrier;
 pub(crate) use meters::meters;

@@ -35,6 +35,7 @@ mod watchdog;
 
 pub use defragment::Defragments;
 pub use engine::CheckpointPolicy;
+pub(crate) use error::Error;
 pub use events::{Event, Events};
 pub use keeper::{Parts as UpkeepParts, Upkeep};
 pub use long_views::LONG_VIEW;

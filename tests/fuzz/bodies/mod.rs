@@ -10,6 +10,7 @@ mod dns;
 mod etcd;
 mod http;
 mod log;
+mod peers;
 mod scripts;
 mod settings;
 mod text;
@@ -32,6 +33,8 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
     Body { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
     Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
+    Body { name: "peer_stream", feed: peers::stream, examples: peers::streams, rounds: 100_000 },
+    Body { name: "peer_snapshot", feed: peers::head, examples: peers::heads, rounds: 100_000 },
     Body { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
     Body { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
     Body { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },

@@ -32,6 +32,8 @@ pub(in crate::run) enum Standing {
     Unconfirmed,
     Founder,
     Joiner,
+    /// It has given up damaged files.
+    Recovering,
 }
 
 /// The file, in JSON.
@@ -97,6 +99,7 @@ impl FirstPeers {
         let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
         match self.standing {
             Standing::Joiner => Bootstrap::Join,
+            Standing::Recovering => Bootstrap::Recover,
             Standing::Founder | Standing::Unconfirmed => {
                 Bootstrap::New(self.members.iter().map(initial).collect())
             }

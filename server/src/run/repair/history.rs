@@ -1,0 +1,48 @@
+//! `member/repairs`: a line for each repair, with its Unix time and its reason. Other lines count for nothing.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::run::whole_file::write_whole;
+
+/// Each repair costs the cluster an election and a snapshot.
+const REPAIRS_AN_HOUR_MAX: usize = 3;
+const HOUR_SECONDS: u64 = 3600;
+
+pub(super) struct History {
+    path: PathBuf,
+    text: String,
+}
+
+impl History {
+    pub(super) fn read(folder: &Path) -> History {
+        let path = folder.join("repairs");
+        History { text: String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned(), path }
+    }
+
+    /// 0 if there was none.
+    pub(super) fn latest(&self) -> u64 {
+        self.times().max().unwrap_or(0)
+    }
+
+    /// Times ascend whatever the clock does: they name folders.
+    pub(super) fn add(&self, now: u64, reason: &str) -> Result<()> {
+        let (recent, path) = (
+            self.times().filter(|time| now.saturating_sub(*time) < HOUR_SECONDS).count(),
+            self.path.display(),
+        );
+        ensure!(
+            recent < REPAIRS_AN_HOUR_MAX,
+            "it has done so {recent} times within an hour: check the disk, then delete {path}"
+        );
+        let line = format!("{} {}\n", now.max(self.latest().saturating_add(1)), reason.replace('\n', " "));
+        let lines: Vec<_> = self.text.lines().chain([line.as_str()]).collect();
+        write_whole(&self.path, 0o600, &lines.join("\n")).with_context(|| format!("cannot write {path}"))
+    }
+
+    fn times(&self) -> impl Iterator<Item = u64> {
+        self.text.lines().filter_map(|line| line.split_once(' ')?.0.parse().ok())
+    }
+}

@@ -1,0 +1,93 @@
+//! `member/peers`: what a member must still know when database and log are gone. One that is alone has no such file.
+
+use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, JoinHandle};
+
+use anyhow::{Context as _, Result, ensure};
+use api::graven::MemberRecord;
+use replication::Identity;
+
+use crate::cluster::Members;
+use crate::data_dir::DataDir;
+use crate::run::bootstrap::{FirstPeers, Standing};
+
+pub(super) const FILE: &str = "peers";
+
+pub(super) fn read(folder: &Path) -> Result<Option<FirstPeers>> {
+    // Whatever the file says: as anything else it would vote.
+    Ok(FirstPeers::read(&folder.join(FILE))?
+        .map(|known| FirstPeers { standing: Standing::Recovering, ..known }))
+}
+
+/// `None` also if the file is damaged: it is written anew then.
+pub(in crate::run) fn known_peers(data_dir: &DataDir) -> Option<FirstPeers> {
+    read(data_dir.engine_file().parent()?).ok()?
+}
+
+/// For a directory in which a new member begins.
+pub(in crate::run) fn forget_peers(data_dir: &DataDir) -> Result<()> {
+    FirstPeers::forget(&data_dir.engine_file().with_file_name(FILE))
+}
+
+/// Another member's log disagrees with the database as a damaged one does, and must not be put aside for that.
+pub(in crate::run) fn check_identity(data_dir: &DataDir, of_log: Identity) -> Result<()> {
+    let path = data_dir.engine_file().with_file_name(FILE);
+    let Some(FirstPeers { identity, .. }) = known_peers(data_dir) else { return Ok(()) };
+    ensure!(
+        identity == of_log,
+        "{} is of member {:x}, the log in {} of member {:x}: they do not belong together",
+        path.display(),
+        identity.member_id,
+        data_dir.wal_dir().display(),
+        of_log.member_id
+    );
+    Ok(())
+}
+
+/// Writes the file whenever the members change, on a thread of its own, until it is dropped.
+pub(in crate::run) struct PeersKeeper {
+    changes: Sender<Option<Vec<MemberRecord>>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl PeersKeeper {
+    pub(in crate::run) fn start(
+        data_dir: &DataDir,
+        identity: Identity,
+        members: &Members,
+    ) -> Result<PeersKeeper> {
+        let (path, (changes, changed)) = (data_dir.engine_file().with_file_name(FILE), channel());
+        let keep = move || {
+            while let Ok(Some(members)) = changed.recv() {
+                let known = FirstPeers { identity, standing: Standing::Recovering, members };
+                let is_kept = FirstPeers::read(&path).is_ok_and(|kept| kept.as_ref() == Some(&known));
+                if !is_kept && let Err(error) = known.keep(&path) {
+                    tracing::warn!(
+                        error = crate::logging::reasons(error.as_ref()),
+                        "cannot note the peers for a repair"
+                    );
+                }
+            }
+        };
+        let thread = thread::Builder::new()
+            .name("graven-roster".into())
+            .spawn(keep)
+            .context("no thread to note the peers")?;
+        let tell = changes.clone();
+        members.on_change(move |membership| {
+            // Before that it reads history, or may yet be refused as one that was wiped.
+            if membership.member(identity.member_id).is_some_and(|own| !own.client_urls.is_empty()) {
+                let _ = tell.send(Some(membership.members.clone()));
+            }
+        });
+        Ok(PeersKeeper { changes, thread: Some(thread) })
+    }
+}
+
+impl Drop for PeersKeeper {
+    fn drop(&mut self) {
+        let _ = self.changes.send(None);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}

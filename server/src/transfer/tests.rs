@@ -1,0 +1,105 @@
+//! From a view to a store that waits to be installed, without a network.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use api::graven::MemberRecord;
+use engine::{Applied, OsFile, Store, SystemBucket};
+use peers::SnapshotHead;
+use replication::{Position, Snapshot};
+use snapshot::{DOWNGRADE_KEY, Saving, VERSION_KEY};
+
+use super::receive::receive;
+use super::send::describe;
+use super::staged::Stage;
+use crate::cluster::Membership;
+
+fn open(path: &Path) -> Store {
+    Store::open(Arc::new(OsFile::open(path).unwrap()), engine::Options::default()).unwrap()
+}
+
+fn store(path: &Path, puts: u64) -> Store {
+    let mut store = open(path);
+    for _ in 0..puts {
+        let mut write = store.begin();
+        write.put(b"key", b"value", 0).unwrap();
+        write.finish().unwrap();
+    }
+    let member = |id| MemberRecord {
+        id,
+        name: format!("m{id}"),
+        peer_urls: vec![format!("unix://{id}")],
+        is_learner: id == 2,
+        ..MemberRecord::default()
+    };
+    let mut membership = snapshot::Membership::default();
+    (membership.members, membership.removed) = (vec![member(1), member(2)], [0xab].into());
+    membership.put_into(&mut store).unwrap();
+    store.system_put(SystemBucket::Cluster, VERSION_KEY, b"3.7.0").unwrap();
+    store
+        .system_put(SystemBucket::Cluster, DOWNGRADE_KEY, br#"{"target-version":"3.6.0","enabled":true}"#)
+        .unwrap();
+    store.set_applied(Applied { index: puts, term: 2 });
+    store.store_all().unwrap();
+    store
+}
+
+fn sent(store: &Store) -> (SnapshotHead, Vec<u8>) {
+    let conf_state = replication::Membership { voters: vec![1], learners: vec![2] }.encode();
+    let saved = Snapshot {
+        at: Position { index: store.applied().index, term: 2 },
+        conf_state,
+        state: store.reader().view(),
+    };
+    (describe(&saved).unwrap(), Saving::begin(saved.state).unwrap().write(Vec::new()).unwrap())
+}
+
+#[test]
+fn a_start_finds_the_old_state_until_the_new_one_is_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = folder.path().join("db");
+    let (leader, own) = (store(&folder.path().join("leader"), 9), store(&database, 3));
+    let (stage, (head, file)) = (Stage::clear(database.clone(), false), sent(&leader));
+    let membership = |store: &Store| Membership::load(store.contents()).unwrap();
+    let received = |head| receive(&stage, &head, &mut &file[..], &own.reader()).unwrap().state;
+
+    let without_v2 = received(SnapshotHead { data: "".into(), ..head.clone() });
+    assert_eq!(membership(&without_v2.store), membership(&leader));
+    let voters = replication::Membership { voters: vec![1, 2], learners: Vec::new() };
+    assert!(
+        !membership(&received(SnapshotHead { membership: voters, ..head.clone() }).store).members[1]
+            .is_learner
+    );
+    drop(without_v2);
+    assert_eq!(open(&database).applied().index, 3);
+
+    (received(head).keep)().unwrap();
+    let found = open(&database);
+    assert_eq!(
+        (found.applied(), found.revision(), membership(&found)),
+        (leader.applied(), 10, membership(&leader))
+    );
+    assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = store(&folder.path().join("db"), 5);
+    let stage = Stage::clear(folder.path().join("db"), false);
+    let [(head, file), (_, older)] =
+        [9, 2].map(|puts| sent(&store(&folder.path().join(puts.to_string()), puts)));
+    let strangers = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
+    for (head, mut file, why) in [
+        (head.clone(), &b""[..], ""),
+        (head.clone(), &file[..file.len() - 4096], ""),
+        (head.clone(), &older, "before this member's 6"),
+        (SnapshotHead { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "has applied 9"),
+        (SnapshotHead { membership: strangers, ..head }, &file, "does not describe member 3"),
+    ] {
+        let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        assert!(said.contains(why), "{said}");
+        assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+    }
+}

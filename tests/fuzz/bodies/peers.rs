@@ -1,0 +1,70 @@
+//! What peers send: the two streams, and the head of a snapshot.
+
+use ::peers::{Decoder, Encoder, Malformed, SnapshotHead, StreamKind};
+use bytes::BytesMut;
+use replication::{Entry, EntryKind, Membership, Message, MessageKind, Position};
+
+const KINDS: [StreamKind; 2] = [StreamKind::Appends, StreamKind::Messages];
+
+pub(super) fn streams() -> Vec<Vec<u8>> {
+    let append = |index, kind| {
+        let entries = vec![Entry { index: index + 1, term: 2, kind, data: "a request".into() }];
+        Message {
+            from: 1,
+            to: 2,
+            term: 2,
+            log_term: 2,
+            index,
+            entries,
+            ..Message::empty(MessageKind::Append)
+        }
+    };
+    let messages =
+        [append(7, EntryKind::Proposal), append(8, EntryKind::Membership), append(3, EntryKind::Proposal)];
+    (0..4).map(|how| [&[how][..], &encoded(KINDS[usize::from(how & 1)], &messages)].concat()).collect()
+}
+
+/// However a stream is cut, it has the same messages, and they can be sent on. The first byte says which it is, and the cuts.
+pub(super) fn stream(bytes: &[u8]) {
+    let Some((how, bytes)) = bytes.split_first() else { return };
+    let kind = KINDS[usize::from(how & 1)];
+    let whole = decoded(kind, bytes, usize::MAX);
+    assert_eq!(decoded(kind, bytes, usize::from(how >> 1) + 1), whole);
+    if kind == StreamKind::Messages {
+        assert_eq!(decoded(kind, &encoded(kind, &whole.0), usize::MAX), (whole.0, None));
+    }
+}
+
+fn encoded(kind: StreamKind, messages: &[Message]) -> BytesMut {
+    let (mut encoder, mut out) = (Encoder::new(kind), BytesMut::new());
+    encoder.sign_of_life(&mut out);
+    messages.iter().for_each(|message| encoder.encode(message, &mut out));
+    out
+}
+
+fn decoded(kind: StreamKind, bytes: &[u8], piece: usize) -> (Vec<Message>, Option<Malformed>) {
+    let (mut decoder, mut messages) = (Decoder::new(kind, 64 << 20), Vec::new());
+    for piece in bytes.chunks(piece) {
+        decoder.feed(piece);
+        while let Some(next) = decoder.decode().transpose() {
+            match next {
+                Ok(message) => messages.push(message),
+                Err(why) => return (messages, Some(why)),
+            }
+        }
+    }
+    (messages, None)
+}
+
+pub(super) fn heads() -> Vec<Vec<u8>> {
+    let (at, membership) =
+        (Position { index: 900, term: 3 }, Membership { voters: vec![1, 3], learners: vec![2] });
+    vec![SnapshotHead { from: 1, to: 2, term: 4, at, membership, data: "{}".into() }.encode()]
+}
+
+/// What is taken has a membership that replication can read.
+pub(super) fn head(bytes: &[u8]) {
+    if let Ok(head) = SnapshotHead::decode(bytes.to_vec().into()) {
+        assert_eq!(Membership::decode(&head.membership.encode()).ok(), Some(head.membership));
+    }
+}
