@@ -16,16 +16,19 @@
 mod claims;
 mod error;
 mod identity;
+mod leases;
 mod member;
 mod membership;
 mod name_key;
 mod new_member;
 mod save;
+mod spill;
 mod take;
 
 pub use claims::Claims;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
+pub use leases::LeaseTimes;
 pub use member::{context_of, member_in};
 pub use membership::Membership;
 pub use name_key::name_key;
