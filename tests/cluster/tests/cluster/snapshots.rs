@@ -1,0 +1,182 @@
+//! A member that the log can't bring up to date gets the leader's state, whichever program sends it and whichever takes it.
+
+use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use api::authpb::UserAddOptions;
+use api::etcdserverpb::*;
+use cluster_tests::{Cluster, Plan, Role, eventually};
+
+const SHORT_LOG: &[&str] =
+    &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
+
+/// Both programs say it.
+const RECEIVED: &str = "received and saved database snapshot";
+
+pub(crate) fn etcd() -> Result<PathBuf> {
+    Ok(std::env::var_os("GRAVEN_ETCD").context("GRAVEN_ETCD names no program")?.into())
+}
+
+/// Values that compress to about half.
+pub(crate) async fn fill(cluster: &Cluster, keys: usize, value_bytes: usize) -> Result<()> {
+    let leader = cluster[cluster.leader().await?].client();
+    for key in 0..keys {
+        let word = |n| format!("{:016x}", BuildHasherDefault::<DefaultHasher>::new().hash_one((key, n)));
+        let (key, value) = (format!("fill/{key}"), (0..value_bytes / 16).map(word).collect::<String>());
+        eventually("a put", async || Ok(leader.put(&key, &value).await?)).await?;
+    }
+    Ok(())
+}
+
+/// Something for every bucket. A call may have taken effect although it failed, so the effect is what is asked for.
+async fn change_everything(cluster: &mut Cluster) -> Result<()> {
+    let gone = cluster.add(tests::program(), Role::Learner).await?;
+    cluster.remove(gone).await?;
+    let client = cluster[0].client();
+    eventually("a lease, a user and a compaction", async || {
+        let _ = client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 3600 }).await;
+        client.kv().put(PutRequest { key: "leased".into(), lease: 7, ..Default::default() }).await?;
+        let options = Some(UserAddOptions { no_password: true });
+        let _ = client
+            .auth()
+            .user_add(AuthUserAddRequest { name: "ann".into(), options, ..Default::default() })
+            .await;
+        client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
+        client.put("deleted", "1").await?;
+        let revision = client.put("deleted", "2").await?;
+        client.kv().delete_range(DeleteRangeRequest { key: "deleted".into(), ..Default::default() }).await?;
+        Ok(client.kv().compact(CompactionRequest { revision, physical: true }).await?)
+    })
+    .await?;
+    fill(cluster, 120, 1024).await
+}
+
+/// Member 2 misses more than the log keeps, gets the state, keeps it over a crash, and leads with it.
+async fn catch_up(mut cluster: Cluster) -> Result<()> {
+    cluster.move_leader(0).await?;
+    cluster[2].kill()?;
+    change_everything(&mut cluster).await?;
+    for _ in 0..2 {
+        cluster[2].kill()?;
+        cluster[2].start()?;
+        cluster[2].ready().await?;
+        cluster.converged().await?;
+    }
+    assert!(cluster[2].log().contains(RECEIVED));
+    cluster.move_leader(2).await?;
+    let client = cluster[2].client();
+    eventually("it has all of it", async || {
+        client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
+        ensure!(client.members().await? == cluster[0].client().members().await?);
+        ensure!(
+            client
+                .lease()
+                .lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true })
+                .await?
+                .get_ref()
+                .keys
+                == ["leased"]
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_follower_that_was_away_gets_the_whole_state() -> Result<()> {
+    catch_up(Plan::of(3).flags(SHORT_LOG).peer_tls().start().await?).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
+    let (etcd, graven) = (&*etcd()?, tests::program());
+    for programs in [[etcd, etcd, graven], [graven, graven, etcd]] {
+        catch_up(Plan::mix(&programs).flags(SHORT_LOG).peer_tls().start().await?).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
+    let cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
+    cluster.move_leader(0).await?;
+    cluster.put("key", "old").await?;
+    cluster.converged().await?;
+    cluster.network().isolate(&[2]);
+    cluster.put("key", "new").await?;
+    fill(&cluster, 120, 8192).await?;
+    cluster.network().reset();
+    cluster.network().heal();
+    let client = cluster[2].client();
+    eventually("the new state", async || {
+        let value =
+            client.get_local("key").await.expect("every read is served").expect("the key is always there");
+        ensure!(value == "new");
+        Ok(())
+    })
+    .await?;
+    cluster.converged().await?;
+    cluster[2].says(RECEIVED).await
+}
+
+#[tokio::test]
+async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    fill(&cluster, 32, 256 << 10).await?;
+    let new = cluster.add(tests::program(), Role::Learner).await?;
+    for moment in ["receiving database snapshot", RECEIVED, "installed snapshot"] {
+        cluster[new].start()?;
+        eventually(moment, async || {
+            let log = cluster[new].log();
+            // An earlier crash may have come just before the line.
+            ensure!(log.contains(moment) || log.contains("ready to serve"));
+            Ok(())
+        })
+        .await?;
+        cluster[new].kill()?;
+    }
+    let left = cluster[new].data_dir().join("member/incoming/99");
+    fs::create_dir_all(&left)?;
+    cluster.start().await?;
+    assert!(!left.exists());
+    cluster.promote(new).await?;
+    cluster.converged().await.map(drop)
+}
+
+/// Its log has many requests in one entry, of which etcd would die.
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD, and zstd"]
+async fn beside_etcd_a_member_of_the_first_format_takes_a_learner() -> Result<()> {
+    for name in ["young", "killed"] {
+        let mut cluster = Plan::of(1).prepare()?;
+        let archive =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../formats/5a968d9/{name}.tar.zst"));
+        fs::create_dir_all(cluster[0].data_dir())?;
+        let mut unpack = Command::new("tar");
+        ensure!(
+            unpack
+                .args(["--zstd", "--strip-components=1", "-xf"])
+                .arg(archive)
+                .current_dir(cluster[0].data_dir())
+                .status()?
+                .success()
+        );
+        cluster.start().await?;
+        let moved =
+            MemberUpdateRequest { id: cluster[0].id().await?, peer_urls: vec![cluster[0].peer_url()] };
+        eventually("its new peer URL", async || {
+            Ok(cluster[0].client().cluster().member_update(moved.clone()).await?)
+        })
+        .await?;
+        let learner = cluster.join(&etcd()?, Role::Learner).await?;
+        cluster[learner].says(RECEIVED).await?;
+        cluster.promote(learner).await?;
+        cluster.put("after", "the upgrade").await?;
+        cluster.converged().await?;
+    }
+    Ok(())
+}
