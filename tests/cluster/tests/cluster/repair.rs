@@ -3,12 +3,11 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 
-use crate::snapshots::{etcd, fill};
+use crate::snapshots::etcd;
 
 const FLAGS: &[&str] = &["--scrub-interval=1s", "--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
 const ASIDE: &str = "put the damaged files aside";
@@ -64,18 +63,24 @@ fn small_files(member: &Member) -> Result<()> {
 }
 
 fn garble(file: &Path, offset: usize, bytes: usize) -> Result<()> {
-    let file = File::options().write(true).open(file)?;
+    overwrite(&File::options().write(true).open(file)?, offset, bytes)
+}
+
+fn overwrite(file: &File, offset: usize, bytes: usize) -> Result<()> {
     file.write_all_at(&vec![0xa5; bytes], offset as u64)?;
     Ok(file.sync_all()?)
 }
 
 fn garble_text(files: &[PathBuf], text: &str) -> Result<()> {
+    let mut places = Vec::new();
     for file in files {
-        if let Some(offset) = fs::read(file)?.windows(text.len()).position(|found| found == text.as_bytes()) {
-            return garble(file, offset, 1);
-        }
+        let bytes = fs::read(file)?;
+        let found = bytes.windows(text.len()).enumerate().filter(|(_, found)| *found == text.as_bytes());
+        places.extend(found.map(|(offset, _)| (File::options().write(true).open(file), offset)));
     }
-    anyhow::bail!("{text:?} is not in {files:?}")
+    ensure!(!places.is_empty(), "{text:?} is not in {files:?}");
+    // All are open by now: the member may move a file aside as soon as it is damaged.
+    places.into_iter().try_for_each(|(file, offset)| overwrite(&file?, offset, 1))
 }
 
 /// Until it has noted who its peers are.
@@ -90,7 +95,7 @@ async fn drill(mut cluster: Cluster, victim: usize) -> Result<()> {
     for (round, (what, damage, says)) in WHILE_DOWN.into_iter().chain(WHILE_UP).enumerate() {
         cluster.move_leader(0).await?;
         // Only what a later write follows can be told from one that a crash tore.
-        for value in [&"recent value".repeat(2), "later", what] {
+        for value in [&"recent value".repeat(2), &"later".repeat(2000), what] {
             cluster.put("round", value).await?;
             cluster.converged().await?;
         }
@@ -182,35 +187,18 @@ async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
     Ok(())
 }
 
-/// Member 2 loses its database under leader 0; how many seconds later it served again.
-async fn repaired(cluster: &mut Cluster) -> Result<f64> {
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
+    let mut cluster = Plan::mix(&[&etcd()?, &etcd()?, tests::program()]).start().await?;
     cluster.move_leader(0).await?;
     cluster.put("key", "value").await?;
     cluster.converged().await?;
     knows_its_peers(&cluster[2]).await?;
     cluster[2].kill()?;
     garble(&database(&cluster[2]), 0, 8192)?;
-    let began = Instant::now();
     cluster.start().await?;
-    let took = began.elapsed();
     assert!(cluster[2].log().contains(ASIDE));
     cluster.converged().await?;
-    cluster.move_leader(2).await?;
-    Ok(took.as_secs_f64())
-}
-
-#[tokio::test]
-#[ignore = "needs etcd in GRAVEN_ETCD"]
-async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
-    repaired(&mut Plan::mix(&[&etcd()?, &etcd()?, tests::program()]).start().await?).await.map(drop)
-}
-
-#[tokio::test]
-#[ignore = "a measurement, of GRAVEN_MIB or 1 GiB"]
-async fn how_long_a_repair_takes() -> Result<()> {
-    let mebibytes = std::env::var("GRAVEN_MIB").map_or(Ok(1024), |given| given.parse())?;
-    let mut cluster = Plan::of(3).start().await?;
-    fill(&cluster, 4 * mebibytes, 256 << 10).await?;
-    println!("{mebibytes} MiB: serving again after {:.1} s", repaired(&mut cluster).await?);
-    Ok(())
+    cluster.move_leader(2).await
 }
