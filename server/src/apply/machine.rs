@@ -515,6 +515,7 @@ impl StateMachine for Machine {
             return;
         }
         let lost = self.publish() | std::mem::take(&mut self.lost);
+        self.store.batch_ended();
         if let Err(error) = self.roster.publish(&self.store) {
             return self.fail(&error);
         }

@@ -1,5 +1,6 @@
 //! A member put together: storage, state machine and driver, peers, then clients; and taken apart in the opposite order.
 
+mod archiving;
 mod assembly;
 mod bootstrap;
 mod peering;
@@ -28,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::Pulse;
 
+use archiving::Archiving;
 use assembly::Assembled;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
@@ -38,6 +40,7 @@ use sockets::{Audience, Sockets};
 pub struct Server {
     // In the order in which they must end.
     loops: Loops,
+    backup: Option<backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
     grace: Duration,
@@ -57,13 +60,15 @@ impl Server {
         // Sockets first: an address in use is found before anything is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut secrets = Secrets::open(config)?;
+        let mut archiving = Archiving::prepare(config)?;
         let rights = Rights::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let client = peering::client(config)?;
         repair::carry_out(config, &metrics)?;
-        let opened = storage::open(config, &client, &metrics)?;
+        let mut opened = storage::open(config, &client, &metrics)?;
+        archiving.attach(&mut opened.store);
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
@@ -72,6 +77,7 @@ impl Server {
         server.loops.listen(sockets.take(Audience::Metrics, &secrets));
         server.assembled.wait_until_ready(config)?;
         repair::tidy(config);
+        server.backup = archiving.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         server.loops.listen(sockets.take(Audience::Clients, &secrets));
         Ok(server)
@@ -94,7 +100,14 @@ impl Server {
         };
         let options = Options { tracer, ..sockets::options(config) };
         let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
-        Ok(Server { loops, assembled, exporter, grace: config.cluster.request_timeout(), client_addresses })
+        Ok(Server {
+            loops,
+            backup: None,
+            assembled,
+            exporter,
+            grace: config.cluster.request_timeout(),
+            client_addresses,
+        })
     }
 
     /// Where clients connect over the network, with the ports that were chosen.
@@ -119,6 +132,7 @@ impl Server {
         // May take minutes, and nobody is to wait for it now.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
+        drop(self.backup);
         self.assembled.stop()?;
         drop(self.exporter);
         info!("closed etcd server");
