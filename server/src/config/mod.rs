@@ -9,6 +9,7 @@
 //! [`Bootstrap`].
 
 mod auth;
+mod backup;
 mod bootstrap;
 mod browsers;
 mod clients;
@@ -34,6 +35,7 @@ use std::time::Duration;
 use crate::cluster::ClusterOptions;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
+pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use browsers::{Browsers, Names};
 pub use clients::Clients;
@@ -90,6 +92,8 @@ pub struct Config {
     pub peer_tls: Tls,
     /// Where data lives.
     pub storage: Storage,
+    /// The continuous backup, if there is one.
+    pub backup: Option<Backup>,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
     /// Where the log goes.
@@ -141,6 +145,7 @@ impl Config {
             cluster,
             client_tls,
             peer_tls,
+            backup: Backup::from_flags(flags, &storage.data_dir)?,
             storage,
             auto_compaction,
             logging,

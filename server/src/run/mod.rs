@@ -1,11 +1,13 @@
 //! A member put together: storage, state machine and driver, peers, then clients; and taken apart in the opposite order.
 
+mod archiving;
 mod assembly;
 mod bootstrap;
 mod peering;
 mod quota;
 mod readiness;
 mod removal;
+mod repair;
 mod secrets;
 mod self_signed;
 mod sockets;
@@ -27,8 +29,10 @@ use crate::metrics::Metrics;
 use crate::services::Router;
 use crate::systemd::Pulse;
 
+use archiving::Archiving;
 use assembly::Assembled;
 pub use removal::{Removal, Removed};
+pub use repair::allow_repair;
 use secrets::Secrets;
 use sockets::{Audience, Sockets};
 
@@ -36,6 +40,7 @@ use sockets::{Audience, Sockets};
 pub struct Server {
     // In the order in which they must end.
     loops: Loops,
+    backup: Option<backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
     grace: Duration,
@@ -48,15 +53,22 @@ impl Server {
     /// # Errors
     /// [`Removed`] among them.
     pub fn start(config: &Config) -> Result<Server> {
+        Server::try_start(config).inspect_err(|error| repair::attempt(error.as_ref()))
+    }
+
+    fn try_start(config: &Config) -> Result<Server> {
         // Sockets first: an address in use is found before anything is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut secrets = Secrets::open(config)?;
+        let mut archiving = Archiving::prepare(config)?;
         let rights = Rights::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
         let client = peering::client(config)?;
-        let opened = storage::open(config, &client, &metrics)?;
+        repair::carry_out(config, &metrics)?;
+        let mut opened = storage::open(config, &client, &metrics)?;
+        archiving.attach(&mut opened.store);
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
@@ -64,6 +76,8 @@ impl Server {
         server.assembled.serve_peers(sockets.take(Audience::Peers, &secrets));
         server.loops.listen(sockets.take(Audience::Metrics, &secrets));
         server.assembled.wait_until_ready(config)?;
+        repair::tidy(config);
+        server.backup = archiving.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
         server.loops.listen(sockets.take(Audience::Clients, &secrets));
         Ok(server)
@@ -86,7 +100,14 @@ impl Server {
         };
         let options = Options { tracer, ..sockets::options(config) };
         let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
-        Ok(Server { loops, assembled, exporter, grace: config.cluster.request_timeout(), client_addresses })
+        Ok(Server {
+            loops,
+            backup: None,
+            assembled,
+            exporter,
+            grace: config.cluster.request_timeout(),
+            client_addresses,
+        })
     }
 
     /// Where clients connect over the network, with the ports that were chosen.
@@ -111,6 +132,7 @@ impl Server {
         // May take minutes, and nobody is to wait for it now.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
+        drop(self.backup);
         self.assembled.stop()?;
         drop(self.exporter);
         info!("closed etcd server");

@@ -8,5 +8,7 @@ mod manual;
 mod outages;
 mod peer_pages;
 mod reconfiguration;
+mod repair;
+mod snapshots;
 mod verdicts;
 mod versions;
