@@ -42,10 +42,10 @@ mod wire;
 
 pub use config::table as flag_table;
 pub use config::{
-    Address, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Browsers, Clients, Cluster, Config,
-    ConfigError, FlagError, Flags, Gate, InitialCluster, InitialMember, JwtOptions, Listener, LogFormat,
-    LogOutput, Logging, MemberSource, Names, Parsed, Remark, Rotation, SHADOWED, Security, SelfSigned, Slow,
-    Storage, Tls, help,
+    Address, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Browsers, Clients, Cluster, ClusterOptions,
+    Config, ConfigError, FlagError, Flags, Gate, InitialCluster, InitialMember, JwtOptions, Listener,
+    LogFormat, LogOutput, Logging, MemberSource, Names, Parsed, Remark, Rotation, SHADOWED, Security,
+    SelfSigned, Slow, Storage, Tls, help,
 };
 pub use data_dir::{DataDir, DataDirError};
 pub use descriptors::raise_limit as raise_descriptor_limit;

@@ -12,25 +12,25 @@ type Verdict = Result<(), Status>;
 /// Shared by the machine and the member. Telling never waits.
 #[derive(Debug, Default)]
 pub struct Notices {
-    awaited: Mutex<HashMap<u64, oneshot::Sender<Verdict>>>,
+    pending: Mutex<HashMap<u64, oneshot::Sender<Verdict>>>,
     leadership: watch::Sender<Leadership>,
 }
 
 impl Notices {
-    fn awaited(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Verdict>>> {
-        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Verdict>>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where the verdict on the proposal with this id will arrive.
     pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<Verdict> {
         let (sender, receiver) = oneshot::channel();
-        self.awaited().insert(id, sender);
+        self.pending().insert(id, sender);
         receiver
     }
 
     /// The proposal was refused, or its effect is published.
     pub(crate) fn settle(&self, id: u64, verdict: Verdict) {
-        if let Some(sender) = self.awaited().remove(&id) {
+        if let Some(sender) = self.pending().remove(&id) {
             // Whoever asked may have given up.
             let _ = sender.send(verdict);
         }

@@ -10,7 +10,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 use snapshot::{VERSION_KEY, context_of, member_in};
 
-use super::ClusterOptions;
+use crate::config::ClusterOptions;
 
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
 const CONF_STATE_KEY: &[u8] = b"confState";

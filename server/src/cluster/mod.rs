@@ -4,7 +4,6 @@
 mod changes;
 mod corruption;
 mod members;
-mod options;
 mod strict;
 mod versions;
 
@@ -15,7 +14,6 @@ pub(crate) use members::{
     conf_state, listed, members_in, members_page, store_attributes, store_conf_state, store_downgrade,
     store_version,
 };
-pub use options::ClusterOptions;
 pub use snapshot::{cluster_id, context_of, member_id};
 pub(crate) use strict::{Connections, is_caught_up};
 pub(crate) use versions::Version;

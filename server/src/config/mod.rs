@@ -32,8 +32,6 @@ mod values;
 
 use std::time::Duration;
 
-use crate::cluster::ClusterOptions;
-
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
@@ -44,6 +42,7 @@ pub use compaction::AutoCompaction;
 pub use flags::{FlagError, Flags, Parsed, SHADOWED, help};
 pub use gates::Gate;
 pub use logging::{LogFormat, LogOutput, Logging, Rotation};
+pub use membership::ClusterOptions;
 pub use remarks::Remark;
 pub use slow::Slow;
 pub use storage::Storage;

@@ -4,7 +4,7 @@
 //! the id of whoever asked. It comes back to their loop, runs there, and its answer goes the way of all answers.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use front::grpc::{self, Call, CallId, Frame, Laps, Outcome, Patience, Status};
@@ -14,6 +14,9 @@ use super::Member;
 use crate::apply::refusal;
 use crate::kv::Describe;
 use crate::metrics::{ReadTimes, Request};
+
+/// A read that has waited so long for its turn counts as slow: etcd asks again then.
+const SLOW_TURN: Duration = Duration::from_millis(500);
 
 type Read = Box<dyn FnOnce(&Member, &mut BytesMut) -> Result<Frame, Status> + Send>;
 
@@ -121,6 +124,9 @@ impl Member {
         let read = parked.read.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(read) = read else { return };
         let Parked { asker, verdict, .. } = parked;
+        if asker.asked.elapsed() > SLOW_TURN {
+            self.metrics.server_slow_read_indexes_total.inc();
+        }
         let answer = match verdict {
             Ok(()) => read(self, &mut BytesMut::new()),
             Err(status) => {
