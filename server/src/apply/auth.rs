@@ -45,7 +45,13 @@ impl Book {
 
     /// These rules hold from the next publication on, and no others.
     pub(super) fn replace(&mut self, rules: Rules) {
-        self.rights.end_tokens();
+        // Tokens outlast a snapshot, unless the entries that it stands for would have ended them.
+        for name in self.rules.user_names() {
+            let password = |rules: &Rules| rules.user(&name).map(|user| user.record.password.clone());
+            if !rules.enabled || password(&rules) != password(&self.rules) {
+                self.rights.end_tokens_of(&name);
+            }
+        }
         self.rules = Arc::new(rules.after(&self.rules));
         self.changed = true;
     }
@@ -217,7 +223,8 @@ impl Book {
             return Err(grpc::AUTH_OLD_REVISION);
         }
         Ok(match is_new {
-            true => self.rights.assign(&request.simple_token, index, &request.name),
+            // etcd numbers a token with the index applied before its entry, and all members must make the same token.
+            true => self.rights.assign(&request.simple_token, index - 1, &request.name),
             false => String::new(),
         })
     }
@@ -274,6 +281,23 @@ mod tests {
         rig.done::<AuthEnableResponse>(Operation::AuthEnable, &AuthEnableRequest {});
         assert_eq!(rig.rights.rules().revision, 7);
         rig
+    }
+
+    #[test]
+    fn a_snapshot_ends_only_the_tokens_that_its_entries_would_have() {
+        let (own, mut ahead) = (rig(), rig());
+        by(&mut ahead, "root", 7, Operation::AuthUserDelete, &AuthUserDeleteRequest { name: "alice".into() })
+            .unwrap();
+        let mut book = Book::new(own.machine.store(), Arc::clone(&own.rights)).unwrap();
+        let tokens = [(1, "root"), (2, "alice")]
+            .map(|(index, user)| own.rights.assign("abcdefghijklmnop", index, user));
+        book.replace(Rules::load(ahead.view().contents()).unwrap());
+        let holds = tokens.map(|token| {
+            let metadata = grpc::Metadata::with_token(token.parse().unwrap());
+            let sender = auth::Sender::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
+            own.rights.admit(sender, Access::Identity, &own.machine.store().reader()).is_ok()
+        });
+        assert_eq!(holds, [true, false]);
     }
 
     /// Let in, and overtaken by a change of the rules before its turn came.
@@ -364,6 +388,6 @@ mod tests {
             (token, rig.at.index, rig.view().hash_all().unwrap())
         });
         assert_eq!(tokens[0], tokens[1]);
-        assert_eq!(tokens[0].0, format!("abcdefghijklmnop.{}", tokens[0].1));
+        assert_eq!(tokens[0].0, format!("abcdefghijklmnop.{}", tokens[0].1 - 1));
     }
 }

@@ -4,18 +4,11 @@ use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
 use front::loops::Serves;
 
 use super::debug;
-use crate::cluster::Members;
 use crate::config::Browsers;
 use crate::gateway;
 use crate::member::Member;
 use crate::metrics::Metrics;
 use std::sync::Arc;
-
-/// Tag of the listeners for peers.
-pub(super) const PEER_TAG: u16 = 1;
-
-/// What a peer listener serves: no gRPC until peers speak it.
-pub(crate) const PEER: Serves = Serves::HTTP.tagged(PEER_TAG);
 
 /// Tag of the listeners for metrics.
 pub(super) const METRICS_TAG: u16 = 2;
@@ -113,7 +106,7 @@ This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2
 }
 
 /// An error as Go's server writes it.
-fn plain_error(status: u16, text: &str) -> HttpAnswer {
+pub(super) fn plain_error(status: u16, text: &str) -> HttpAnswer {
     let mut answer = HttpAnswer::text(status, format!("{text}\n"));
     answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
     answer
@@ -147,36 +140,4 @@ fn page(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
         ("/metrics" | "/debug/vars", _) => HttpAnswer::method_not_allowed().into(),
         _ => member.http(request),
     }
-}
-
-/// A request to a listener for peers.
-pub(super) fn for_peers(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
-    match (request.path.as_str(), request.method.as_str()) {
-        ("/version", _) => member.http(request),
-        ("/members", "GET") => HttpAnswer::json(members_page(&member.members)).into(),
-        ("/members", _) => HttpAnswer::method_not_allowed().into(),
-        _ => HttpAnswer::not_found().into(),
-    }
-}
-
-/// The members as etcd's peers list them.
-fn members_page(members: &Members) -> String {
-    let listed: Vec<_> = members
-        .get()
-        .members
-        .iter()
-        .map(|member| {
-            let mut page = serde_json::json!({
-                "id": member.id,
-                "peerURLs": member.peer_urls,
-                "name": member.name,
-                "clientURLs": member.client_urls,
-            });
-            if member.is_learner {
-                page["isLearner"] = true.into();
-            }
-            page
-        })
-        .collect();
-    serde_json::Value::Array(listed).to_string() + "\n"
 }

@@ -166,6 +166,11 @@ pub(crate) fn request(method: Method) -> Vec<u8> {
         Method::LeaseRevoke => LeaseRevokeRequest { id: 8 }.encode_to_vec(),
         Method::LeaseKeepAlive => LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
         Method::LeaseTimeToLive => LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
+        // The member's own address: whoever may add it is refused later.
+        Method::MemberAdd => {
+            MemberAddRequest { peer_urls: vec!["http://localhost:2380".into()], is_learner: true }
+                .encode_to_vec()
+        }
         Method::Lock | Method::Campaign => LockRequest { name: "k".into(), lease: 7 }.encode_to_vec(),
         Method::Proclaim | Method::Resign => {
             let leader = Some(LeaderKey { name: "k".into(), key: "k".into(), rev: 1, lease: 7 });
@@ -220,10 +225,6 @@ fn answer_to(
     (end.take_sent().iter().map(Frame::message).collect(), end.ended().cloned())
 }
 
-fn is_served(status: Option<&Status>) -> bool {
-    status.is_none_or(|status| status.code != Code::Unimplemented)
-}
-
 #[test]
 fn s04_every_method_in_everybodys_name() {
     run(|folder| async move {
@@ -245,9 +246,6 @@ fn s04_every_method_in_everybodys_name() {
             for &(method, needs) in NEEDS {
                 let now = Instant::now() + later;
                 let (messages, ended) = answer(&member.services, method, &request(method), &metadata, now);
-                if !is_served(ended.as_ref()) {
-                    continue;
-                }
                 let expected = refusal(needs, asker);
                 if method == Method::Watch {
                     // The stream goes on: another watcher may be allowed.
@@ -305,10 +303,8 @@ fn what_is_no_request_ends_the_call() {
     for &method in Method::ALL {
         let (metadata, now) = (Metadata::default(), Instant::now());
         let (messages, ended) = answer(&member.services, method, b"\xff\xff\xff", &metadata, now);
-        if is_served(ended.as_ref()) {
-            assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
-            assert_eq!(messages.len(), 0, "{method:?}");
-        }
+        assert_eq!(ended.map(|status| status.code), Some(Code::Internal), "{method:?}");
+        assert_eq!(messages.len(), 0, "{method:?}");
     }
     member.stop();
 }

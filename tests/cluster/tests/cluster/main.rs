@@ -1,3 +1,14 @@
 //! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
 
+mod bootstrap;
+mod corruption;
+mod hand_over;
+mod lease_time;
+mod manual;
 mod outages;
+mod peer_pages;
+mod reconfiguration;
+mod repair;
+mod snapshots;
+mod verdicts;
+mod versions;
