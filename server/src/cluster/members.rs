@@ -8,11 +8,10 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use snapshot::{VERSION_KEY, context_of, member_in};
+use snapshot::{DOWNGRADE_KEY, VERSION_KEY, context_of, member_in};
 
 use crate::config::ClusterOptions;
 
-const DOWNGRADE_KEY: &[u8] = b"downgrade";
 const CONF_STATE_KEY: &[u8] = b"confState";
 
 /// The membership at one moment.

@@ -46,8 +46,7 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     first.adopt(opening.identity());
     if is_forced {
         first.confirm(&data_dir.first_peers_file())?;
-        replication.force_new_cluster =
-            Some(serde_json::json!({ "id": member_id, "isPromote": true }).to_string().into());
+        replication.force_new_cluster = Some(crate::cluster::promotion_of(member_id));
         warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
     }
     if first.standing != Standing::Unconfirmed && knows(&store, member_id)? {
