@@ -86,9 +86,9 @@ impl Archive {
         let chosen = names.iter().filter(|name| only.is_none_or(|only| only == *name));
         let histories = chosen.map(|name| History::read(&remote, name)).collect::<Result<Vec<_>, _>>()?;
         match (only, &remote.location) {
-            (_, location) if names.is_empty() => {
-                Err(Error::NotCovered(format!("{location} holds no backup")))
-            }
+            (_, location) if names.is_empty() => Err(Error::NotCovered(format!(
+                "{location} holds no backup: expected the --backup-url of the members, with histories below it"
+            ))),
             (Some(only), location) if histories.is_empty() => Err(Error::NotCovered(format!(
                 "{location} has no history {only:?}, but {}",
                 names.join(", ")

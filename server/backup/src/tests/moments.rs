@@ -130,3 +130,15 @@ fn retention_keeps_the_checkpoint_that_the_oldest_moment_needs() {
     useless.iter().chain(&kept).for_each(|name| _ = remote.put(name, b"").unwrap());
     assert_eq!(Catalog::read(&remote, "h").unwrap().useless(LONG, 4), useless);
 }
+
+/// Written by a member that was stopped once and killed once; the hash is the one that it gave.
+#[test]
+fn a_backup_of_the_first_format_is_restored() {
+    let site = Site { key: Key::parse(&[b'a'; 64]), ..Site::new() };
+    std::os::unix::fs::symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/format-1"), site.folder())
+        .unwrap();
+    let [leases, .., roles] = site.picture(Target::Revision(3)).buckets;
+    assert_eq!((leases.len(), roles.len()), (1, 1));
+    let Picture { revision, compacted, history, buckets: [leases, ..] } = site.picture(Target::Newest);
+    assert_eq!((revision, compacted, history, leases.len()), (5, 4, 250_386_249, 0));
+}
