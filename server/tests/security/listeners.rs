@@ -91,16 +91,17 @@ async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Ide
         && (answer[3] == 4 || answer.ends_with(b" 200"))
 }
 
+/// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation holds on each of them.
 #[tokio::test]
 async fn s12_every_listener_asks_callers_for_the_same() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
     let mut member = guarded(dir.path(), &authority);
     let mut listener = |serves, page| (address_in(&member.line(serves)), page);
     let listeners = [
+        listener("serving peer traffic", "/members"),
+        listener("serving metrics", "/metrics"),
         listener("serving client traffic securely", ""),
         listener("serving client traffic securely", "/health"),
-        listener("serving metrics", "/metrics"),
-        listener("serving peer traffic", "/members"),
     ];
     for (who, identity, refusal) in callers(&authority) {
         for (address, page) in listeners {
