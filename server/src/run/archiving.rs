@@ -36,11 +36,16 @@ impl Archiving {
     /// After it was, and before clients come.
     pub(super) fn start(self, config: &Config, member: &Member) -> Result<Option<Backup>> {
         let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
+        let history_file = config.storage.data_dir.join("member/backup-history");
+        if config.cluster.force_new {
+            // The others may have sent entries that this member has dropped. Fails where there is no such file.
+            let _ = std::fs::remove_file(&history_file);
+        }
         let status = member.status.clone();
         let backed_up = backup::Member {
             cluster_id: member.cluster_id,
             member_id: member.member_id,
-            history_file: config.storage.data_dir.join("member/backup-history"),
+            history_file,
             doubt: DOUBT_ELECTIONS * config.cluster.election,
             role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
         };

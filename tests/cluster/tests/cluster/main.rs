@@ -1,5 +1,6 @@
 //! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
 
+mod backups;
 mod bootstrap;
 mod corruption;
 mod hand_over;
