@@ -7,9 +7,11 @@
 mod client;
 mod database;
 mod dns;
+mod entry;
 mod etcd;
 mod http;
 mod log;
+mod peers;
 mod scripts;
 mod settings;
 mod text;
@@ -33,6 +35,8 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
     Body { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
     Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
+    Body { name: "peer_stream", feed: peers::stream, examples: peers::streams, rounds: 100_000 },
+    Body { name: "peer_snapshot", feed: peers::head, examples: peers::heads, rounds: 100_000 },
     Body { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
     Body { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
     Body { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
@@ -45,6 +49,7 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
     Body { name: "backup", feed: backup::parsers::feed, examples: backup::parsers::examples, rounds: 30_000 },
     Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
+    Body { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
     Body { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
     Body { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
     Body { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
