@@ -9,6 +9,9 @@ use tempfile::TempDir;
 
 use crate::{compare, entries, graven, text};
 
+/// No leader is lost to a busy machine.
+const PATIENT: &str = "--election-timeout=3000 --disk-stall-warning=0";
+
 fn bench(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
     command.args(words).stdin(Stdio::null());
@@ -24,7 +27,8 @@ fn cluster(dir: &TempDir) -> Command {
 #[test]
 fn a_local_cluster_serves_at_its_endpoints_and_leaves_nothing() {
     let dir = TempDir::new().unwrap();
-    let mut cluster = cluster(&dir).args(["--", PATIENT]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut cluster =
+        cluster(&dir).arg("--").args(PATIENT.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
     let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     // A load refuses endpoints of different clusters.
     let put = bench(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
@@ -33,9 +37,6 @@ fn a_local_cluster_serves_at_its_endpoints_and_leaves_nothing() {
     assert!(put.status.success(), "{}", text(&put.stderr));
     assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
 }
-
-/// No leader is lost to a busy machine.
-const PATIENT: &str = "--election-timeout=3000";
 
 #[test]
 fn members_that_do_not_start_have_the_last_word() {

@@ -37,6 +37,7 @@ async fn run(page: &str, etcd: Option<&Path>) -> Result<()> {
     shell.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH")?));
     // On a busy machine no change is to time out: it may have been made, and would then be refused for ever.
     shell.envs([("ETCD_ELECTION_TIMEOUT", "3000"), ("ETCDCTL_COMMAND_TIMEOUT", "30s")]);
+    shell.env("ETCD_DISK_STALL_WARNING", "0");
     let reaper = Reaper::start()?;
     let mut shell = reaper.spawn(shell.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log))?;
     let ended =
