@@ -325,7 +325,7 @@ def main():
         shutil.rmtree(directory, ignore_errors=True)
     table = sum(tables, []) + [Case("-", "watch across a restart of etcd")]
     if only:
-        for case, want in zip(table, expected):
+        for case, want in zip(table, expected, strict=True):
             if only in case.line:
                 print(f"{case.number}: {case.line}\n  {want}")
     different = sum(differences(name, table, expected, answers, canary) for name, answers in found.items())
@@ -337,7 +337,7 @@ def main():
 def differences(name, table, expected, found, silent):
     """Shows where the program called so is not what it has to be, and counts."""
     count = 0
-    for case, want, got in zip(table, expected, found):
+    for case, want, got in zip(table, expected, found, strict=True):
         may_differ = case.is_exception and name != "etcdctl"
         if (want == got) != may_differ:
             continue
@@ -347,7 +347,7 @@ def differences(name, table, expected, found, silent):
         print(f"{case.number}: {case.line}")
         if may_differ:
             print(f"  {name} does what etcdctl does, and is listed as an exception")
-        for what, a, b in zip(("stdout", "stderr", "exit"), want, got):
+        for what, a, b in zip(("stdout", "stderr", "exit"), want, got, strict=True):
             if a != b:
                 print(f"  {what} of etcdctl: {a!r}\n  {what} called {name}: {b!r}")
     return count
