@@ -4,7 +4,7 @@ use crate::cli::os_error;
 use sha2::{Digest as _, Sha256};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Of SHA-256: what comes behind the database.
@@ -87,6 +87,11 @@ impl SavedFile {
         }
         self.file.sync_all().map_err(|error| format!("could not fsync snapshot: {error}"))?;
         let (part, path) = (self.part.display(), self.path.display());
+        if !self.has_its_name() {
+            return Err(format!(
+                "could not rename {part} to {path} (it was removed, or replaced by another save)"
+            ));
+        }
         fs::rename(&self.part, &self.path).map_err(|error| {
             // Go looks for a directory before it asks the system.
             let why = if self.path.is_dir() { "file exists".to_owned() } else { os_error(&error) };
@@ -99,11 +104,17 @@ impl SavedFile {
             .and_then(|directory| directory.sync_all())
             .map_err(|error| format!("could not fsync the directory of {path}: {error}"))
     }
+
+    /// A later save to the same path takes the part's name for a file of its own.
+    fn has_its_name(&self) -> bool {
+        let id = |found: fs::Metadata| (found.dev(), found.ino());
+        self.part.symlink_metadata().map(id).ok() == self.file.metadata().map(id).ok()
+    }
 }
 
 impl Drop for SavedFile {
     fn drop(&mut self) {
-        if !self.is_complete {
+        if !self.is_complete && self.has_its_name() {
             let _ = fs::remove_file(&self.part);
         }
     }
@@ -130,6 +141,20 @@ mod tests {
         std::os::unix::fs::symlink(&letter, dir.path().join("db.part")).unwrap();
         save(&dir.path().join("db"), &[(b"data", 0), (&Sha256::digest(b"data"), 0)]).unwrap();
         assert_eq!(fs::read(&letter).unwrap(), b"dear diary");
+    }
+
+    #[test]
+    fn a_save_that_another_overlaps_leaves_the_last_backup_and_the_others_part() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        fs::write(&path, "last night").unwrap();
+        let mut first = SavedFile::create(&path).unwrap();
+        let second = SavedFile::create(&path).unwrap();
+        first.take(b"data", 0).unwrap();
+        first.take(&Sha256::digest(b"data"), 0).unwrap();
+        assert!(first.complete().unwrap_err().contains("another save"));
+        assert_eq!(fs::read(&path).unwrap(), b"last night");
+        assert!(second.has_its_name());
     }
 
     #[test]
