@@ -35,6 +35,18 @@ fn what_is_written_reads_back() {
 }
 
 #[test]
+fn lease_checkpoints_downgrades_and_v2_versions_are_passed_over() {
+    let others: [&[u8]; 3] = [
+        b"\x5a\x06\x0a\x04\x08\x01\x10\x05",
+        b"\xb2\x51\x09\x08\x01\x12\x053.6.0",
+        b"\x08\x01\x12\x03PUT\x1a\x0a/0/version\x22\x053.5.0",
+    ];
+    let mut all = entries();
+    all.splice(2..2, others.map(Bytes::from_static));
+    assert_eq!(requests(&make(alone(), &all)).expect("they are known"), entries());
+}
+
+#[test]
 fn only_what_the_database_lacks_is_left_to_do() {
     let made = make(alone(), &entries());
     database(&made.dir.path().join("member/snap/db"), APPLIED + 3);

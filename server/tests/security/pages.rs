@@ -8,7 +8,7 @@ use api::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::client::{Client, RANGE, framed};
 use crate::member::{LOST, Member, address_in, graven};
 
-fn ask(address: SocketAddr, method: &str, path: &str, headers: &str) -> String {
+pub(crate) fn ask(address: SocketAddr, method: &str, path: &str, headers: &str) -> String {
     ask_as(address, "x", method, path, headers)
 }
 

@@ -7,6 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::client::{Client, Messages, Refused, framed};
 use crate::member::{LOST, Member, graven};
+use crate::pages::ask;
 
 const MOST_SNAPSHOTS: usize = 64;
 
@@ -36,6 +37,11 @@ async fn s28_snapshots_are_limited_and_whoever_leaves_makes_room() {
     let refused = Refused("8 etcdserver: no further snapshot: 64 are being sent".into());
     assert_eq!(begun(address).await.err(), Some(refused));
     other.put("other", "1").await.unwrap();
+    let written = Instant::now();
+    while ask(address, "GET", "/metrics", "").contains("\ngraven_held_by_views_bytes 0\n") {
+        assert!(written.elapsed() < LOST, "no metric shows what is held for them");
+        other.put("other", "2").await.unwrap();
+    }
     drop(held);
     member.line("database snapshot was not sent");
     let left = Instant::now();
