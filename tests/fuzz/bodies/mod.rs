@@ -2,10 +2,11 @@
 //! wrong, and good input to begin with.
 //!
 //! `tests/tests/parsers.rs` runs them all with bytes that follow from a seed. `cargo fuzz` runs one of them for as long as
-//! one likes (`tests/fuzz/Cargo.toml` says how).
+//! one likes (`tests/fuzz/run`).
 
 mod client;
 mod database;
+mod dns;
 mod etcd;
 mod http;
 mod log;
@@ -13,6 +14,7 @@ mod scripts;
 mod settings;
 mod text;
 mod tls;
+mod traces;
 
 /// One parser.
 pub(crate) struct Body {
@@ -33,11 +35,13 @@ pub(crate) const ALL: &[Body] = &[
     Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
     Body { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
     Body { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
+    Body { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
     Body { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },
     Body { name: "config_file", feed: settings::file, examples: settings::files, rounds: 20_000 },
     Body { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
     Body { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
     Body { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
+    Body { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
     Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
     Body { name: "backup", feed: backup::parsers::feed, examples: backup::parsers::examples, rounds: 30_000 },
     Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
