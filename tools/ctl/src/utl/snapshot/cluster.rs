@@ -1,7 +1,7 @@
 //! The cluster that a restored member is of, from flags that mean what they mean to a member that begins.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::ToSocketAddrs as _;
+use std::time::Instant;
 
 use api::graven::MemberRecord;
 use replication::{Identity, InitialMember};
@@ -44,7 +44,7 @@ pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) 
 
 /// The member's URLs in `--initial-cluster` are those it advertises, or lead to the same addresses.
 fn check_advertised(name: &str, own: &[String], advertised: &[String]) -> Result<(), String> {
-    let Some(why) = difference(advertised, own) else { return Ok(()) };
+    let Err(why) = discovery::compare_urls(advertised, own, Instant::now()) else { return Ok(()) };
     let without = |all: &[String], some: &[String]| -> Vec<String> {
         all.iter().filter(|url| !some.contains(url)).cloned().collect()
     };
@@ -62,47 +62,12 @@ fn check_advertised(name: &str, own: &[String], advertised: &[String]) -> Result
     })
 }
 
-fn difference(left: &[String], right: &[String]) -> Option<String> {
-    if left == right {
-        return None;
-    }
-    if left.len() != right.len() {
-        return Some(format!("len([\"{}\"]) != len([\"{}\"])", left.join("\" \""), right.join("\" \"")));
-    }
-    let [left, right] = [left, right].map(|urls| {
-        let mut urls: Vec<_> = urls.iter().map(|url| resolved(url).unwrap_or_else(|| url.clone())).collect();
-        urls.sort();
-        urls
-    });
-    let (left, right) = left.iter().zip(&right).find(|(left, right)| left != right)?;
-    Some(format!("resolved urls: {left:?} != {right:?}"))
-}
-
-/// With an address in place of the host, one of IPv4 if it has any.
-fn resolved(url: &str) -> Option<String> {
-    let (scheme, host) = url
-        .split_once("://")
-        .filter(|(scheme, host)| scheme.starts_with("http") && !host.starts_with("localhost:"))?;
-    Some(format!("{scheme}://{}", host.to_socket_addrs().ok()?.min()?))
-}
-
 fn named(name: &str, urls: &[String]) -> String {
     urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
 }
 
 fn peer_url(url: &str) -> Result<String, String> {
-    let url = url.trim();
-    let rest = match url.split_once("://") {
-        Some(("http" | "https", rest)) => rest,
-        Some(("unix" | "unixs", _)) => return Ok(url.to_owned()),
-        _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {url}")),
-    };
-    let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']'));
-    if port.is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
-        return Err(format!("URL address does not have the form \"host:port\": {url}"));
-    }
-    if path.is_empty() { Ok(url.to_owned()) } else { Err(format!("URL must not contain a path: {url}")) }
+    discovery::Url::parse(url.trim()).map(|url| url.text)
 }
 
 #[cfg(test)]
