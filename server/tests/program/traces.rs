@@ -1,7 +1,7 @@
 //! What a collector of traces gets to hear, and that nobody has to wait for it.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
@@ -223,6 +223,37 @@ fn spans_at_the_end(mut member: Member, requests: &Receiver<Bytes>) -> Vec<Told>
     spans
 }
 
+/// The whole answer of the gateway.
+fn post(address: SocketAddr, path: &str, headers: &str, body: &str) -> String {
+    let mut socket = TcpStream::connect(address).unwrap();
+    let length = body.len();
+    write!(socket, "POST /v3/{path} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}")
+        .unwrap();
+    std::io::read_to_string(socket).unwrap()
+}
+
+#[test]
+fn s22_no_password_token_or_value_reaches_the_collector() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let (address, parent) = (member.address(), format!("traceparent: 00-{TRACE}-{CALLER}-01"));
+    let root = r#"{"name":"root","user":"root","role":"root","password":"canary"}"#;
+    let [.., login] = ["auth/user/add", "auth/user/grant", "auth/enable", "auth/authenticate"]
+        .map(|path| post(address, path, &parent, root));
+    let token = login.split_once(r#""token":""#).expect(&login).1.trim_end_matches(['"', '}']);
+    // The value is "canary" too.
+    post(
+        address,
+        "kv/put",
+        &format!("{parent}\r\nAuthorization: {token}"),
+        r#"{"key":"aw==","value":"Y2FuYXJ5"}"#,
+    );
+    let told = format!("{:?}", spans_at_the_end(member, &requests));
+    assert!(told.contains("Auth/Authenticate") && told.contains("\"put\""), "{told}");
+    assert!(!told.contains("canary") && !told.contains(token), "{told}");
+}
+
 #[test]
 fn calls_through_the_gateway_are_told_too() {
     let dir = tempfile::tempdir().unwrap();
@@ -230,10 +261,7 @@ fn calls_through_the_gateway_are_told_too() {
     let mut member = traced(dir.path(), collector);
     let address = member.address();
     for name in ["Grpc-Metadata-Traceparent", "traceparent", "unrelated"] {
-        let head = format!("POST /v3/kv/put HTTP/1.0\r\n{name}: 00-{TRACE}-{CALLER}-01");
-        let (mut socket, body) = (TcpStream::connect(address).unwrap(), r#"{"key":"aw=="}"#);
-        write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
-        socket.read_to_end(&mut Vec::new()).unwrap();
+        post(address, "kv/put", &format!("{name}: 00-{TRACE}-{CALLER}-01"), r#"{"key":"aw=="}"#);
     }
     let spans = spans_at_the_end(member, &requests);
     let (calls, work): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span.parent == CALLER);

@@ -66,7 +66,8 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
 impl Run {
     /// Users and roles of every kind; then everything in everybody's name, before and after authentication is enabled.
     async fn begin(&mut self) -> anyhow::Result<()> {
-        let every = every_kind();
+        // A range that ends before it begins only here, where the order of the grants is known: see `keys`.
+        let every = [vec![range("c", "b")], every_kind()].concat();
         for step in &every {
             self.exchange(None, step).await?;
         }
@@ -308,7 +309,6 @@ fn every_kind() -> Vec<Step> {
         range("a", ""),
         range("a", "b"),
         range("b", "e"),
-        range("c", "b"),
         range("\0", "\0"),
         put("b", 0),
         put("d", 11),
