@@ -32,9 +32,12 @@ mod auth;
 mod delete;
 mod lease;
 mod machine;
+mod notices;
 mod put;
 mod reasons;
+mod received;
 mod responses;
+mod roster;
 mod stopwatch;
 mod ticket;
 mod txn;
@@ -59,7 +62,9 @@ use engine::Change;
 
 pub(crate) use answer::damaged;
 pub use machine::{FailStop, Machine, Parts};
+pub use notices::Notices;
 pub(crate) use reasons::refusal;
+pub use received::Received;
 pub use ticket::{Errand, Ticket, Waiter};
 
 /// Who is told about changes: the watch hub.

@@ -192,6 +192,8 @@ impl Rights {
             Some(known) if known.revision != self.revision.load(Ordering::Acquire) => {
                 Err(grpc::AUTH_OLD_REVISION)
             }
+            // Let in by a member that had yet to learn that it matters who asks.
+            None if self.is_on.load(Ordering::Acquire) => Err(grpc::USER_EMPTY),
             _ => Ok(()),
         }
     }

@@ -1,6 +1,6 @@
 //! Gauges and counters that are looked up when somebody asks for the metrics.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Member;
@@ -15,9 +15,7 @@ impl Member {
         metrics.server_id.with_label_values(&[&id]).set(1);
         begin_for_member(metrics, &id);
         metrics.server_quota_backend_bytes.set(self.quota.bytes());
-        if let Some(version) = &self.members.get().cluster_version {
-            metrics.set_cluster_version(version);
-        }
+        self.show_membership(id);
         for gate in gates {
             let labels = [gate.name, gate.stage];
             metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
@@ -31,6 +29,7 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
+        let late_seen = AtomicU64::new(0);
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -42,6 +41,11 @@ impl Member {
             families.server_proposals_pending.set(signed(status.proposals_pending()));
             raise(&families.server_proposals_failed_total, status.proposals_failed());
             raise(&families.server_leader_changes_seen_total, status.leader_changes());
+            // A late tick is a late heartbeat to each peer of a leader.
+            let late = status.late_ticks();
+            let late = late.saturating_sub(late_seen.fetch_max(late, Ordering::Relaxed));
+            let followers = status.peers().iter().filter(|peer| peer.id != status.member_id()).count();
+            families.server_heartbeat_send_failures_total.inc_by(late * followers as u64);
             raise(&families.loop_turns_total, status.turns_by_callers());
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
@@ -72,6 +76,19 @@ impl Member {
                     families.disk_wal_write_duration_seconds.observe(seconds);
                 });
             }
+        });
+    }
+
+    /// Keeps the cluster version and the known peers up to date.
+    fn show_membership(&self, own: String) {
+        let metrics = Arc::clone(&self.metrics);
+        self.members.on_change(move |membership| {
+            if let Some(version) = &membership.cluster_version {
+                metrics.set_cluster_version(version);
+            }
+            let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
+            membership.members.iter().for_each(|member| known(member.id).set(1));
+            membership.removed.iter().for_each(|id| known(*id).set(0));
         });
     }
 }
