@@ -9,7 +9,6 @@ use replication::{Message, MessageKind};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::codec::{ENTRIES_MAX, message};
 use crate::headers::hex;
 use crate::refusals::Refusals;
 use crate::roster::Roster;
@@ -18,12 +17,6 @@ use crate::{Answer, Client, Error, Meters, Pages, Raft, SnapshotHead, lock, snap
 
 /// What a message may have beyond one request of the largest size. Peers may have been given a larger one.
 const MESSAGE_BYTES: usize = 64 << 20;
-
-/// raft joins the appends of a turn without a bound. They are cut where they have this much.
-const APPEND_BYTES: usize = 1 << 20;
-
-// The shortest entry has six bytes.
-const _: () = assert!(APPEND_BYTES / 6 < ENTRIES_MAX && APPEND_BYTES < MESSAGE_BYTES);
 
 /// Who this member is, and its limits.
 #[derive(Clone, Debug)]
@@ -160,35 +153,13 @@ impl Peers {
             lock(&self.0.roster).note_heartbeat();
         }
         while let Some(to) = messages.first().map(|message| message.to) {
-            let mut batch = Vec::new();
-            messages.extract_if(.., |message| message.to == to).for_each(|message| cut(message, &mut batch));
+            let batch: Vec<_> = messages.extract_if(.., |message| message.to == to).collect();
             let peer = lock(&self.0.roster).anybody(to);
             if peer.is_some_and(|peer| !peer.send(batch)) {
                 self.0.unreachable(to);
             }
         }
     }
-}
-
-/// A long append becomes several, each of which follows the one before.
-fn cut(mut whole: Message, batch: &mut Vec<Message>) {
-    let size: usize = whole.entries.iter().map(message::entry_size).sum();
-    if whole.kind != MessageKind::Append || size <= APPEND_BYTES {
-        return batch.push(whole);
-    }
-    let mut bytes = 0;
-    for entry in mem::take(&mut whole.entries) {
-        if bytes >= APPEND_BYTES
-            && let Some(last) = whole.entries.last()
-        {
-            let (index, log_term, entries) = (last.index, last.term, mem::take(&mut whole.entries));
-            batch.push(Message { entries, ..whole.clone() });
-            (whole.index, whole.log_term, bytes) = (index, log_term, 0);
-        }
-        bytes += message::entry_size(&entry);
-        whole.entries.push(entry);
-    }
-    batch.push(whole);
 }
 
 impl Shared {

@@ -23,7 +23,7 @@ pub(crate) fn encode(message: &Message, out: &mut BytesMut) {
     put_bytes(out, 12, &message.context);
 }
 
-pub(crate) fn entry_size(entry: &Entry) -> usize {
+pub(super) fn entry_size(entry: &Entry) -> usize {
     number_size(0) + number_size(entry.term) + number_size(entry.index) + bytes_size(&entry.data)
 }
 

@@ -12,7 +12,7 @@ pub use head::SnapshotHead;
 pub use stream::{Decoder, Encoder, StreamKind};
 
 /// In one message. etcd's 1 MiB holds fewer even of empty ones, each of which takes ten times its bytes in memory.
-pub(crate) const ENTRIES_MAX: usize = 1 << 18;
+const ENTRIES_MAX: usize = 1 << 18;
 
 /// What the protocol does not have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixListener;
 use super::*;
 
 #[test]
-fn messages_go_both_ways_and_a_long_append_is_cut() {
+fn messages_go_both_ways_in_order() {
     let (one, two) = (Member::start(1), Member::start(2));
     one.meets(&two);
     assert_eq!(one.peers.version_of(2).unwrap(), "3.7.1");
@@ -13,10 +13,9 @@ fn messages_go_both_ways_and_a_long_append_is_cut() {
         (0..1000).map(|index| Message { index, ..message(MessageKind::Vote, 2, 1) }).collect();
     votes.chunks(7).for_each(|turn| two.peers.send(turn.to_vec()));
     votes.iter().for_each(|vote| assert_eq!(one.heard(), *vote));
-    one.peers.send(vec![append(10, 20, 600_000)]);
-    for index in (10..30).step_by(2) {
-        assert!(two.heard() == Message { commit: 10, ..append(index, 2, 600_000) }, "after {index}");
-    }
+    let appends: Vec<_> = (10..30).map(|index| append(index, 1, 600_000)).collect();
+    one.peers.send(appends.clone());
+    appends.iter().for_each(|sent| assert!(two.heard() == *sent, "after {}", sent.index));
     assert!(one.meters.sent_bytes.with_label_values(&["2"]).get() > 12_000_000);
     assert!(two.meters.received_bytes.with_label_values(&["1"]).get() > 12_000_000);
     until(|| one.meters.round_trip.with_label_values(&["2"]).get_sample_count() > 0);

@@ -112,7 +112,7 @@ async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
     cluster.converged().await?;
     cluster.network().isolate(&[2]);
     cluster.put("key", "new").await?;
-    fill(&cluster, 120, 8192).await?;
+    fill(&cluster, 30, 32 << 10).await?;
     cluster.network().reset();
     cluster.network().heal();
     let client = cluster[2].client();
