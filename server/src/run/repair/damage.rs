@@ -23,11 +23,12 @@ pub(super) fn is_damage(failure: &(dyn Error + 'static)) -> bool {
     })
 }
 
+/// A contradiction among sound pages may be a bug that all members meet at the same entry: nobody gives up files for it.
 fn of_engine(error: &engine::Error) -> bool {
-    use engine::Error::{Damaged, Foreign, Inconsistent, Io};
+    use engine::Error::{Damaged, Foreign, Io};
     match error {
         Io { operation, source, .. } => is_unreadable(operation, source),
-        other => matches!(other, Damaged { .. } | Inconsistent { .. } | Foreign(_)),
+        other => matches!(other, Damaged { .. } | Foreign(_)),
     }
 }
 
@@ -75,11 +76,12 @@ mod tests {
             offset: 0,
             source: errno.into(),
         };
-        let cases: [(anyhow::Error, bool); 7] = [
+        let cases: [(anyhow::Error, bool); 8] = [
             (io("read", Errno::IO).into(), true),
             (upkeep::Error::from(io("read", Errno::IO)).into(), true),
             (replication::Error::StateBehindLog { applied: 0, first: 9 }.into(), true),
             (io("read", Errno::NOMEM).into(), false),
+            (engine::Error::Inconsistent { file: String::new(), reason: String::new() }.into(), false),
             (io("write", Errno::IO).into(), false),
             (engine::Error::NewerFormat { found: 9, supported: 1 }.into(), false),
             (replication::Error::Wiped { member: 1 }.into(), false),
