@@ -133,6 +133,9 @@ fn dependencies(manifest: &Path, section: &str) -> BTreeSet<String> {
     names
 }
 
+/// Crates that only test the others, and may depend on all of them.
+const OF_TESTS: [&str; 5] = ["tests", "tests/cluster", "tests/cluster/trials", "tests/fuzz", "tests/layer"];
+
 /// Crate -> the crates of ours it may depend on.
 fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
     BTreeMap::from([
@@ -145,13 +148,21 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("server/front", &["graven-spans", "graven-text", "graven-tls"]),
         ("replication", &["graven-wal"]),
         ("server/files", &[]),
+        ("server/backup", &["graven-api", "graven-engine", "graven-snapshot", "graven-text"]),
+        ("server/discovery", &["graven-api", "graven-tls"]),
+        ("server/peers", &["graven-front", "graven-replication", "graven-tls"]),
         (
             "server",
             &[
                 "graven-api",
+                "graven-backup",
+                "graven-bolt",
+                "graven-discovery",
                 "graven-engine",
+                "graven-etcd",
                 "graven-files",
                 "graven-front",
+                "graven-peers",
                 "graven-replication",
                 "graven-snapshot",
                 "graven-spans",
@@ -180,8 +191,10 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
             "tools/ctl",
             &[
                 "graven-api",
+                "graven-backup",
                 "graven-bench",
                 "graven-bolt",
+                "graven-discovery",
                 "graven-engine",
                 "graven-etcd",
                 "graven-files",
@@ -218,14 +231,14 @@ fn members_of_the_workspace_are_the_ones_checked() {
     let line = text.lines().find(|line| line.starts_with("members = ")).expect("a list of members");
     let members: BTreeSet<_> = line.split('"').skip(1).step_by(2).collect();
     let mut checked: BTreeSet<_> = allowed().into_keys().collect();
-    checked.extend(["tests", "tests/layer"]);
+    checked.extend(OF_TESTS);
     assert_eq!(members, checked);
 }
 
 #[test]
 fn every_source_belongs_to_a_module() {
     let packages: Vec<PathBuf> =
-        allowed().into_keys().chain(["tests", "tests/layer"]).map(|krate| root().join(krate)).collect();
+        allowed().into_keys().chain(OF_TESTS).map(|krate| root().join(krate)).collect();
     let orphans = orphans(&packages);
     assert!(orphans.is_empty(), "no module names these: {orphans:?}");
 }
@@ -298,7 +311,7 @@ fn raft_stays_in_four_files() {
 /// here (settings, files, formats) uses none of these.
 const SERVER: [&[&str]; 9] = [
     &["run"],
-    &["services"],
+    &["services", "transfer"],
     &["gateway"],
     &["member"],
     &["apply"],
@@ -468,7 +481,7 @@ fn every_version_stands_in_the_root_manifest_with_its_reason() {
             assert!(reason, "no reason above: {line}");
         }
     }
-    for krate in allowed().into_keys().chain(["tests", "tests/layer"]) {
+    for krate in allowed().into_keys().chain(OF_TESTS) {
         let manifest = fs::read_to_string(root().join(krate).join("Cargo.toml")).expect("a manifest");
         let own = manifest.lines().find(|line| line.contains("version = \""));
         assert_eq!(own, None, "{krate} names a version of its own");
