@@ -19,8 +19,7 @@ import tempfile
 import threading
 from typing import Any
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, "..", folder) for folder in ("programs", "peers/ctl")]
+sys.path[:0] = [os.path.join(os.path.dirname(__file__), "..", folder) for folder in ("programs", "peers/ctl")]
 
 import certificates
 from programs import Programs, free_ports

@@ -61,6 +61,7 @@ fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
     child
 }
 
+#[expect(clippy::print_stdout, reason = "the test that started this process reads it")]
 fn be_a_crowd(addresses: &str) {
     let (plain, secure) = addresses.split_once(' ').unwrap();
     let begin = |number: usize| {

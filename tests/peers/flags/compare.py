@@ -105,8 +105,11 @@ def free_ports(count):
 def run(program, case):
     """(does it serve, how it ends, why it refuses, what it remarks)"""
     with tempfile.TemporaryDirectory() as folder:
-        places = dict(zip("cpm", map(str, free_ports(3))), d=folder, f=f"{folder}/conf.yml")
-        fill = lambda text: re.sub(r"\{([cpmdf])\}", lambda place: places[place[1]], text)
+        places = dict(zip("cpm", map(str, free_ports(3)), strict=True), d=folder, f=f"{folder}/conf.yml")
+
+        def fill(text: str) -> str:
+            return re.sub(r"\{([cpmdf])\}", lambda place: places[place[1]], text)
+
         words = [fill(word) for word in case.words]
         if case.file is not None:
             settings = "".join(f"{name}: {value}\n" for name, value in BASE.items() if f"{name}:" not in case.file)
@@ -194,7 +197,7 @@ def main():
         return judge(case, run(etcd, case), run(other, case))
 
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        wrong = [(case, fault) for case, fault in zip(chosen, pool.map(both, chosen)) if fault]
+        wrong = [(case, fault) for case, fault in zip(chosen, pool.map(both, chosen), strict=True) if fault]
     if is_canary:
         sys.exit(None if wrong else "the other program was not told apart")
     for case, fault in wrong:

@@ -125,7 +125,7 @@ def main():
     patterns = expected()
     escaped = [pattern.replace("[", "[[]") for pattern in patterns]
     unlisted = sorted(line for line in found if not any(fnmatch.fnmatchcase(line, one) for one in escaped))
-    gone = [pattern for pattern, one in zip(patterns, escaped) if not fnmatch.filter(found, one)]
+    gone = [pattern for pattern, one in zip(patterns, escaped, strict=True) if not fnmatch.filter(found, one)]
     for line in unlisted:
         print(f"DIFFERENCE not listed: {line}")
     for pattern in gone:

@@ -13,8 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "ctl"))
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "ctl"))
 
 import certificates
 
@@ -32,7 +31,7 @@ def main() -> int:
                  f"--key-file={pki}/server.key", "--bcrypt-cost=4"]
         words = [word.replace("{certificates}", pki) for word in command]
         return subprocess.call([with_server, "--server", program, *(f"--flag={flag}" for flag in flags), "--",
-                                sys.executable, os.path.join(HERE, "users.py"), "{0}", pki, *words])
+                                sys.executable, os.path.join(os.path.dirname(__file__), "users.py"), "{0}", pki, *words])
 
 
 if __name__ == "__main__":

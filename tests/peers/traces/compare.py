@@ -119,7 +119,10 @@ def send(channel):
         else:
             stream.cancel()
 
-    put = lambda **more: rpc.RequestOp(request_put=rpc.PutRequest(key=b"t", value=b"1", **more))
+
+    def put(**more):
+        return rpc.RequestOp(request_put=rpc.PutRequest(key=b"t", value=b"1", **more))
+
     call("/etcdserverpb.KV/Put", rpc.PutRequest(key=b"a", value=b"1"), rpc.PutResponse)
     call("/etcdserverpb.KV/Put", rpc.PutRequest(), rpc.PutResponse)
     call("/etcdserverpb.KV/Put", rpc.PutRequest(key=b"a", lease=99), rpc.PutResponse)
