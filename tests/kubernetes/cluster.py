@@ -19,7 +19,8 @@ import tempfile
 import threading
 from typing import Any
 
-sys.path[:0] = [os.path.join(os.path.dirname(__file__), "..", folder) for folder in ("programs", "peers/ctl")]
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "peers", "ctl"))
 
 import certificates
 from programs import Programs, free_ports
