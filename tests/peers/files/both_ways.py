@@ -87,26 +87,20 @@ def write(origin: Member, seeded: random.Random, leases: list[str]) -> None:
             origin.ask("kv/put", key=key, value=encoded(f"value {seeded.random()}"))
 
 
-def put_many(origin: Member, keys: int, value_bytes: int) -> None:
-    """A hundred in each transaction."""
-    for first in range(0, keys, 100):
-        pairs = ((f"key-{number:012}", f"{number:{value_bytes}}") for number in range(first, first + 100))
-        origin.ask("kv/txn", success=[{"requestPut": {"key": encoded(k), "value": encoded(v)}} for k, v in pairs])
-
-
 def fill(origin: Member) -> int:
     """Stores a history, users and roles, and returns the oldest revision that can be read."""
     seeded = random.Random(SEED)
     leases = [origin.ask("lease/grant", TTL=ttl)["ID"] for ttl in (5000, 6000, 7000)]
-    put_many(origin, KEYS, 32)
-    put_many(origin, KEYS // 10, 40)
+    origin.fill(100, 32, "--distribution=sequential")
+    origin.fill(KEYS, 32)
+    origin.fill(KEYS // 10, 40)
     oldest = 1
     for number in range(WRITES):
         write(origin, seeded, leases)
         if number == WRITES // 2:
             oldest = origin.revision() - WRITES // 10
             origin.ask("kv/compaction", revision=oldest, physical=True)
-    put_many(origin, 100, 48)
+    origin.fill(100, 48, "--distribution=sequential")
     origin.ask("lease/revoke", ID=leases[0])
     origin.ask("auth/role/add", name="reader")
     permission = {"permType": "READ", "key": encoded("key/"), "range_end": encoded("key0")}

@@ -25,12 +25,6 @@ PUTS_A_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
 FLAGS = f"--quota-backend-bytes={1 << 40}"
 
 
-def fill(graven: Member, megabytes: int, seed: int) -> None:
-    """Each transaction puts a hundred neighboring keys at a random place."""
-    graven.bench("txn-put", "--operations=100", f"--total={max(1, megabytes * 10**4 // VALUE_BYTES)}", f"--seed={seed}",
-                 f"--key-space={10**11}", f"--value-size={VALUE_BYTES}", "--warm-up=0", "--clients=2")
-
-
 def seconds(*words: object) -> float:
     begun = time.monotonic()
     run(*words)
@@ -71,9 +65,9 @@ def saving(graven: Member, report: Path) -> None:
 
 def main(work: Path) -> None:
     with member(GRAVEN, work / "member", FLAGS) as graven:
-        fill(graven, RESTORED_MB, seed=1)
+        graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
-        fill(graven, SAVED_MB - RESTORED_MB, seed=2)
+        graven.fill((SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES, VALUE_BYTES, "--seed=2")
     restoring(work / "saved", work / "target")
     with member(GRAVEN, work / "member", FLAGS) as graven:
         saving(graven, work / "report.json")

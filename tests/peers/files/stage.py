@@ -71,6 +71,11 @@ class Member:
     def bench(self, *words: object) -> str:
         return run(BENCH, *words, f"--endpoints={self.endpoint}")
 
+    def fill(self, keys: int, value_bytes: int, *more: str) -> None:
+        """Each transaction puts a hundred neighboring keys at a place that the seed decides."""
+        self.bench("txn-put", "--operations=100", f"--total={max(1, keys // 100)}", f"--key-space={9 * 10**11}",
+                   f"--value-size={value_bytes}", "--warm-up=0", "--clients=4", *more)
+
 
 def environments(bins: Path, count: int) -> list[dict[str, str]]:
     """Have members listen where nobody else does, and clients ask there."""
