@@ -5,6 +5,7 @@
 mod counters;
 pub mod grpc;
 pub mod http;
+mod log_limit;
 pub mod loops;
 #[cfg(feature = "testing")]
 pub mod parsers;
@@ -15,4 +16,5 @@ mod unsent;
 mod wire;
 
 pub use counters::Counters;
+pub use log_limit::LogLimit;
 pub use wire::{Arrival, Wire};

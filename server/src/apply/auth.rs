@@ -90,7 +90,8 @@ impl Book {
         let header = Some(desk.header(store.revision()));
         let note = |what: &str, name: &str, role: &str| {
             if is_new {
-                tracing::info!(name, role, "{what}");
+                let by = whole.and_then(|whole| Proposal::header(whole).ok()).map(|header| header.username);
+                tracing::info!(name, role, by, "{what}");
             }
         };
         // These only look, and are open to others than root.

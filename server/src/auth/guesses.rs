@@ -4,7 +4,7 @@
 //! guesses a chance. So wrong ones are counted, for the user who was named and for the address that they came from. Each
 //! is forgiven after a while; who has used up what is let pass is refused at once until then. An address has less than a
 //! user, so that one alone can't keep others from logging in as that user for the first time. Whoever is known already
-//! does not come here.
+//! does not come here (`shortcut.rs`).
 //!
 //! The same password of the same user is compared once, however many ask at the same time, and a right one costs nothing.
 
@@ -170,7 +170,7 @@ impl Guesses {
 
 impl Guess {
     /// Of IPv6 whoever has one address has all of its network.
-    fn place(&self) -> Option<IpAddr> {
+    pub(super) fn place(&self) -> Option<IpAddr> {
         self.from.map(|from| match from {
             IpAddr::V4(_) => from,
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -21,6 +21,7 @@ mod oracle;
 mod passwords;
 mod rights;
 mod rules;
+mod shortcut;
 mod spans;
 mod threads;
 mod tokens;

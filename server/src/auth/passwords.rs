@@ -5,16 +5,16 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bcrypt::{BcryptError, Version};
 use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
-use subtle::ConstantTimeEq;
 
 use super::guesses::{Guess, Guesses, Turn, Waiting};
 use super::rules::{Rules, User};
+use super::shortcut::Shortcut;
 use super::threads::Threads;
 use crate::lease::Clock;
 
@@ -40,14 +40,13 @@ const MOST_UNKNOWN_LETTERS: usize = 64;
 pub(super) struct Remembered {
     /// No other password of this process has it.
     number: u64,
-    /// The seal of the claim that was right.
-    seen: OnceLock<[u8; 32]>,
+    shortcut: Mutex<Shortcut>,
 }
 
 impl Default for Remembered {
     fn default() -> Remembered {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
-        Remembered { number: NUMBERS.fetch_add(1, Ordering::Relaxed), seen: OnceLock::new() }
+        Remembered { number: NUMBERS.fetch_add(1, Ordering::Relaxed), shortcut: Mutex::default() }
     }
 }
 
@@ -55,6 +54,10 @@ impl User {
     /// Names the password that the user has now.
     pub(crate) fn password_number(&self) -> u64 {
         self.remembered.number
+    }
+
+    fn shortcut(&self) -> MutexGuard<'_, Shortcut> {
+        self.remembered.shortcut.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -86,6 +89,7 @@ pub(crate) struct Passwords {
     /// What the password of somebody who doesn't exist is compared with.
     nobody: OnceLock<String>,
     threads: Threads,
+    signers: Threads,
     compared: AtomicU64,
     refused: AtomicU64,
 }
@@ -100,6 +104,7 @@ impl Passwords {
             key: key.expect("the system has random numbers"),
             nobody: OnceLock::new(),
             threads: Threads::default(),
+            signers: Threads::default(),
             compared: AtomicU64::new(0),
             refused: AtomicU64::new(0),
         }
@@ -108,6 +113,11 @@ impl Passwords {
     /// Runs `job` on a thread for what takes long. False, at once, where too many wait for one.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.threads.run(job)
+    }
+
+    /// As `run`, for signing a token, which does not wait behind hashes.
+    pub(crate) fn run_signing(&self, job: impl FnOnce() + Send + 'static) -> bool {
+        self.signers.run(job)
     }
 
     /// Passwords that were compared with a hash.
@@ -138,11 +148,10 @@ impl Passwords {
         Claim { user, password: password.into(), guess: Guess { user: known_as, from, seal } }
     }
 
-    /// Whether this user has logged in with this password before.
+    /// Whether this user has logged in with this password before, and nobody is guessing from there.
     pub(crate) fn knows(&self, claim: &Claim) -> bool {
         let user = claim.user.as_ref().filter(|user| !user.has_no_password());
-        let seen = user.and_then(|user| user.remembered.seen.get());
-        seen.is_some_and(|seen| seen.ct_eq(&claim.guess.seal).into())
+        user.is_some_and(|user| user.shortcut().lets_in(&claim.guess, (self.clock)()))
     }
 
     /// Whether a claim that isn't known to be right may be looked at. If so, `settle` or `give_up` has to follow the first.
@@ -189,7 +198,7 @@ impl Passwords {
         self.compared.fetch_add(1, Ordering::Relaxed);
         let is_alike = bcrypt::verify(&claim.password, hash.unwrap_or(nobody)).unwrap_or(false);
         let Some(user) = user.filter(|_| hash.is_some() && is_alike) else { return false };
-        user.remembered.seen.get_or_init(|| claim.guess.seal);
+        user.shortcut().learn(&claim.guess);
         true
     }
 
@@ -253,13 +262,27 @@ mod tests {
         assert_eq!(check(&passwords, &rules, "wrong"), Err(grpc::AUTH_FAILED));
         assert!(!knows(&passwords, &rules, "wrong"));
         assert_eq!(check(&passwords, &rules, "right"), Ok(()));
-        assert!(knows(&passwords, &rules, "right") && !knows(&passwords, &rules, "wrong"));
+        assert!(knows(&passwords, &rules, "right"));
         let user = rules.user("alice").unwrap();
         assert!(knows(&passwords, &alice(user.with_roles(vec!["r".into()])), "right"));
+        assert!(!knows(&passwords, &rules, "wrong"));
         let changed = alice(hashed("new"));
         assert!(!knows(&passwords, &changed, "right"));
         assert_eq!(check(&passwords, &changed, "right"), Err(grpc::AUTH_FAILED));
         assert_ne!(changed.user("alice").unwrap().password_number(), user.password_number());
+    }
+
+    #[test]
+    fn tokens_are_signed_while_all_threads_hash() {
+        let (passwords, hashing) = (passwords(), Arc::new(Mutex::new(())));
+        let _held = hashing.lock().unwrap();
+        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+            let hashing = Arc::clone(&hashing);
+            assert!(passwords.run(move || drop(hashing.lock())));
+        }
+        let (signed, heard) = std::sync::mpsc::channel();
+        assert!(passwords.run_signing(move || signed.send(()).unwrap()));
+        heard.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     }
 
     /// As Go's library writes and reads them.

@@ -2,12 +2,14 @@
 
 use std::cell::LazyCell;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use engine::{Contents, Reader};
+use front::LogLimit;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
 use ring::rand::SystemRandom;
@@ -39,6 +41,7 @@ pub struct Rights {
     rules: ArcSwap<Rules>,
     kind: Kind,
     tokens: Tokens,
+    refusals: LogLimit,
     pub(crate) passwords: Passwords,
 }
 
@@ -124,6 +127,7 @@ impl Rights {
             revision: AtomicU64::new(Rules::default().revision),
             rules: ArcSwap::default(),
             kind,
+            refusals: LogLimit::default(),
             tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
             passwords: Passwords::new(config.bcrypt_cost, clock),
         })
@@ -163,6 +167,15 @@ impl Rights {
         let view = LazyCell::new(|| reader.view());
         rules.decide(caller.who(), access, &|| view.contents())?;
         Ok(caller)
+    }
+
+    /// Logs that `admit` has refused a request for good.
+    pub(crate) fn log_refusal(&self, sender: Sender<'_>, method: &str, from: Option<IpAddr>, why: &Status) {
+        let Some(untold) = self.refusals.line(sender.now) else { return };
+        let caller = self.identify(&self.rules.load(), sender).unwrap_or_default();
+        let remote_addr = from.map(|from| from.to_string()).unwrap_or_default();
+        let cause = why.message.trim_start_matches("etcdserver: ");
+        tracing::warn!(user = caller.who().name, method, remote_addr, untold, "{cause}");
     }
 
     /// Whether what somebody was let in for would be granted again. That a token has grown old meanwhile takes nothing away;
@@ -215,10 +228,7 @@ impl Rights {
                 Kind::Jwt(jwt) => jwt.read(text),
                 Kind::Simple | Kind::None => None,
             };
-            let Some(pass) = self.tokens.find(text, at, now, read) else {
-                tracing::warn!("invalid auth token");
-                return Err(grpc::INVALID_AUTH_TOKEN);
-            };
+            let pass = self.tokens.find(text, at, now, read).ok_or(grpc::INVALID_AUTH_TOKEN)?;
             let revision = pass.0.revision.unwrap_or(rules.revision);
             return Ok(Caller(Some(Known { by: Proof::Token(pass), revision })));
         }

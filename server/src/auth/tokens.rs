@@ -124,8 +124,7 @@ impl Tokens {
         let key = self.hasher.hash_one(text.as_bytes());
         let mut all = self.all();
         all.end_due(now, self.most);
-        let login = all.logins.entry(Arc::clone(&user)).or_insert_with(|| Arc::new(Login::new(user)));
-        let login = Arc::clone(login);
+        let login = all.login_of(user);
         let text = text.as_bytes().into();
         all.tokens.insert(key, Arc::new(Token { text, login, ends: AtomicU64::new(ends), revision: None }));
         all.ending.push_back((ends, key));
@@ -186,7 +185,9 @@ impl Tokens {
         let token = match known {
             Some(token) => self.renew(&token, now).then_some(token)?,
             None => {
-                let (token, left) = read()?;
+                let (mut token, left) = read()?;
+                // So that streams which it has opened end with the password.
+                token.login = self.all().login_of(Arc::clone(&token.login.user));
                 token.ends.store(now + left.as_millis() as u64, Ordering::Relaxed);
                 Arc::new(token)
             }
@@ -229,6 +230,10 @@ impl Token {
 }
 
 impl All {
+    fn login_of(&mut self, user: Arc<str>) -> Arc<Login> {
+        Arc::clone(self.logins.entry(Arc::clone(&user)).or_insert_with(|| Arc::new(Login::new(user))))
+    }
+
     /// Ends what is due, and what was not used for the longest time where there are too many.
     fn end_due(&mut self, now: u64, most: usize) {
         let mut used = 0;
@@ -284,6 +289,17 @@ mod tests {
         fn user(&self, text: &str) -> Option<String> {
             self.user_on(LOOP, text)
         }
+    }
+
+    #[test]
+    fn s21_the_login_of_a_signed_token_ends_with_the_password() {
+        let Rig { tokens, .. } = rig(100);
+        let read = || Some((Token::speaking(b"signed", "alice", 1), Duration::from_secs(60)));
+        let pass = tokens.find(b"signed", LOOP, Instant::now(), read).unwrap();
+        tokens.end_of("bob");
+        assert!(!pass.0.login.is_over());
+        tokens.end_of("alice");
+        assert!(pass.0.login.is_over());
     }
 
     #[test]

@@ -18,6 +18,9 @@ use crate::auth::{Caller, Claim, Turn, Waiting, check_password};
 use crate::kv::Operation;
 use crate::member::{Member, read_refusal};
 
+/// A shorter password is taken, as in etcd, with a warning.
+const ADVISED_PASSWORD_LETTERS: usize = 8;
+
 /// A request that becomes its entry as it is.
 macro_rules! proposed {
     ($($handler:ident $request:ident $operation:ident;)*) => {
@@ -102,6 +105,9 @@ impl Member {
         request: impl FnOnce(String) -> Vec<u8> + Send + 'static,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
+        if password.chars().count() < ADVISED_PASSWORD_LETTERS {
+            tracing::warn!("a new password has fewer than {ADVISED_PASSWORD_LETTERS} characters");
+        }
         let taken = self.with_password(call.id, move |member| {
             let request = request(STANDARD.encode(member.rights.passwords.hash(&password)?));
             Ok(move |member: &Arc<Member>| member.propose_late(waiter, &caller, operation, &request))
@@ -194,7 +200,7 @@ impl Member {
         let Some(simple_token) = self.rights.token_prefix() else {
             let member = Arc::clone(self);
             let sign = move || member.completions.complete(call, member.signed_token(&name, password));
-            if !self.rights.passwords.run(sign) {
+            if !self.rights.passwords.run_signing(sign) {
                 self.completions.complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
             }
             return;

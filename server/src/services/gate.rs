@@ -2,6 +2,7 @@
 //! and no handler sees it before.
 
 use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -114,7 +115,10 @@ impl Gate<'_> {
         }
         match admitted {
             Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
-            Err(status) => member.alarm_or(call.method, bytes, status).into(),
+            Err(status) => {
+                member.rights.log_refusal(Sender::of(&call), call.method.name(), call.address, &status);
+                member.alarm_or(call.method, bytes, status).into()
+            }
         }
     }
 }
@@ -159,6 +163,8 @@ pub(super) struct StreamGate {
     metadata: Metadata,
     common_name: Option<Box<str>>,
     at: LoopId,
+    method: &'static str,
+    address: Option<IpAddr>,
 }
 
 impl StreamGate {
@@ -169,6 +175,8 @@ impl StreamGate {
             metadata: call.metadata.clone(),
             common_name: call.common_name.map(Box::from),
             at: call.id.loop_id(),
+            method: call.method.name(),
+            address: call.address,
         }
     }
 
@@ -228,7 +236,7 @@ where
             return out.finish(status);
         }
         self.reconsider(out);
-        let StreamGate { member, metadata, common_name, at } = &self.gate;
+        let StreamGate { member, metadata, common_name, at, method, address } = &self.gate;
         let sender = Sender::new(metadata, common_name.as_deref(), *at, out.now());
         match member.rights.admit(sender, (self.access)(&request), &member.reader) {
             Ok(caller) => {
@@ -238,7 +246,11 @@ where
                 }
                 self.handler.request(request, out);
             }
-            Err(failure) => self.handler.denied(member.status_of(failure), out),
+            Err(failure) => {
+                let status = member.status_of(failure);
+                member.rights.log_refusal(sender, method, *address, &status);
+                self.handler.denied(status, out);
+            }
         }
     }
 

@@ -26,7 +26,7 @@ fn failed() -> (Code, String) {
 
 /// By a clock that stands still, so that nothing is forgiven.
 #[test]
-fn s18_whoever_is_known_gets_in_while_others_guess() {
+fn s18_whoever_guesses_is_not_told_of_a_hit() {
     run(|folder| async move {
         let time = Arc::new(Mutex::new(Instant::now()));
         let clock = Arc::clone(&time);
@@ -44,11 +44,13 @@ fn s18_whoever_is_known_gets_in_while_others_guess() {
         }
         assert_eq!(metric(&member, "graven_passwords_compared_total"), compared + 10.0);
         assert_eq!(metric(&member, "graven_logins_refused_total"), 20.0);
-        users.log_in("alice").await;
+        assert_eq!(guess(&mut users, "alice", "alice").await, too_many);
         users.log_in("bob").await;
         *time.lock().unwrap() += Duration::from_millis(100);
         assert_eq!(guess(&mut users, "alice", "one more").await, failed());
         assert_eq!(guess(&mut users, "alice", "and another").await, too_many);
+        *time.lock().unwrap() += Duration::from_millis(200);
+        users.log_in("alice").await;
         member.stop();
     });
 }
