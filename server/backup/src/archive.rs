@@ -138,6 +138,14 @@ impl Plan<'_> {
         self.history
     }
 
+    /// Where members that still write could add to the moment: the time that stands for it as it is now.
+    pub fn open_end(&self) -> Option<Time> {
+        let ends = self.pieces.iter().map(|(name, _)| name.end());
+        let is_closed =
+            matches!(self.target, Target::Time(_)) || ends.clone().any(|end| self.target.precedes(end));
+        ends.map(|end| end.time).max().filter(|_| !is_closed)
+    }
+
     /// Brings the moment into a store that has nothing, durably. After an error the store is of no use.
     pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored, Error> {
         let (mut replay, mut left) = (Replay::new(store, self.target), &self.pieces[..]);
@@ -185,7 +193,8 @@ impl History {
         for (number, &(from, to)) in spans.iter().enumerate() {
             add(from, self.prolong(to), false);
             let next = spans.get(number + 1).map_or_else(|| self.end(), |(next, _)| *next);
-            if next.index > to.index {
+            // A checkpoint may be ahead of a log that is still on its way.
+            if self.end().index > to.index {
                 add(to, next, true);
             }
         }

@@ -68,6 +68,18 @@ impl Lineage {
         Ok(found)
     }
 
+    /// A folder that has lost all of its histories is most likely the mount point of a volume that is not mounted.
+    pub(crate) fn refuse_bare_folder(&self, remote: &Remote) -> Result<(), Error> {
+        if remote.location.folder().is_none() || !self.file.exists() || !histories(remote)?.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Setting(format!(
+            "{} holds no backup, though this member has had one: mount its volume, or delete {} to begin anew there",
+            remote.location,
+            self.file.display()
+        )))
+    }
+
     /// A file that is lost or torn costs a new history after the next start, no more.
     pub(crate) fn remember(&mut self, history: &str) {
         self.known = Some(history.to_owned());

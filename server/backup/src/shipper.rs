@@ -29,8 +29,8 @@ pub(crate) struct Shipper {
     doubting: Option<Instant>,
     due: Instant,
     has_failed: bool,
-    /// The role at the last round, and whether the log had a checkpoint below it.
-    before: (Role, bool),
+    /// The role at the last round, whether the log had a checkpoint below it, and how many were written.
+    before: (Role, bool, u64),
 }
 
 impl Shipper {
@@ -45,7 +45,7 @@ impl Shipper {
             doubting: None,
             due: Instant::now(),
             has_failed: false,
-            before: (Role::default(), false),
+            before: (Role::default(), false, 0),
         }
     }
 
@@ -53,7 +53,8 @@ impl Shipper {
     pub(crate) fn glance(&mut self) {
         let (tenure, tap, begun) = (self.shared.tenure(), &self.shared.tap, Instant::now());
         let is_full = tenure.is_some() && tap.recent().bytes >= FULL_BYTES.min(tap.most_bytes / 4);
-        let now = (self.role(), tenure.is_some_and(|tenure| tenure.is_founded));
+        let checkpoints = self.shared.state().health.checkpoints;
+        let now = (self.role(), tenure.is_some_and(|tenure| tenure.is_founded), checkpoints);
         if begun >= self.due || now != self.before || is_full && !self.has_failed {
             let failure = self.round().err();
             self.shared.report(Task::Log, failure.as_ref());
@@ -148,6 +149,7 @@ impl Shipper {
     }
 
     fn begin_history(&mut self, me: Writer) -> Result<(String, Head), Error> {
+        self.lineage.refuse_bare_folder(&self.remote)?;
         let (history, end) = (new_history()?, self.shared.tap.recent().end());
         let head = self.put_head(&history, me, end, None)?;
         match self.lineage.known() {

@@ -10,8 +10,10 @@ use crate::member::Member;
 
 /// Election timeouts within which a leader that was replaced has stepped down, with a margin.
 const DOUBT_ELECTIONS: u32 = 5;
+/// In the data directory: names the history that the member adds to.
+const HISTORY_FILE: &str = "member/backup-history";
 
-/// Does nothing without `--backup-url`.
+/// Backs up nothing without `--backup-url`.
 #[derive(Default)]
 pub(super) struct Archiving {
     /// With the size of its buffer.
@@ -29,23 +31,22 @@ impl Archiving {
     }
 
     /// Before the log is replayed.
-    pub(super) fn attach(&mut self, store: &mut engine::Store) {
+    pub(super) fn attach(&mut self, config: &Config, store: &mut engine::Store) {
+        if config.cluster.force_new {
+            // The others may have sent entries that this member drops. Fails where there is no such file.
+            let _ = std::fs::remove_file(config.storage.data_dir.join(HISTORY_FILE));
+        }
         self.tap = self.prepared.as_ref().map(|(_, bytes)| Tap::attach(store, *bytes));
     }
 
     /// After it was, and before clients come.
     pub(super) fn start(self, config: &Config, member: &Member) -> Result<Option<Backup>> {
         let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
-        let history_file = config.storage.data_dir.join("member/backup-history");
-        if config.cluster.force_new {
-            // The others may have sent entries that this member has dropped. Fails where there is no such file.
-            let _ = std::fs::remove_file(&history_file);
-        }
         let status = member.status.clone();
         let backed_up = backup::Member {
             cluster_id: member.cluster_id,
             member_id: member.member_id,
-            history_file,
+            history_file: config.storage.data_dir.join(HISTORY_FILE),
             doubt: DOUBT_ELECTIONS * config.cluster.election,
             role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
         };

@@ -68,7 +68,7 @@ impl Server {
         let client = peering::client(config)?;
         repair::carry_out(config, &metrics)?;
         let mut opened = storage::open(config, &client, &metrics)?;
-        archiving.attach(&mut opened.store);
+        archiving.attach(config, &mut opened.store);
         // Those that the member makes lie in its directory, which is its own from here on.
         secrets.make(config)?;
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;

@@ -1,9 +1,13 @@
 //! What comes back beside the keys, outages, retention, and what is refused.
 
 use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command;
 
-use api::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+};
 use tests::{Clients, Outcome, Seen, Server, Trial, enable_auth, picture, seen};
 
 use crate::{KEY, Site, metrics, reaches, until};
@@ -26,7 +30,7 @@ fn refuses(command: &mut Command, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_users_and_compactions_come_back() {
+async fn leases_users_alarms_and_compactions_come_back() {
     let site = Site::new();
     let server = site.member(&["--log-level=debug", "--bcrypt-cost=4"]);
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
@@ -38,8 +42,15 @@ async fn leases_users_and_compactions_come_back() {
     clients.lease.lease_revoke(LeaseRevokeRequest { id: 2 }).await.unwrap();
     put(&server.endpoint(), 20, 1).await;
     clients.kv.compact(CompactionRequest { revision: 5, physical: true }).await.unwrap();
+    let alarm = AlarmRequest {
+        action: AlarmAction::Activate.into(),
+        member_id: 42,
+        alarm: AlarmType::Nospace.into(),
+    };
+    clients.maintenance.alarm(alarm).await.unwrap();
     enable_auth(&server.endpoint()).await.unwrap();
     let late = everything(&server).await;
+    assert_eq!(late.alarms.len(), 1);
     until(&server, "all to be sent", || metrics(&server)["buffered_bytes"] == 0.0);
     assert_eq!(everything(&site.restored(&["--to-revision=4"])).await, early);
     assert_eq!(everything(&site.restored(&[])).await, late);
@@ -96,7 +107,7 @@ async fn a_store_that_never_answers_holds_up_neither_start_nor_writes_nor_stop()
     let trial = Trial { through, flags: vec!["--backup-url=s3://bucket".into()] };
     let Outcome::Serving(mut member) = trial.serve(dir.path()).unwrap() else { panic!("it has ended") };
     put(&member.endpoint, 10, 0).await;
-    member.terminate().unwrap();
+    assert_eq!(member.terminate().unwrap().signal(), Some(15));
 }
 
 #[tokio::test]

@@ -28,7 +28,10 @@ fn its_commands_work_and_its_metrics_are_served() {
             continue;
         }
         if kind == "sh stopped" {
-            member.take().unwrap().terminate().unwrap();
+            let mut member = member.take().unwrap();
+            // On a busy machine, the few seconds that a stopping member waits may not be enough.
+            reaches(&member, "revision", 3);
+            member.terminate().unwrap();
         }
         let endpoint = member.as_ref().map(Server::endpoint).unwrap_or_default();
         let script = format!(

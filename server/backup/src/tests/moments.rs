@@ -62,6 +62,7 @@ fn a_checkpoint_within_a_recalled_stretch_leads_to_its_end() {
     let mut member = site.sole(Data::new());
     member.data.work(3);
     member.keeper.round(&member.shared.tenure().unwrap()).unwrap();
+    assert_eq!(site.stretches(), [(1, 1, false), (4, 4, false)], "no gap while the log may still come");
     member.data.work(3);
     let site = Site { checkpoint_interval: LONG, ..site };
     let member = site.sole(member.data);
@@ -99,6 +100,35 @@ fn an_outage_loses_nothing_within_the_bound_and_is_a_named_gap_beyond_it() {
     assert_eq!(site.picture(Target::Newest), member.data.picture());
     let health = member.shared.health();
     assert_eq!((health.gaps, health.buffered_bytes, health.restorable.unwrap().revision), (2, 0, 116));
+}
+
+#[test]
+fn an_empty_mount_point_gets_no_backup_until_the_operator_says_so() {
+    let site = Site::new();
+    let mut member = site.sole(Data::new());
+    without(&site.folder(), || {
+        std::fs::create_dir(site.folder()).unwrap();
+        member.data.work(2);
+        assert!(member.shipper.round().unwrap_err().to_string().contains("mount its volume"));
+        std::fs::remove_dir(site.folder()).unwrap();
+    });
+    member.rounds();
+    assert_eq!(site.stretches(), [(1, 3, false)]);
+    std::fs::remove_dir_all(site.folder().join(member.history())).unwrap();
+    std::fs::remove_file(&member.shared.member.history_file).unwrap();
+    member.rounds();
+    assert_eq!(site.stretches(), [(3, 3, false)]);
+}
+
+#[test]
+fn a_member_that_stops_sends_the_rest_and_a_time_stands_for_that_end() {
+    let site = Site::new();
+    let mut member = site.sole(Data::new());
+    member.data.work(2);
+    member.shipper.finish().unwrap();
+    let open_end = |revision| site.archive(None).plan(Target::Revision(revision)).unwrap().open_end();
+    assert_eq!(open_end(2), None);
+    assert_eq!(site.picture(Target::Time(open_end(3).unwrap())), member.data.picture());
 }
 
 #[test]

@@ -6,12 +6,12 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use api::graven::MemberRecord;
 use bolt::Reader;
 use etcd::{Cluster, Directory, State};
 use replication::{Identity, InitialMember};
 use snapshot::{Beginning, Compacted, NewMember};
 
+use super::export::log::record_of;
 use super::passwords;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
@@ -92,9 +92,7 @@ pub(super) fn advised(error: etcd::Error) -> String {
 }
 
 fn initial(member: etcd::Member) -> InitialMember {
-    let etcd::Member { id, peer_urls, is_learner, name, client_urls } = member;
-    let record = MemberRecord { id, name, peer_urls, client_urls, is_learner };
-    InitialMember { id, context: snapshot::context_of(&record) }
+    InitialMember { id: member.id, context: snapshot::context_of(&record_of(&member)) }
 }
 
 fn failed(error: impl std::fmt::Display) -> Exit {

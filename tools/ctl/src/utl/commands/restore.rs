@@ -43,13 +43,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         return list(&open(&invocation)?, invocation.flags.text("write-out"));
     }
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
-    if target == Target::Newest && beginning.members.len() > 1 {
-        return Err(Exit::bad_args(
-            "all members must be restored to the same moment: give --to-revision or --to-time",
-        ));
-    }
     let archive = open(&invocation)?;
     let plan = archive.plan(target).map_err(failed)?;
+    if let Some(time) = plan.open_end().filter(|_| beginning.members.len() > 1) {
+        return Err(Exit::bad_args(format_args!(
+            "all members must be restored to the same moment, and {target} may still change: give each --to-time {time}"
+        )));
+    }
     let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(failed)?;
     let Restored { revision, only_keys_after } = plan.restore(new.store(), compacted).map_err(failed)?;
     let raised = new.complete(beginning).map_err(failed)?;

@@ -103,7 +103,7 @@ pub(super) fn member_of(record: &MemberRecord) -> Member {
     Member { id, peer_urls, is_learner, name, client_urls }
 }
 
-fn record_of(member: &Member) -> MemberRecord {
+pub(crate) fn record_of(member: &Member) -> MemberRecord {
     let Member { id, peer_urls, is_learner, name, client_urls } = member.clone();
     MemberRecord { id, name, peer_urls, client_urls, is_learner }
 }

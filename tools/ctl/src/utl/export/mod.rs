@@ -3,7 +3,7 @@
 //! The way back of `import`, and made alike: the database has what the member stored last, and what its log has after that
 //! etcd carries out when it starts.
 
-mod log;
+pub(super) mod log;
 mod target;
 
 use std::path::{Path, PathBuf};
