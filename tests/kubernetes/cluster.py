@@ -19,8 +19,8 @@ import tempfile
 import threading
 from typing import Any
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, "..", folder) for folder in ("programs", "peers/ctl")]
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "peers", "ctl"))
 
 import certificates
 from programs import Programs, free_ports
