@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::Error;
 use crate::boot::Log;
 use crate::config::Config;
-use crate::handover::Gather as _;
 use crate::peers::Peers;
 use crate::proposer::Proposer;
 use crate::queue::Worker as _;
@@ -63,8 +62,9 @@ impl<S: StateMachine> Stepper<S> {
         let queue = Arc::clone(&self.turns.queue);
         let mut seat = queue.sit();
         queue.take(&mut seat);
-        let had_input = !seat.taken.is_empty();
-        Ok(self.turns.turn(&mut seat.taken, ticked)? == Next::Continue || had_input)
+        // Only proposals are ever left in the queue.
+        let may_be_left = !seat.taken.proposals.is_empty();
+        Ok(self.turns.turn(&mut seat.taken, ticked)? == Next::Continue || may_be_left)
     }
 
     /// The state machine.

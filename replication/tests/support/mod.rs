@@ -107,6 +107,7 @@ pub(crate) struct Recorder {
     pub(crate) health: Arc<Health>,
     /// Whether proposals are executed while they are being written, but for those that begin with `SEEN`.
     pub(crate) goes_ahead: bool,
+    pub(crate) is_full: bool,
     waiting: Vec<(Ticket, Answer)>,
 }
 
@@ -219,6 +220,10 @@ impl StateMachine for Recorder {
         let release_before = if said.stored { Some(self.at.index + 1) } else { released };
         let short_of_space = self.short_of_space.load(Ordering::Relaxed);
         Maintenance { release_before, short_of_space, log_damaged: said.damaged, ..Maintenance::default() }
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full
     }
 
     fn log_renewed(&mut self) {
