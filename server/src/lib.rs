@@ -34,6 +34,8 @@ mod logging;
 mod os_error;
 mod processor;
 mod run;
+#[cfg(test)]
+mod simulation;
 mod systemd;
 mod transfer;
 mod version;

@@ -61,6 +61,8 @@ pub struct Upkeep {
     events: Events,
     long_views: LongViews,
     compacting_since: Option<Instant>,
+    #[cfg(test)]
+    pub(crate) inline: super::inline::Inline,
 }
 
 impl Upkeep {
@@ -113,6 +115,8 @@ impl Upkeep {
             metrics,
             gauge,
             compacting_since: None,
+            #[cfg(test)]
+            inline: Default::default(),
         })
     }
 
@@ -123,6 +127,10 @@ impl Upkeep {
 
     /// Computes the hash at a compaction, in the background. What the compaction makes useless stays until then.
     pub(crate) fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<Hashes>) {
+        #[cfg(test)]
+        if self.inline.is_on() {
+            return hashes.compute(reader.view(), &reader, revision).expect("a sound store");
+        }
         self.background.hash(reader.view(), reader, revision, hashes);
     }
 
@@ -156,7 +164,11 @@ impl Upkeep {
             holds_compaction: self.background.is_hashing(),
             wants_checkpoint: self.log_damage.is_some(),
         };
+        #[cfg(test)]
+        let given = self.inline.give(given, store)?;
         let turn = self.keeper.turn(store, given, &mut || (self.clock)())?;
+        #[cfg(test)]
+        let turn = self.inline.take(turn);
         if self.gauge.set(turn.memory) {
             (self.events)(Event::MemoryLoad);
         }

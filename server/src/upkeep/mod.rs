@@ -25,6 +25,8 @@ mod events;
 #[cfg(test)]
 #[path = "../../../wal/tests/support/hooked.rs"]
 mod hooked;
+#[cfg(test)]
+mod inline;
 mod keeper;
 mod long_views;
 mod pressure;

@@ -1,0 +1,249 @@
+//! Clients, and a leader's errands for leases. They stand in for the services, which need sockets and a runtime.
+
+use std::mem;
+use std::sync::mpsc::channel;
+
+use api::etcdserverpb::{CompactionResponse, LeaseCheckpoint};
+use bytes::Bytes;
+use prost::Message as _;
+use rand::RngExt as _;
+use replication::ReadGate;
+
+use super::mutants::Mutant;
+use super::observed::{Applied, Seen};
+use super::plan::{ELECTION, HEALED, Millis, TICK};
+use super::request::{Key, Request};
+use super::world::{Event, World};
+use crate::apply::{Ticket, Waiter};
+use crate::lease::{Checkpoints, Renewal};
+
+/// Seconds of the leases that nobody renews.
+const LONG_TTL: i64 = 25;
+
+/// What is answered after a read index.
+pub(super) enum Question {
+    Read { key: Key, floor: i64 },
+    Renew { lease: i64, asked: Millis },
+}
+
+impl World {
+    /// Now and then there are many requests at once, and now and then none for a while.
+    pub(super) fn run_clients(&mut self) {
+        let (running, rests) = (self.running(), self.rng.random_ratio(1, 25));
+        if !running.is_empty() {
+            let member = running[self.rng.random_range(0..running.len())];
+            for _ in 0..[1, 1, 1, 1, 1, 2, 2, 12][self.rng.random_range(0..8)] {
+                self.act(member);
+            }
+            if rests {
+                self.tidy_up(member);
+            }
+        }
+        let longest = if rests { 2 * ELECTION } else { 3 * TICK };
+        let pause = self.rng.random_range(0..longest);
+        if self.now + pause < HEALED {
+            self.after(pause, Event::Clients);
+        }
+    }
+
+    /// Deletes, and compacts all that it expects to be there then.
+    fn tidy_up(&mut self, member: u64) {
+        let model = &self.oracle.model;
+        let (key, revision) = ((b'a'..b'g').max_by_key(|key| model.changed(*key)).unwrap(), model.revision());
+        self.propose(member, Request::Delete(key), None);
+        self.propose(member, Request::Compact(revision + 1), None);
+    }
+
+    fn act(&mut self, member: u64) {
+        let (key, model) = (self.rng.random_range(b'a'..b'g'), &self.oracle.model);
+        let length = if self.rng.random_ratio(1, 8) { 400 } else { 1 };
+        let value = Bytes::from(format!("{:7}", self.oracle.next_id()).repeat(length));
+        let leases = model.leases.iter().filter(|(_, ttl)| **ttl < LONG_TTL);
+        let lease = leases.map(|(id, _)| *id).nth(self.rng.random_range(0..2)).unwrap_or(-1);
+        let request = match self.rng.random_range(0..100) {
+            0..14 => Request::Put { key, value, lease: 0 },
+            14..17 => Request::Put { key, value, lease },
+            17..19 => Request::Intrude { key, value },
+            19..29 => Request::Delete(key),
+            29..35 => Request::Swap { key, revision: model.changed(key), value },
+            35..40 => Request::Compact((model.revision() - [0, 0, 5][self.rng.random_range(0..3)]).max(1)),
+            40..43 => {
+                let ttl = if self.now < HEALED - 25_000 && self.rng.random_ratio(1, 6) {
+                    LONG_TTL
+                } else {
+                    self.rng.random_range(2..4)
+                };
+                Request::Grant { lease: self.oracle.next_id() as i64, ttl }
+            }
+            43 => Request::Revoke(lease),
+            44 => Request::ListAlarms,
+            45..47 => model.next_auth_step(),
+            47..62 => return self.renew(lease),
+            62..74 => return self.watch(member),
+            74 => return self.process(member).shared.defragments.ask(front::testing::call(0)).unwrap(),
+            _ => {
+                let floor = self.oracle.acknowledged;
+                let asked = if self.rng.random_ratio(1, 3) { self.running() } else { vec![member] };
+                return asked
+                    .into_iter()
+                    .for_each(|member| self.question(member, Question::Read { key, floor }));
+            }
+        };
+        self.propose(member, request, None);
+    }
+
+    fn watch(&mut self, member: u64) {
+        let (revision, compacted) = (self.oracle.model.revision(), self.oracle.model.compacted);
+        let choice = self.rng.random_range(0..12);
+        let watcher = &mut self.process(member).shared.watcher;
+        match choice {
+            0..2 => watcher.watch_from(compacted),
+            2 => watcher.watch_from(revision + 3),
+            3..5 => watcher.is_stalled = true,
+            5..8 => watcher.is_stalled = false,
+            _ => watcher.ask_for_progress(),
+        }
+    }
+
+    /// With a term, only while the member leads in it.
+    pub(super) fn propose(&mut self, member: u64, request: Request, term: Option<u64>) {
+        let id = self.oracle.next_id();
+        let ((operation, proposal), call) = (request.encode(id), front::testing::call(id as u32));
+        self.oracle.ask(request);
+        let process = self.process(member);
+        let waiter =
+            Waiter { ticket: Ticket::Call(call), kind: operation.kind(), since: process.shared.lessor.now() };
+        let (proposer, ticket) = (&process.stepper.proposer, Some((id, waiter)));
+        let queued = match term {
+            Some(term) => proposer.propose_in_term(proposal, ticket, operation.room(), term),
+            None => proposer.propose(proposal, ticket, operation.room()),
+        };
+        process.calls.insert(id, call);
+        if let Err(rejected) = queued {
+            process.stepper.state().seen.push(Seen::Refused(id, rejected.why));
+        }
+        self.wake(member);
+    }
+
+    pub(super) fn question(&mut self, member: u64, question: Question) {
+        let process = self.process(member);
+        let ReadGate::Wait(waiter) = process.stepper.reads.read_index() else {
+            return self.answer(member, &question);
+        };
+        let (sender, verdict) = channel();
+        waiter.then(move |index| _ = sender.send(index));
+        process.questions.push((question, verdict));
+        self.wake(member);
+    }
+
+    /// At everybody who takes itself for the leader.
+    fn renew(&mut self, lease: i64) {
+        for member in self.running() {
+            if self.process(member).shared.lessor.is_primary() {
+                self.question(member, Question::Renew { lease, asked: self.oracle.now });
+            }
+        }
+    }
+
+    fn answer(&mut self, member: u64, question: &Question) {
+        match *question {
+            Question::Read { key, floor } => {
+                let view = self.process(member).stepper.state().view();
+                self.oracle.read(key, floor, &view);
+            }
+            Question::Renew { lease, asked } => match self.process(member).shared.lessor.renew(lease) {
+                Renewal::Renewed(ttl) => self.oracle.promised(lease, ttl, asked),
+                Renewal::Expiring if self.settings.mutant == Some(Mutant::RevokedLeaseRenewed) => {
+                    self.oracle.promised(lease, 2, asked)
+                }
+                _ => {}
+            },
+        }
+    }
+
+    /// After a turn: what the member did, and what its clients are told.
+    pub(super) fn hear(&mut self, member: u64) {
+        for seen in mem::take(&mut self.process(member).stepper.state().seen) {
+            self.tell(format_args!("{member}: {seen:?}"));
+            match seen {
+                Seen::Refused(id, _) => self.end_call(member, id),
+                // It has no response.
+                Seen::Applied(_, Applied::Request(id))
+                    if matches!(self.oracle.request(id), Request::Checkpoint { .. }) =>
+                {
+                    self.end_call(member, id)
+                }
+                Seen::Installed => {
+                    self.process(member).shared.watcher.installed();
+                    self.count("snapshots installed");
+                }
+                _ => {}
+            }
+            self.oracle.see(member, seen);
+        }
+        for (call, answer) in front::testing::answers(&self.process(member).shared.loops) {
+            if let Some((&id, _)) = self.process(member).calls.iter().find(|(_, waits)| **waits == call) {
+                // Every response begins with its header.
+                let header =
+                    answer.ok().and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
+                self.oracle.answered(id, header.map(|header| header.revision));
+                self.end_call(member, id);
+            }
+        }
+        for (question, verdict) in mem::take(&mut self.process(member).questions) {
+            match verdict.try_recv() {
+                Ok(Ok(_)) => self.answer(member, &question),
+                Ok(Err(_)) => self.oracle.refusals += 1,
+                Err(_) => self.process(member).questions.push((question, verdict)),
+            }
+        }
+        let process = self.hosts.get_mut(&member).and_then(|host| host.process.as_mut()).unwrap();
+        process.shared.watcher.run(&self.oracle.model);
+    }
+
+    fn end_call(&mut self, member: u64, id: u64) {
+        let request = self.oracle.request(id).clone();
+        let process = self.process(member);
+        if process.calls.remove(&id).is_none() {
+            return;
+        }
+        match request {
+            Request::Expire(_) => process.shared.lessor.revocation_ended(),
+            Request::Checkpoint { left, .. } => {
+                process.shared.lessor.end_checkpoints(&left.iter().map(|(id, _)| *id).collect::<Vec<_>>())
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn expire_leases(&mut self, member: u64) {
+        for expired in self.process(member).shared.lessor.scan() {
+            let is_bound = self.settings.mutant != Some(Mutant::FormerLeaderRevokes);
+            self.propose(member, Request::Expire(expired.id), is_bound.then_some(expired.term));
+        }
+    }
+
+    pub(super) fn run_errands(&mut self, member: u64) {
+        self.expire_leases(member);
+        let process = self.hosts[&member].process.as_ref().unwrap();
+        let lessor = &process.shared.lessor;
+        let Some(term) = lessor.term().filter(|_| self.rng.random_ratio(1, 10)) else { return };
+        let remaining =
+            |id| lessor.remaining(id).filter(|left| left.ttl == LONG_TTL).map(|left| (id, left.seconds));
+        let left: Vec<(i64, i64)> = lessor.list().into_iter().filter_map(remaining).collect();
+        if term == self.oracle.last().term {
+            left.iter().for_each(|(id, seconds)| self.oracle.counted(*id, *seconds));
+        }
+        let is_under_way =
+            process.calls.keys().any(|id| matches!(self.oracle.request(*id), Request::Checkpoint { .. }));
+        let left: Vec<(i64, i64)> = left.into_iter().filter(|(_, seconds)| *seconds > 0).collect();
+        if !left.is_empty() && !is_under_way {
+            let ids: Vec<i64> = left.iter().map(|(id, _)| *id).collect();
+            let checkpoints: Vec<LeaseCheckpoint> = match self.settings.mutant {
+                Some(Mutant::TimeToLiveReset) => Vec::new(),
+                _ => lessor.begin_checkpoints(&ids, Checkpoints::Kept),
+            };
+            self.propose(member, Request::Checkpoint { checkpoints, left }, Some(term));
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! A machine with its disk and clock, and the life of the member on it: starts, turns, ends.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use rand::RngExt as _;
+use replication::{Bootstrap, Status};
+
+use super::database::DATABASE;
+use super::disk::Disk;
+use super::mutants::Mutant;
+use super::plan::{ELECTION, Kind, Millis, TICK};
+use super::process::Process;
+use super::world::{Event, World};
+use crate::lease::Clock;
+use crate::metrics::Metrics;
+
+pub(super) struct Host {
+    pub(super) id: u64,
+    pub(super) disk: Disk,
+    pub(super) bootstrap: Bootstrap,
+    pub(super) is_forced: bool,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) process: Option<Process>,
+    /// How far its clock has jumped.
+    pub(super) jumped: Arc<AtomicU64>,
+    clock: Clock,
+    /// It neither starts nor takes a turn before.
+    pub(super) busy_until: Millis,
+    /// For the disk, at the next start or snapshot.
+    pub(super) later_fuse: Option<u32>,
+    /// The ending of the files that were damaged, until it takes part again.
+    pub(super) damaged: Option<&'static str>,
+    /// It had an identity before its disk was emptied; and how often it was refused for that.
+    pub(super) refused_as_wiped: Option<u32>,
+    /// The member that had its address before.
+    pub(super) predecessor: u64,
+    /// Where its watcher goes on after a restart.
+    watched: i64,
+    has_turn: bool,
+}
+
+impl Host {
+    pub(super) fn clock(&self) -> Clock {
+        Arc::clone(&self.clock)
+    }
+
+    pub(super) fn status(&self) -> Option<&Status> {
+        self.process.as_ref().map(|process| &process.stepper.status)
+    }
+
+    /// Whether the disk has given a reason to stop.
+    pub(super) fn has_excuse(&self) -> bool {
+        let medium = self.disk.medium();
+        medium.has_failed || medium.is_full
+    }
+
+    pub(super) fn light_fuse(&mut self) {
+        if let Some(fuse) = self.later_fuse.take() {
+            self.disk.medium().fuse = Some(fuse);
+        }
+    }
+}
+
+impl World {
+    pub(super) fn add_host(&mut self, bootstrap: Bootstrap) -> u64 {
+        self.last_member += 1;
+        let (id, disk, jumped) = (self.last_member, Disk::default(), Arc::<AtomicU64>::default());
+        disk.medium().overlaps = self.settings.overlaps;
+        disk.medium().mutant = self.settings.mutant;
+        let (epoch, parts) = (Instant::now(), [Arc::clone(&self.time), Arc::clone(&jumped)]);
+        let millis = move || parts.iter().map(|part| part.load(Ordering::Relaxed)).sum();
+        let host = Host {
+            id,
+            disk,
+            bootstrap,
+            is_forced: false,
+            metrics: Arc::clone(&self.metrics),
+            process: None,
+            jumped,
+            clock: Arc::new(move || epoch + Duration::from_millis(millis())),
+            busy_until: 0,
+            later_fuse: None,
+            damaged: None,
+            refused_as_wiped: None,
+            predecessor: 0,
+            watched: 0,
+            has_turn: false,
+        };
+        self.hosts.insert(id, host);
+        let phase = self.rng.random_range(0..TICK);
+        self.after(phase, Event::Tick(id));
+        id
+    }
+
+    pub(super) fn tick(&mut self, id: u64) {
+        let is_full = self.suffers(id, Kind::FullDisk);
+        let Some(host) = self.hosts.get(&id) else { return };
+        host.disk.medium().is_full = is_full;
+        match host.process {
+            _ if host.busy_until > self.now => {}
+            None => self.start(id),
+            Some(_) => {
+                self.run_errands(id);
+                self.take_turn(id, true);
+            }
+        }
+        self.after(if self.suffers(id, Kind::FastTicks) { TICK / 4 } else { TICK }, Event::Tick(id));
+    }
+
+    fn start(&mut self, id: u64) {
+        let host = self.hosts.get_mut(&id).unwrap();
+        if self.rng.random() {
+            host.light_fuse();
+        }
+        match (Process::start(host, &self.settings, self.rng.random()), host.damaged) {
+            (Ok(mut process), _) => {
+                process.shared.watcher.watch_from(host.watched);
+                host.process = Some(process);
+                self.count("starts");
+                self.take_turn(id, false);
+            }
+            (Err(_), Some(ending)) if !host.has_excuse() => {
+                host.disk.discard(|name| name != DATABASE || ending == DATABASE);
+                let ignores = self.settings.mutant == Some(Mutant::DamageIgnored);
+                host.bootstrap = if ignores { Bootstrap::Join } else { Bootstrap::Recover };
+                self.count("repairs");
+            }
+            (Err(error), _) => self.stopped(id, &error),
+        }
+    }
+
+    /// It has something to do; what else comes within a moment shares the turn.
+    pub(super) fn wake(&mut self, id: u64) {
+        let now = self.now;
+        let host = self.host(id);
+        if !mem::replace(&mut host.has_turn, true) {
+            let wait = host.busy_until.saturating_sub(now).max(1);
+            self.after(wait, Event::Turn(id));
+        }
+    }
+
+    pub(super) fn turn(&mut self, id: u64) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        host.has_turn = false;
+        match host.process {
+            None => {}
+            Some(_) if host.busy_until > self.now => self.wake(id),
+            Some(_) => {
+                self.expire_leases(id);
+                self.take_turn(id, false);
+            }
+        }
+    }
+
+    fn take_turn(&mut self, id: u64, ticked: bool) {
+        let (now, sync_time) = (self.now, if self.suffers(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
+        let host = self.host(id);
+        let (syncs, process) = (host.disk.medium().syncs, host.process.as_mut().unwrap());
+        let more = if ticked { process.stepper.tick() } else { process.stepper.turn() };
+        let is_recovering = process.stepper.status.is_recovering();
+        let leaving = mem::take(&mut *process.shared.port.leaving());
+        host.busy_until = now + (host.disk.medium().syncs - syncs) * sync_time;
+        host.damaged.take_if(|_| !is_recovering && more.is_ok());
+        self.hear(id);
+        for message in leaving.messages {
+            self.oracle.sent(&message, is_recovering && more.is_ok());
+            self.send(id, message);
+        }
+        for (to, term, snapshot) in leaving.snapshots {
+            self.send_snapshot(id, to, term, snapshot);
+        }
+        match (leaving.stopped, more) {
+            (Some(why), _) => self.stopped(id, &anyhow::anyhow!(why)),
+            (None, Err(error)) => self.stopped(id, &error.into()),
+            (None, Ok(true)) => self.wake(id),
+            (None, Ok(false)) => {}
+        }
+    }
+
+    /// A member ends only for a reason that it was given. A full disk is none for one that runs.
+    pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
+        let host = self.host(id);
+        let is_excused = host.disk.medium().has_failed || (host.process.is_none() && host.has_excuse());
+        match (&mut host.refused_as_wiped, error.downcast_ref()) {
+            (Some(count), Some(replication::Error::Wiped { .. })) => *count += 1,
+            _ => assert!(is_excused, "member {id} stops: {error:#}"),
+        }
+        self.count("stops");
+        let down = self.rng.random_range(0..2 * ELECTION);
+        self.crash(id, down);
+    }
+
+    pub(super) fn crash(&mut self, id: u64, down: Millis) {
+        let host = self.hosts.get_mut(&id).unwrap();
+        if let Some(process) = host.process.take() {
+            host.watched = process.shared.watcher.next;
+        }
+        host.disk.crash(&mut self.rng);
+        host.busy_until = self.now + down;
+    }
+}

@@ -1,0 +1,148 @@
+//! Whole clusters in one thread, with everything decided by one seed.
+//!
+//! ```text
+//!  clients, operator -> replication's turns -> Machine -> engine, lessor, rights, watch hub      production code
+//!                          |          |                     |
+//!                       network      wal -------------->  disk       faults strike here, and at clocks and processes
+//! ```
+//!
+//! `oracle` and `watcher` say what must hold at every moment, `phases` what must hold in the end. A run that fails is
+//! shrunk to fewer faults and printed as a command that repeats it with its trace. For a long search:
+//!
+//! ```text
+//! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
+//! ```
+//!
+//! `GRAVEN_SIM_FIRST` is the first seed; `GRAVEN_SIM_SHRINK=0` leaves failures as they are; `GRAVEN_SIM_MUTANT`
+//! has `simulation::historical` look for one mutant only.
+
+mod clients;
+mod database;
+mod disk;
+mod faults;
+mod host;
+mod model;
+mod mutants;
+mod network;
+mod observed;
+mod operator;
+mod oracle;
+mod phases;
+mod plan;
+mod process;
+mod request;
+mod watcher;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::{env, thread};
+
+use mutants::MUTANTS;
+use plan::Case;
+use world::{Counts, World};
+
+const SEEDS: u64 = 12;
+/// Within so many seeds each mutant is found.
+const MUTANT_SEEDS: u64 = 300;
+
+/// The world at its end, or what went wrong.
+fn run(case: Case) -> Result<World, String> {
+    let mut world = World::new(case);
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.live())) else { return Ok(world) };
+    let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+    Err(format!("at {} ms: {}", world.now, why.unwrap_or_default()))
+}
+
+/// Leaves out faults, many at a time and then fewer, as long as it still fails.
+fn shrink(mut case: Case) -> Case {
+    for width in [16, 4, 1] {
+        for first in (0..u64::BITS).step_by(width) {
+            let smaller = Case { faults: case.faults & !(((1 << width) - 1) << first), ..case };
+            if smaller.faults != case.faults && run(smaller).is_err() {
+                case = smaller;
+            }
+        }
+    }
+    case
+}
+
+fn number(variable: &str, usual: u64) -> u64 {
+    env::var(variable).map_or(usual, |text| text.parse().expect(variable))
+}
+
+fn command(case: Case) -> String {
+    format!("GRAVEN_SIM_CASE={case} cargo test -p graven-server --lib simulation::clusters -- --nocapture")
+}
+
+#[test]
+fn clusters_keep_their_promises() {
+    if let Ok(case) = env::var("GRAVEN_SIM_CASE") {
+        let mut world = World::new(Case::parse(&case).expect("GRAVEN_SIM_CASE is SEED:FAULTS:MUTANT"));
+        world.is_verbose = true;
+        return world.live();
+    }
+    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let (seeds, totals, failed) =
+        (Mutex::new(first..first + count), Mutex::new(Counts::new()), Mutex::new(Vec::new()));
+    let search = || {
+        for case in std::iter::from_fn(|| seeds.lock().unwrap().next()).map(|seed| Case::of(seed, None)) {
+            match run(case) {
+                Ok(world) => {
+                    let more =
+                        [("seconds", world.now / 1000), ("answers", world.oracle.answers), ("seeds", 1)];
+                    for (what, count) in
+                        more.map(|(what, count)| (what.to_owned(), count)).into_iter().chain(world.counts)
+                    {
+                        *totals.lock().unwrap().entry(what).or_default() += count;
+                    }
+                }
+                Err(why) => {
+                    println!("case {case} fails {why}");
+                    failed.lock().unwrap().push(case);
+                }
+            }
+        }
+    };
+    thread::scope(|scope| {
+        (0..thread::available_parallelism().unwrap().get()).for_each(|_| _ = scope.spawn(search))
+    });
+    let totals = totals.into_inner().unwrap();
+    println!("totals: {totals:?}");
+    if let Some(case) = failed.into_inner().unwrap().first() {
+        panic!("{}", command(if number("GRAVEN_SIM_SHRINK", 1) == 1 { shrink(*case) } else { *case }));
+    }
+    assert!(totals["answers"] > 100 * count, "the clusters do little");
+}
+
+#[test]
+fn a_seed_decides_everything() {
+    let trace = |seed| run(Case::of(seed, None)).unwrap().trace;
+    assert_eq!(trace(0), trace(0));
+}
+
+#[test]
+fn historical_faults_are_found() {
+    let mut missed = Vec::new();
+    for &mutant in
+        MUTANTS.iter().filter(|mutant| **mutant as u64 == number("GRAVEN_SIM_MUTANT", **mutant as u64))
+    {
+        let found = (0..number("GRAVEN_SIM_SEEDS", MUTANT_SEEDS))
+            .find_map(|seed| Some((seed, run(Case::of(seed, Some(mutant))).err()?)));
+        let Some((seed, why)) = found else {
+            missed.push(mutant);
+            continue;
+        };
+        println!("found {mutant:?} with seed {seed} {why:.160}");
+        assert!(seed < SEEDS || run(Case::of(seed, None)).is_ok(), "seed {seed} fails without the mutant");
+    }
+    assert_eq!(missed, []);
+}
+
+#[test]
+fn a_failure_is_shrunk_and_can_be_repeated() {
+    let mut cases = (1..MUTANT_SEEDS).map(|seed| Case::of(seed, Some(mutants::Mutant::AuthRevisionDrifts)));
+    let shrunk = shrink(cases.find(|case| run(*case).is_err()).unwrap());
+    assert!((1..5).contains(&shrunk.faults.count_ones()), "a restart is all it takes: {shrunk}");
+    assert!(run(Case::parse(&shrunk.to_string()).unwrap()).is_err());
+}

@@ -1,0 +1,97 @@
+//! The store as it ought to be: maps and a full history, sharing no code with the server.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::request::{Key, Request};
+
+/// A put, or a deletion.
+pub(super) type Change = (Key, Option<Bytes>);
+
+#[derive(Default)]
+pub(super) struct Model {
+    /// From revision 2 on.
+    history: Vec<Vec<Change>>,
+    /// The revision of its last change, and its lease.
+    keys: BTreeMap<Key, (i64, i64)>,
+    /// With their times to live.
+    pub(super) leases: BTreeMap<i64, i64>,
+    pub(super) compacted: i64,
+    has_root: bool,
+    root_has_role: bool,
+    is_guarded: bool,
+}
+
+impl Model {
+    pub(super) fn revision(&self) -> i64 {
+        self.history.len() as i64 + 1
+    }
+
+    pub(super) fn changes_at(&self, revision: i64) -> &[Change] {
+        &self.history[revision as usize - 2]
+    }
+
+    pub(super) fn value_at(&self, key: Key, revision: i64) -> Option<&[u8]> {
+        let mut changes = self.history[..revision as usize - 1].iter().flatten();
+        changes.rfind(|(changed, _)| *changed == key)?.1.as_deref()
+    }
+
+    pub(super) fn changed(&self, key: Key) -> i64 {
+        self.keys.get(&key).map_or(0, |(revision, _)| *revision)
+    }
+
+    /// What to ask for next, so that authentication goes on and off.
+    pub(super) fn next_auth_step(&self) -> Request {
+        match (self.has_root, self.root_has_role, self.is_guarded) {
+            (false, ..) => Request::AddRoot,
+            (_, false, _) => Request::EmpowerRoot,
+            (.., false) => Request::EnableAuth,
+            _ => Request::DisableAuth,
+        }
+    }
+
+    /// Whether it succeeds.
+    pub(super) fn apply(&mut self, request: Request) -> bool {
+        match request {
+            Request::Put { lease, .. } if lease != 0 && !self.leases.contains_key(&lease) => return false,
+            Request::Put { key, value, lease } => self.write(vec![(key, Some(value))], lease),
+            Request::Intrude { .. } if self.is_guarded => return false,
+            Request::Intrude { key, value } => self.write(vec![(key, Some(value))], 0),
+            Request::Delete(key) => self.write(vec![(key, None)], 0),
+            Request::Swap { key, revision, value } if self.changed(key) == revision => {
+                self.write(vec![(key, Some(value)), (key + 1, None)], 0);
+            }
+            Request::Compact(revision) if revision <= self.compacted || revision > self.revision() => {
+                return false;
+            }
+            Request::Compact(revision) => self.compacted = revision,
+            Request::Grant { lease, ttl } => _ = self.leases.insert(lease, ttl),
+            Request::Revoke(lease) | Request::Expire(lease) => {
+                let attached = self.keys.iter().filter(|(_, (_, of))| *of == lease);
+                self.write(attached.map(|(key, _)| (*key, None)).collect(), 0);
+                return self.leases.remove(&lease).is_some();
+            }
+            Request::AddRoot => return !std::mem::replace(&mut self.has_root, true),
+            Request::EmpowerRoot => self.root_has_role = true,
+            Request::EnableAuth => self.is_guarded = true,
+            Request::DisableAuth => self.is_guarded = false,
+            Request::Swap { .. } | Request::Checkpoint { .. } | Request::ListAlarms => {}
+        }
+        true
+    }
+
+    fn write(&mut self, mut changes: Vec<Change>, lease: i64) {
+        let revision = self.revision() + 1;
+        changes.retain(|(key, value)| match value {
+            Some(_) => {
+                self.keys.insert(*key, (revision, lease));
+                true
+            }
+            None => self.keys.remove(key).is_some(),
+        });
+        if !changes.is_empty() {
+            self.history.push(changes);
+        }
+    }
+}

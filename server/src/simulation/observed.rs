@@ -1,0 +1,225 @@
+//! The server's state machine, with a record of what it is told and what it shows.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::{SystemBucket, View};
+use replication::{
+    Leadership, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, Refused, Room,
+    Snapshot, StateMachine,
+};
+
+use super::mutants::Mutant;
+use super::process::Port;
+use crate::apply::{Machine, Received, Waiter};
+use crate::auth::Rights;
+use crate::kv::{Operation, Proposal};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Applied {
+    Nothing,
+    Request(u64),
+    /// After a change.
+    Members(Membership),
+}
+
+#[derive(Debug)]
+pub(super) enum Seen {
+    Leads(u64),
+    Applied(Position, Applied),
+    Installed,
+    State { index: u64, revision: i64, digest: u64 },
+    Refused(u64, Refused),
+}
+
+pub(super) struct Observed {
+    pub(super) machine: Machine,
+    pub(super) seen: Vec<Seen>,
+    /// As if scrubbing had found damage.
+    pub(super) distrusts_log: bool,
+    rights: Arc<Rights>,
+    port: Port,
+    /// What is applied during its write counts only once it is shown.
+    unpublished: Vec<Seen>,
+    mutant: Option<Mutant>,
+    /// What a mutant takes for the applied index, until the next batch.
+    stale: Option<Position>,
+}
+
+impl Observed {
+    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port, mutant: Option<Mutant>) -> Observed {
+        let (seen, unpublished) = (Vec::new(), Vec::new());
+        let stored = machine.applied();
+        let stale = (mutant == Some(Mutant::IndexStoredLate))
+            .then(|| Position { index: stored.index.saturating_sub(1), ..stored });
+        let mut observed =
+            Observed { machine, seen, distrusts_log: false, rights, port, unpublished, mutant, stale };
+        observed.show();
+        observed
+    }
+
+    pub(super) fn view(&self) -> View {
+        self.machine.store().reader().view()
+    }
+
+    fn show(&mut self) {
+        let (view, rules, mut hasher) = (self.view(), self.rights.rules(), DefaultHasher::new());
+        let (index, revision) = (view.applied().index, view.revision());
+        (view.hash_kv(0).unwrap().hash, view.compact_revision(), rules.enabled, rules.revision)
+            .hash(&mut hasher);
+        self.conf_state().hash(&mut hasher);
+        for bucket in [
+            SystemBucket::Lease,
+            SystemBucket::Members,
+            SystemBucket::MembersRemoved,
+            SystemBucket::AuthUsers,
+        ] {
+            view.system_range(bucket).unwrap().hash(&mut hasher);
+        }
+        if index > 0 {
+            self.seen.push(Seen::State { index, revision, digest: hasher.finish() });
+        }
+    }
+
+    fn apply_mutated(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
+        let is_denied = || self.rights.rules().enabled && proposal.windows(5).any(|name| name == b"guest");
+        match (self.mutant, Proposal::decode(proposal.clone()).unwrap().operation) {
+            (Some(Mutant::TxnSeesCompaction), Operation::Txn)
+                if self.machine.store().compaction_pending() =>
+            {
+                self.machine.applied_empty(at)
+            }
+            (Some(Mutant::DenialKeepsIndex), Operation::Put) if is_denied() => {}
+            (Some(Mutant::AlarmListKeepsIndex), Operation::Alarm) => {}
+            _ => self.machine.apply(at, proposal, waiter),
+        }
+    }
+}
+
+impl StateMachine for Observed {
+    /// With the id of the request; none for a change of the membership.
+    type Ticket = Option<(u64, Waiter)>;
+    type View = View;
+    type Received = Received;
+
+    fn applied(&self) -> Position {
+        self.stale.unwrap_or(self.machine.applied())
+    }
+
+    fn conf_state(&self) -> Vec<u8> {
+        self.machine.conf_state()
+    }
+
+    fn identify(&self, proposal: &[u8]) -> Option<u64> {
+        self.machine.identify(proposal)
+    }
+
+    fn room(&self, proposal: &[u8]) -> Room {
+        self.machine.room(proposal)
+    }
+
+    fn may_go_ahead(&self, proposal: &Bytes) -> bool {
+        self.machine.may_go_ahead(proposal)
+    }
+
+    fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
+        let id = self.identify(&proposal).unwrap();
+        let (caller, waiter) = ticket.flatten().unzip();
+        assert_eq!(caller.unwrap_or(id), id, "a caller is told of another's entry");
+        self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
+        self.apply_mutated(at, proposal, waiter);
+    }
+
+    fn admits(&self, change: &MembershipChange) -> bool {
+        self.machine.admits(change)
+    }
+
+    fn apply_membership(
+        &mut self,
+        at: Position,
+        change: MembershipChange,
+        mut conf_state: Vec<u8>,
+        _: Option<Self::Ticket>,
+    ) {
+        self.unpublished.push(Seen::Applied(at, Applied::Members(Membership::decode(&conf_state).unwrap())));
+        if self.mutant == Some(Mutant::PromotionNotStored)
+            && change.kind == MembershipKind::AddVoter
+            && at.term > 1
+        {
+            conf_state = self.conf_state();
+        }
+        self.machine.apply_membership(at, change, conf_state, None);
+    }
+
+    fn applied_empty(&mut self, at: Position) {
+        self.unpublished.push(Seen::Applied(at, Applied::Nothing));
+        self.machine.applied_empty(at);
+    }
+
+    fn refused(&mut self, ticket: Self::Ticket, why: Refused) {
+        if let Some((id, waiter)) = ticket {
+            self.seen.push(Seen::Refused(id, why));
+            self.machine.refused(waiter, why);
+        }
+    }
+
+    fn leadership(&mut self, leadership: Leadership) {
+        if leadership.is_leader {
+            self.unpublished.push(Seen::Leads(leadership.term));
+        }
+        self.machine.leadership(leadership);
+    }
+
+    fn end_batch(&mut self, progress: Progress) {
+        self.stale = None;
+        self.machine.end_batch(progress);
+        if self.port.has_stopped() {
+            return;
+        }
+        assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
+        if !self.unpublished.is_empty() {
+            self.seen.append(&mut self.unpublished);
+            self.show();
+        }
+    }
+
+    fn save(&self) -> Snapshot<View> {
+        self.machine.save()
+    }
+
+    fn install(&mut self, snapshot: Snapshot<Received>) {
+        let rules = self.rights.rules();
+        self.stale = (self.mutant == Some(Mutant::OldIndexAfterSnapshot)).then(|| self.applied());
+        self.machine.install(snapshot);
+        if self.mutant == Some(Mutant::AuthStaleAfterSnapshot) {
+            self.rights.publish(rules);
+        }
+        self.seen.push(Seen::Installed);
+        self.show();
+    }
+
+    fn maintain(&mut self) -> Maintenance {
+        let mut maintenance = self.machine.maintain();
+        if self.mutant == Some(Mutant::LogReleasedEarly) {
+            maintenance.release_before = Some(self.applied().index + 1);
+        }
+        if !self.distrusts_log {
+            return maintenance;
+        }
+        let release_before = Some(self.machine.store().durable_applied().index + 1);
+        Maintenance { log_damaged: true, release_before, ..maintenance }
+    }
+
+    fn is_full(&self) -> bool {
+        self.machine.is_full()
+    }
+
+    fn log_renewed(&mut self) {
+        self.distrusts_log = false;
+    }
+
+    fn failed(&mut self, error: &replication::Error) {
+        self.machine.failed(error);
+    }
+}

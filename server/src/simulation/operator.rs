@@ -1,0 +1,86 @@
+//! An operator who changes the membership: one goal after the other, each asked of any member until it is reached.
+
+use api::graven::MemberRecord;
+use bytes::Bytes;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use replication::{Bootstrap, MembershipChange, MembershipKind};
+
+use super::plan::ELECTION;
+use super::world::{Event, World};
+use crate::cluster;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Goal {
+    Learner,
+    Promoted,
+    Voter,
+    Removed,
+}
+
+pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
+    let peer_urls = vec![format!("http://member-{id}:2380")];
+    cluster::context_of(&MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() })
+}
+
+impl World {
+    /// No change is under way, every member knows of the last one, and none lacks data.
+    pub(super) fn is_whole(&self) -> bool {
+        let knows = |status: &replication::Status| status.applied() >= self.oracle.changed_at;
+        self.goals.is_empty()
+            && self.hosts.values().all(|host| host.damaged.is_none() && host.status().is_some_and(knows))
+    }
+
+    pub(super) fn join(&mut self, goal: Goal) -> u64 {
+        let id = self.add_host(Bootstrap::Join);
+        self.goals.push_back((id, goal));
+        id
+    }
+
+    pub(super) fn replace(&mut self, member: u64) {
+        self.hosts.remove(&member);
+        self.goals.push_back((member, Goal::Removed));
+        let heir = self.join(Goal::Learner);
+        self.host(heir).predecessor = member;
+        if self.oracle.membership.voters.contains(&member) {
+            self.goals.push_back((heir, Goal::Promoted));
+        }
+    }
+
+    pub(super) fn change_members(&mut self, member: u64, rng: &mut ChaCha8Rng) {
+        let (voters, learners) = (self.oracle.membership.voters.len(), &self.oracle.membership.learners);
+        match rng.random_range(0..4) {
+            0 if learners.len() < 2 => _ = self.join(Goal::Learner),
+            1 if voters < 5 => _ = self.join(Goal::Voter),
+            2 if voters < 5 && !learners.is_empty() => self.goals.push_back((learners[0], Goal::Promoted)),
+            _ if voters >= 3 || learners.contains(&member) => self.goals.push_back((member, Goal::Removed)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn operate(&mut self) {
+        self.after(ELECTION / 2, Event::Operator);
+        let Some(&(member_id, goal)) = self.goals.front() else { return };
+        let membership = &self.oracle.membership;
+        let (votes, learns) =
+            (membership.voters.contains(&member_id), membership.learners.contains(&member_id));
+        let (kind, context) = match goal {
+            Goal::Learner if !learns => (MembershipKind::AddLearner, context_of(member_id, true)),
+            Goal::Voter if !votes => (MembershipKind::AddVoter, context_of(member_id, false)),
+            Goal::Promoted if !votes => (MembershipKind::AddVoter, cluster::promotion_of(member_id)),
+            Goal::Removed if votes || learns => (MembershipKind::Remove, Bytes::new()),
+            _ => {
+                self.hosts.retain(|id, _| *id != member_id || votes || learns);
+                self.goals.pop_front();
+                return self.count("member changes");
+            }
+        };
+        let running = self.running();
+        if let Some(&asked) = running.get(self.rng.random_range(0..self.hosts.len())) {
+            let change = MembershipChange { id: u64::MAX - self.now, kind, member_id, context };
+            let _asked_again_if_refused =
+                self.process(asked).stepper.proposer.propose_membership(change, None);
+            self.wake(asked);
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! What must hold in every run. It sees what each member applies and answers, and panics at the first contradiction.
+
+use std::collections::BTreeMap;
+
+use engine::View;
+use replication::{Membership, Message, MessageKind, Position, Refused};
+
+use super::model::Model;
+use super::observed::{Applied, Seen};
+use super::plan::Millis;
+use super::request::{Key, Request};
+
+/// Seconds that a new leader may count beyond what the last one did: the distance of checkpoints, an election, rounding.
+const LEASE_SLACK: i64 = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Open,
+    /// Its caller was told that it is not applied.
+    Refused(Refused),
+    Applied {
+        succeeded: bool,
+        revision: i64,
+    },
+}
+
+struct Asked {
+    request: Request,
+    at: Millis,
+    fate: Fate,
+}
+
+/// An entry as the first member applied it.
+struct Chosen {
+    term: u64,
+    what: Applied,
+    revision: i64,
+    digest: Option<u64>,
+}
+
+#[derive(Default)]
+struct Lease {
+    promised_until: Millis,
+    /// When it was revoked, and whether for its age.
+    ended: Option<(Millis, bool)>,
+    /// What a leader has counted, and recorded as far as it does.
+    seconds_left: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Oracle {
+    pub(super) model: Model,
+    /// By a clock that takes every jump of any member's.
+    pub(super) now: Millis,
+    /// The id of each is its place, counted from 1.
+    asked: Vec<Asked>,
+    log: Vec<Chosen>,
+    pub(super) membership: Membership,
+    /// Index of its last change.
+    pub(super) changed_at: u64,
+    pub(super) leaders: BTreeMap<u64, u64>,
+    /// By voter and term.
+    votes: BTreeMap<(u64, u64), u64>,
+    leases: BTreeMap<i64, Lease>,
+    /// The newest revision that any client was told.
+    pub(super) acknowledged: i64,
+    pub(super) answers: u64,
+    pub(super) refusals: u64,
+}
+
+impl Oracle {
+    pub(super) fn last(&self) -> Position {
+        Position { index: self.log.len() as u64, term: self.log.last().map_or(0, |chosen| chosen.term) }
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.asked.len() as u64 + 1
+    }
+
+    pub(super) fn ask(&mut self, request: Request) {
+        self.asked.push(Asked { request, at: self.now, fate: Fate::Open });
+    }
+
+    pub(super) fn request(&self, id: u64) -> &Request {
+        &self.asked[id as usize - 1].request
+    }
+
+    pub(super) fn see(&mut self, member: u64, seen: Seen) {
+        match seen {
+            Seen::Leads(term) => {
+                assert_eq!(*self.leaders.entry(term).or_insert(member), member, "two leaders in term {term}");
+            }
+            Seen::Applied(at, what) if at.index == self.last().index + 1 => self.choose(at, what),
+            Seen::Applied(at, what) => {
+                let chosen = self.log.get(at.index as usize - 1).map(|chosen| (chosen.term, &chosen.what));
+                assert_eq!(chosen, Some((at.term, &what)), "member {member} applies another entry at {at:?}");
+            }
+            Seen::State { index, revision, digest } => {
+                let chosen = self.log.get_mut(index as usize - 1).expect("a state is ahead of the log");
+                assert_eq!(revision, chosen.revision, "revision of member {member} at index {index}");
+                assert_eq!(
+                    digest,
+                    *chosen.digest.get_or_insert(digest),
+                    "state of member {member} at index {index}"
+                );
+            }
+            Seen::Refused(id, why) => {
+                self.refusals += 1;
+                if !matches!(why, Refused::LeaderChanged | Refused::Stopped) {
+                    self.settle(id, Fate::Refused(why));
+                }
+            }
+            Seen::Installed => {}
+        }
+    }
+
+    /// Nothing is applied twice, or after its caller was told that it is not.
+    fn settle(&mut self, id: u64, fate: Fate) {
+        let before = std::mem::replace(&mut self.asked[id as usize - 1].fate, fate);
+        assert_eq!(before, Fate::Open, "request {id} ends again: {fate:?}");
+    }
+
+    fn choose(&mut self, at: Position, what: Applied) {
+        assert!(at.term >= self.last().term, "{at:?} follows {:?}", self.last());
+        match &what {
+            Applied::Nothing => {}
+            Applied::Members(membership) if *membership == self.membership => {}
+            Applied::Members(membership) => {
+                (self.membership, self.changed_at) = (membership.clone(), at.index)
+            }
+            Applied::Request(id) => {
+                let request = self.request(*id).clone();
+                let succeeded = self.model.apply(request.clone());
+                self.settle(*id, Fate::Applied { succeeded, revision: self.model.revision() });
+                if succeeded {
+                    self.follow_leases(request, self.asked[*id as usize - 1].at);
+                }
+            }
+        }
+        self.log.push(Chosen { term: at.term, what, revision: self.model.revision(), digest: None });
+    }
+
+    fn follow_leases(&mut self, request: Request, asked: Millis) {
+        match request {
+            Request::Grant { lease, ttl } => self.promised(lease, ttl, asked),
+            Request::Revoke(id) => self.leases.entry(id).or_default().ended = Some((self.now, false)),
+            Request::Expire(id) => {
+                let lease = self.leases.entry(id).or_default();
+                assert!(
+                    self.now >= lease.promised_until,
+                    "lease {id} expires before {}",
+                    lease.promised_until
+                );
+                lease.ended = Some((self.now, true));
+            }
+            Request::Checkpoint { left, .. } => {
+                for (id, seconds) in left {
+                    self.leases.entry(id).or_default().seconds_left = Some(seconds.max(0));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A client that asked at this moment is told that its lease has so many seconds.
+    pub(super) fn promised(&mut self, id: i64, ttl: i64, asked: Millis) {
+        let lease = self.leases.entry(id).or_default();
+        lease.promised_until = lease.promised_until.max(asked + ttl as u64 * 1000);
+        if let Some((ended, expired)) = lease.ended {
+            assert!(
+                ended >= if expired { lease.promised_until } else { asked },
+                "lease {id} is back from the dead"
+            );
+        }
+    }
+
+    /// The newest leader counts so many seconds for a lease that nobody renews.
+    pub(super) fn counted(&self, id: i64, seconds: i64) {
+        if let Some(before) = self.leases.get(&id).and_then(|lease| lease.seconds_left) {
+            assert!(seconds <= before + LEASE_SLACK, "lease {id} had {before} s left, and has {seconds} s");
+        }
+    }
+
+    /// With the revision in its header, unless it is an error.
+    pub(super) fn answered(&mut self, id: u64, told: Option<i64>) {
+        let Asked { request, fate, .. } = &self.asked[id as usize - 1];
+        let Fate::Applied { succeeded, revision } = *fate else {
+            panic!("{request:?} is answered while {fate:?}")
+        };
+        assert_eq!(told, succeeded.then_some(revision), "the answer to {request:?}");
+        self.acknowledged = self.acknowledged.max(revision);
+        self.answers += 1;
+    }
+
+    /// A linearizable read, which began when `floor` was acknowledged.
+    pub(super) fn read(&mut self, key: Key, floor: i64, view: &View) {
+        let (revision, name) = (view.revision(), [key]);
+        assert!(revision >= floor, "stale read: revision {revision} after {floor} was acknowledged");
+        let value = view.get(&name, revision).unwrap().map(|item| item.value().unwrap());
+        assert_eq!(value, self.model.value_at(key, revision), "key {key} at revision {revision}");
+        self.acknowledged = self.acknowledged.max(revision);
+        self.answers += 1;
+    }
+
+    pub(super) fn sent(&mut self, message: &Message, is_recovering: bool) {
+        let vote = match message.kind {
+            MessageKind::Vote => message.from,
+            MessageKind::VoteResponse if !message.reject => message.to,
+            _ => return,
+        };
+        assert!(!is_recovering, "a member votes while it recovers: {message:?}");
+        assert_eq!(
+            *self.votes.entry((message.from, message.term)).or_insert(vote),
+            vote,
+            "a second vote: {message:?}"
+        );
+    }
+}

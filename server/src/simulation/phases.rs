@@ -1,0 +1,181 @@
+//! The course of a run: calm, faults, convergence, and one last event whose outcome is certain in a sound cluster.
+
+use bytes::Bytes;
+use rand::RngExt as _;
+use replication::{Bootstrap, Membership, StateMachine as _};
+
+use super::clients::Question;
+use super::operator::Goal;
+use super::plan::{CALM, ELECTION, HEALED, Millis, TICK};
+use super::request::Request;
+use super::world::World;
+
+impl World {
+    pub(super) fn live(&mut self) {
+        self.tell(format_args!("{:?}", self.settings));
+        self.run_until(CALM);
+        assert_eq!(self.oracle.refusals, 0, "requests fail without a fault");
+        assert!(self.oracle.leaders.len() <= 1, "the leader changes without a fault");
+        (0..self.settings.learners).for_each(|_| _ = self.join(Goal::Learner));
+        self.run_until(HEALED);
+        for host in self.hosts.values_mut() {
+            (host.later_fuse, host.disk.medium().fuse) = (None, None);
+        }
+        // Until no delayed message is left.
+        self.run_until(HEALED + 5 * ELECTION);
+        self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
+        self.converge();
+        self.end();
+    }
+
+    fn within(&mut self, limit: Millis, what: &str, mut holds: impl FnMut(&mut World) -> bool) {
+        let deadline = self.now + limit;
+        while !holds(self) {
+            assert!(self.now < deadline, "{limit} ms without {what}: {}", self.describe());
+            self.run_until(self.now + TICK / 2);
+        }
+    }
+
+    fn describe(&self) -> String {
+        let members = self.hosts.values().map(|host| {
+            let stands = host
+                .status()
+                .map(|it| (it.term(), it.leader(), it.applied(), it.last_index(), it.is_recovering()));
+            let waiting = host.process.as_ref().map(|process| (process.calls.len(), process.questions.len()));
+            format!(
+                "\n{}: term, leader, applied, last, recovering {stands:?}; writes, reads {waiting:?}",
+                host.id
+            )
+        });
+        format!("{:?}, goals {:?}{}", self.oracle.membership, self.goals, members.collect::<String>())
+    }
+
+    /// Everything is applied and watched everywhere, and nobody waits.
+    fn is_at_rest(&mut self) -> bool {
+        let (index, revision) = (self.oracle.last().index, self.oracle.model.revision());
+        let Some(leader) = self.leader().filter(|_| self.is_whole()) else { return false };
+        self.running().into_iter().all(|member| {
+            let process = self.process(member);
+            process.shared.watcher.is_stalled = false;
+            let status = &process.stepper.status;
+            (status.leader(), status.applied(), status.last_index(), status.proposals_pending())
+                == (leader, index, index, 0)
+                && !status.is_recovering()
+                && process.calls.is_empty()
+                && process.questions.is_empty()
+                && process.shared.watcher.next > revision
+                && !process.stepper.state().distrusts_log
+        })
+    }
+
+    /// Leases run out, and then every member writes and reads.
+    fn converge(&mut self) {
+        self.within(60 * ELECTION, "convergence", |world| {
+            world.oracle.model.leases.is_empty() && world.is_at_rest()
+        });
+        self.within(20 * ELECTION, "a write at each member", |world| {
+            let refusals = world.oracle.refusals;
+            for member in world.running() {
+                world.write(member);
+                world.question(member, Question::Read { key: b'a', floor: world.oracle.acknowledged });
+            }
+            world.within(20 * ELECTION, "answers", World::is_at_rest);
+            world.oracle.refusals == refusals
+        });
+        for member in self.running() {
+            let state = self.process(member).stepper.state();
+            assert_eq!(state.view().audit().unwrap(), [""; 0], "the store of member {member}");
+            assert_eq!(Membership::decode(&state.conf_state()).unwrap(), self.oracle.membership);
+        }
+    }
+
+    fn write(&mut self, member: u64) {
+        self.propose(member, Request::Put { key: b'a', value: Bytes::from_static(b"last"), lease: 0 }, None);
+    }
+
+    fn end(&mut self) {
+        let (leader, voters) = (self.leader().unwrap(), self.oracle.membership.voters.clone());
+        let follower = voters.iter().copied().find(|member| *member != leader && voters.len() >= 3);
+        match (self.rng.random_range(0..6), follower) {
+            (0, Some(follower)) => self.wipe(follower),
+            (1, Some(follower)) => self.roll_back(follower),
+            (2, Some(follower)) => self.hand_over(leader, follower),
+            (3, Some(follower)) => self.fail_over(leader, follower),
+            (4, Some(follower)) => self.catch_up_under_load(leader, follower),
+            _ => self.force_new_cluster(),
+        }
+    }
+
+    fn wipe(&mut self, member: u64) {
+        self.count("end: wiped");
+        self.crash(member, 0);
+        let host = self.host(member);
+        host.disk.discard(|_| true);
+        (host.bootstrap, host.refused_as_wiped) = (Bootstrap::Join, Some(0));
+        self.within(10 * ELECTION, "a refusal at each start", |world| {
+            world.host(member).refused_as_wiped > Some(1)
+        });
+    }
+
+    /// A disk that has lied about its last syncs.
+    fn roll_back(&mut self, member: u64) {
+        self.count("end: rolled back");
+        let copy = self.host(member).disk.copy();
+        self.converge();
+        self.run_until(self.now + ELECTION);
+        self.crash(member, 0);
+        self.host(member).disk = copy;
+        self.converge();
+    }
+
+    fn hand_over(&mut self, leader: u64, follower: u64) {
+        self.count("end: handed over");
+        let refusals = self.oracle.refusals;
+        self.process(leader).stepper.proposer.transfer_leader(follower);
+        for _ in 0..20 {
+            self.running().into_iter().for_each(|member| self.write(member));
+            self.run_until(self.now + self.settings.latency / 2);
+        }
+        self.converge();
+        assert_eq!(
+            (self.leader(), self.oracle.refusals),
+            (Some(follower), refusals),
+            "no write fails for a hand-over"
+        );
+    }
+
+    fn fail_over(&mut self, leader: u64, follower: u64) {
+        self.count("end: failed over");
+        self.crash(leader, 30 * ELECTION);
+        self.write(follower);
+        let term = self.oracle.last().term;
+        self.within(20 * ELECTION, "a new leader", |world| world.oracle.last().term > term);
+        self.within(ELECTION / 2, "word of a forwarded write", |world| {
+            world.process(follower).calls.is_empty()
+        });
+    }
+
+    /// More is written while a snapshot is on its way than is usually kept.
+    fn catch_up_under_load(&mut self, leader: u64, follower: u64) {
+        self.count("end: caught up");
+        let sent = |world: &World| world.counts.get("snapshots sent").copied().unwrap_or(0);
+        let before = sent(self);
+        self.crash(follower, ELECTION);
+        for _ in 0..60 {
+            (0..2).for_each(|_| self.write(leader));
+            self.run_until(self.now + TICK);
+        }
+        self.converge();
+        assert!(sent(self) <= before + 1, "one snapshot is not enough");
+    }
+
+    fn force_new_cluster(&mut self) {
+        self.count("end: forced");
+        let survivor = self.running()[self.rng.random_range(0..self.hosts.len())];
+        self.hosts.retain(|member, _| *member == survivor);
+        self.crash(survivor, 0);
+        self.host(survivor).is_forced = true;
+        self.converge();
+        assert_eq!(self.oracle.membership, Membership { voters: vec![survivor], learners: Vec::new() });
+    }
+}

@@ -1,0 +1,155 @@
+//! What a seed decides before a run begins: the cluster, its settings, and which faults strike when.
+
+use std::fmt;
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::mutants::{MUTANTS, Mutant};
+
+/// Simulated time, in milliseconds.
+pub(super) type Millis = u64;
+
+pub(super) const TICK: Millis = 100;
+pub(super) const ELECTION: Millis = 10 * TICK;
+/// Nothing may go wrong before this.
+pub(super) const CALM: Millis = 5_000;
+/// Faults have ended by then.
+pub(super) const HEALED: Millis = 65_000;
+
+/// One run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Case {
+    pub(super) seed: u64,
+    /// A bit for each of the seed's faults that strikes.
+    pub(super) faults: u64,
+    pub(super) mutant: Option<Mutant>,
+}
+
+impl Case {
+    pub(super) fn of(seed: u64, mutant: Option<Mutant>) -> Case {
+        Case { seed, faults: u64::MAX, mutant }
+    }
+
+    /// Reads what `Display` writes.
+    pub(super) fn parse(text: &str) -> Option<Case> {
+        let [seed, faults, number] = text.split(':').collect::<Vec<_>>()[..] else { return None };
+        let number: u8 = number.parse().ok()?;
+        let mutant = MUTANTS.iter().copied().find(|mutant| *mutant as u8 == number);
+        Some(Case { seed: seed.parse().ok()?, faults: u64::from_str_radix(faults, 16).ok()?, mutant })
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{:x}:{}", self.seed, self.faults, self.mutant.map_or(0, |mutant| mutant as u8))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Crash,
+    /// Of all members at once.
+    PowerCut,
+    /// One of the next syncs fails, and the power with it.
+    FailingDisk,
+    /// The same, counted from the next start or the next snapshot.
+    FailingLater,
+    FullDisk,
+    SlowDisk,
+    /// A flipped bit in the log or the database of a member that is down.
+    Damage,
+    /// Scrubbing reports damage in the log of one that runs.
+    LogDistrusted,
+    Pause,
+    ClockJump,
+    FastTicks,
+    Isolation,
+    /// Some links, each in one direction.
+    Cuts,
+    /// Messages get lost, come twice, and overtake each other.
+    BadNetwork,
+    MoveLeader,
+    /// The disk is gone, and a new member takes the address.
+    Replacement,
+    MemberChange,
+}
+
+const KINDS: [Kind; 17] = [
+    Kind::Crash,
+    Kind::PowerCut,
+    Kind::FailingDisk,
+    Kind::FailingLater,
+    Kind::FullDisk,
+    Kind::SlowDisk,
+    Kind::Damage,
+    Kind::LogDistrusted,
+    Kind::Pause,
+    Kind::ClockJump,
+    Kind::FastTicks,
+    Kind::Isolation,
+    Kind::Cuts,
+    Kind::BadNetwork,
+    Kind::MoveLeader,
+    Kind::Replacement,
+    Kind::MemberChange,
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fault {
+    pub(super) kind: Kind,
+    pub(super) at: Millis,
+    pub(super) lasts: Millis,
+    /// Decides whom it strikes, and how.
+    pub(super) seed: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) voters: u64,
+    pub(super) learners: u64,
+    pub(super) segment_bytes: u64,
+    pub(super) checkpoint_entries: u64,
+    pub(super) catch_up_entries: u64,
+    pub(super) applied_bytes_per_turn: u64,
+    /// Turns of upkeep that a checkpoint takes.
+    pub(super) checkpoint_turns: u32,
+    pub(super) overlaps: bool,
+    /// Longest way of a message in a sound network.
+    pub(super) latency: Millis,
+    pub(super) mutant: Option<Mutant>,
+}
+
+/// Each run has only some kinds of faults, so that these meet often.
+pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
+    let mut rng = ChaCha8Rng::seed_from_u64(case.seed);
+    let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+    let settings = Settings {
+        voters: [3, 1, 3, 5, 3][(case.seed % 5) as usize],
+        learners: one_of(&[0, 0, 1, 2]),
+        segment_bytes: one_of(&[32 << 10, 64 << 10]),
+        checkpoint_entries: one_of(&[5, 30, 200]),
+        catch_up_entries: one_of(&[0, 10, 100]),
+        applied_bytes_per_turn: one_of(&[300, 4 << 20]),
+        checkpoint_turns: one_of(&[0, 5]) as u32,
+        overlaps: one_of(&[0, 1]) == 1,
+        latency: one_of(&[2, 10, 30]),
+        mutant: case.mutant,
+    };
+    let kinds: Vec<Kind> =
+        KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();
+    let mut faults = Vec::new();
+    for number in 0..32 {
+        let kind = kinds[rng.random_range(0..kinds.len())];
+        let longest = match kind {
+            Kind::FullDisk => 40,
+            Kind::BadNetwork => 20,
+            Kind::Pause => 8,
+            _ => [1, 4, 10][rng.random_range(0..3)],
+        };
+        let lasts = rng.random_range(1..longest * ELECTION);
+        let fault = Fault { kind, at: rng.random_range(CALM..HEALED - lasts), lasts, seed: rng.random() };
+        faults.extend((case.faults >> number & 1 == 1).then_some(fault));
+    }
+    (settings, faults)
+}

@@ -1,0 +1,174 @@
+//! One start of a member: log, engine, state machine, lessor and watch hub, put together without sockets.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use engine::{Store, View};
+use front::loops::{Loops, Prepared};
+use replication::{
+    Config, Identity, Message, Opening, Refused, Snapshot, StateMachine as _, Stepper, Transport,
+};
+
+use super::clients::Question;
+use super::database;
+use super::host::Host;
+use super::mutants::Mutant;
+use super::observed::Observed;
+use super::plan::{ELECTION, Settings};
+use super::watcher::Watcher;
+use crate::apply::{Machine, Parts};
+use crate::auth::Rights;
+use crate::cluster::{self, ClusterOptions, Members};
+use crate::kv::{Quota, StoreSizes};
+use crate::lease::Lessor;
+use crate::upkeep::{CheckpointPolicy, Defragments, Upkeep, UpkeepParts};
+
+const CLUSTER: u64 = 0xc1;
+
+/// What leaves a process.
+#[derive(Clone, Default)]
+pub(super) struct Port(Arc<Mutex<Leaving>>);
+
+#[derive(Default)]
+pub(super) struct Leaving {
+    pub(super) messages: Vec<Message>,
+    /// With receiver and term.
+    pub(super) snapshots: Vec<(u64, u64, Snapshot<View>)>,
+    /// The state machine has ended the process.
+    pub(super) stopped: Option<String>,
+}
+
+impl Port {
+    pub(super) fn leaving(&self) -> MutexGuard<'_, Leaving> {
+        self.0.lock().unwrap()
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.leaving().stopped.is_some()
+    }
+}
+
+impl Transport<View> for Port {
+    fn send(&mut self, messages: Vec<Message>) {
+        if !self.has_stopped() {
+            self.leaving().messages.extend(messages);
+        }
+    }
+
+    fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<View>) {
+        self.leaving().snapshots.push((to, term, snapshot));
+    }
+
+    fn members(&mut self, _: &[u64]) {}
+}
+
+pub(super) struct Process {
+    pub(super) stepper: Stepper<Observed>,
+    pub(super) shared: Shared,
+    /// Proposals that wait for their answers, by id.
+    pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
+    /// What waits for a read index.
+    pub(super) questions: Vec<(Question, Receiver<Result<u64, Refused>>)>,
+}
+
+/// What the state machine has in common with clients and errands.
+pub(super) struct Shared {
+    pub(super) port: Port,
+    pub(super) loops: Prepared,
+    pub(super) lessor: Arc<Lessor>,
+    pub(super) defragments: Arc<Defragments>,
+    pub(super) watcher: Watcher,
+}
+
+impl Process {
+    pub(super) fn start(host: &Host, settings: &Settings, seed: u64) -> Result<Process> {
+        let store = database::open(&host.disk, settings.mutant)?;
+        let loops = Loops::prepare(1);
+        let shared = Shared {
+            port: Port::default(),
+            lessor: Arc::new(Lessor::new(host.clock(), Duration::from_millis(ELECTION))),
+            defragments: Arc::new(Defragments::new(loops.completions())),
+            watcher: Watcher::new(store.reader(), host.clock(), settings.mutant),
+            loops,
+        };
+        let mut state = shared.machine(host, settings, store)?;
+        let (config, io) = (config(host, settings, seed), Arc::new(host.disk.clone()));
+        if settings.mutant == Some(Mutant::TornTailRefused)
+            && let Ok((_, found)) =
+                wal::Wal::open(&config.wal_dir, Arc::new(host.disk.copy()), config.wal.clone())
+        {
+            ensure!(found.torn_tail.is_none(), "the last record is damaged");
+        }
+        let log = Opening::begin(&config, io, state.applied())?.replay(&mut state)?;
+        let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
+        Ok(Process { stepper, shared, calls: BTreeMap::new(), questions: Vec::new() })
+    }
+}
+
+fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
+    let identity = Identity { cluster_id: CLUSTER, member_id: host.id };
+    let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
+    config.force_new_cluster = host.is_forced.then(|| cluster::promotion_of(host.id));
+    config.wal.segment_bytes = settings.segment_bytes;
+    (config.wal.upkeep, config.wal.fill, config.wal.spares) = (wal::Upkeep::Inline, wal::Fill::Allocate, 0);
+    (config.limits.proposal_bytes, config.limits.batch_bytes) = (4 << 10, 8 << 10);
+    config.limits.catch_up_entries = settings.catch_up_entries;
+    config.limits.committed_bytes_per_turn = settings.applied_bytes_per_turn;
+    config
+}
+
+impl Shared {
+    fn upkeep(&self, host: &Host, settings: &Settings) -> Result<Upkeep> {
+        let checkpoints = CheckpointPolicy {
+            entries: settings.checkpoint_entries,
+            spacing: Duration::from_millis(200),
+            interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
+            ..CheckpointPolicy::default()
+        };
+        let mut upkeep = Upkeep::start(UpkeepParts {
+            checkpoints,
+            auto_defragment: true,
+            scrub: None,
+            clock: host.clock(),
+            metrics: Arc::clone(&host.metrics),
+            gauge: Arc::default(),
+            defragments: Arc::clone(&self.defragments),
+            long_view: Duration::from_secs(10),
+            events: Arc::new(|_| {}),
+        })?;
+        upkeep.inline.turn_on(settings.checkpoint_turns);
+        Ok(upkeep)
+    }
+
+    fn machine(&self, host: &Host, settings: &Settings, store: Store) -> Result<Observed> {
+        let rights = Arc::new(Rights::new(&crate::config::Auth::default(), 1, host.clock())?);
+        let (no_rules, sizes, port) = (rights.rules(), Arc::<StoreSizes>::default(), self.port.clone());
+        let parts = Parts {
+            cluster_id: CLUSTER,
+            member_id: host.id,
+            completions: self.loops.completions(),
+            events: self.watcher.sink(),
+            lessor: Arc::clone(&self.lessor),
+            members: Members::new(ClusterOptions { max_learners: 3, ..ClusterOptions::default() }),
+            notices: Arc::default(),
+            alarms: Default::default(),
+            rights: Arc::clone(&rights),
+            hashes: Arc::default(),
+            compactions: Arc::default(),
+            quota: Arc::new(Quota::new(1 << 30, Arc::clone(&sizes))),
+            sizes,
+            metrics: Arc::clone(&host.metrics),
+            clock: host.clock(),
+            upkeep: self.upkeep(host, settings)?,
+            fail_stop: Arc::new(move |error| port.leaving().stopped = Some(error.to_string())),
+        };
+        let machine = Machine::new(store, parts)?;
+        if settings.mutant == Some(Mutant::AuthNotLoaded) {
+            rights.publish(no_rules);
+        }
+        Ok(Observed::new(machine, rights, self.port.clone(), settings.mutant))
+    }
+}

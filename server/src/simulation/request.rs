@@ -1,0 +1,117 @@
+//! What clients and errands ask for, as the model reads it and as the log has it.
+
+use api::authpb::UserAddOptions;
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::{self as pb, request_op};
+use bytes::{Buf as _, Bytes};
+use prost::Message as _;
+
+use crate::kv::{Header, Operation, Proposal};
+
+pub(super) type Key = u8;
+
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Put {
+        key: Key,
+        value: Bytes,
+        lease: i64,
+    },
+    /// By a user without rights.
+    Intrude {
+        key: Key,
+        value: Bytes,
+    },
+    Delete(Key),
+    /// If `key` was last changed at `revision`: puts it and deletes the next one.
+    Swap {
+        key: Key,
+        revision: i64,
+        value: Bytes,
+    },
+    Compact(i64),
+    Grant {
+        lease: i64,
+        ttl: i64,
+    },
+    Revoke(i64),
+    /// A leader has found its time up.
+    Expire(i64),
+    /// `left`: the seconds that the leader counted then, for leases that nobody renews.
+    Checkpoint {
+        checkpoints: Vec<pb::LeaseCheckpoint>,
+        left: Vec<(i64, i64)>,
+    },
+    ListAlarms,
+    AddRoot,
+    EmpowerRoot,
+    EnableAuth,
+    DisableAuth,
+}
+
+impl Request {
+    pub(super) fn encode(&self, id: u64) -> (Operation, Bytes) {
+        let (operation, body) = self.body();
+        let username = if matches!(self, Request::Intrude { .. }) { "guest" } else { "root" };
+        let mut proposal = Proposal::wrap(Header { id, username, auth_revision: 1 << 30 }, operation, &body);
+        (operation, proposal.copy_to_bytes(proposal.remaining()))
+    }
+
+    fn body(&self) -> (Operation, Vec<u8>) {
+        match self.clone() {
+            Request::Put { key, value, lease } => (Operation::Put, put(key, value, lease).encode_to_vec()),
+            Request::Intrude { key, value } => (Operation::Put, put(key, value, 0).encode_to_vec()),
+            Request::Delete(key) => (Operation::DeleteRange, delete(key).encode_to_vec()),
+            Request::Swap { key, revision, value } => {
+                (Operation::Txn, swap(key, revision, value).encode_to_vec())
+            }
+            Request::Compact(revision) => {
+                (Operation::Compaction, pb::CompactionRequest { revision, physical: false }.encode_to_vec())
+            }
+            Request::Grant { lease, ttl } => {
+                (Operation::LeaseGrant, pb::LeaseGrantRequest { id: lease, ttl }.encode_to_vec())
+            }
+            Request::Revoke(id) | Request::Expire(id) => {
+                (Operation::LeaseRevoke, pb::LeaseRevokeRequest { id }.encode_to_vec())
+            }
+            Request::Checkpoint { checkpoints, .. } => {
+                (Operation::LeaseCheckpoint, pb::LeaseCheckpointRequest { checkpoints }.encode_to_vec())
+            }
+            Request::ListAlarms => (Operation::Alarm, Vec::new()),
+            Request::AddRoot => {
+                let options = Some(UserAddOptions { no_password: true });
+                let request = pb::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };
+                (Operation::AuthUserAdd, request.encode_to_vec())
+            }
+            Request::EmpowerRoot => {
+                let request = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+                (Operation::AuthUserGrantRole, request.encode_to_vec())
+            }
+            Request::EnableAuth => (Operation::AuthEnable, Vec::new()),
+            Request::DisableAuth => (Operation::AuthDisable, Vec::new()),
+        }
+    }
+}
+
+fn put(key: Key, value: Bytes, lease: i64) -> pb::PutRequest {
+    pb::PutRequest { key: vec![key].into(), value, lease, ..Default::default() }
+}
+
+fn delete(key: Key) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: vec![key].into(), ..Default::default() }
+}
+
+fn swap(key: Key, revision: i64, value: Bytes) -> pb::TxnRequest {
+    let unchanged = pb::Compare {
+        key: vec![key].into(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Default::default()
+    };
+    let writes = [
+        request_op::Request::RequestPut(put(key, value, 0)),
+        request_op::Request::RequestDeleteRange(delete(key + 1)),
+    ];
+    let success = writes.map(|request| pb::RequestOp { request: Some(request) }).into();
+    pb::TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }
+}

@@ -1,0 +1,150 @@
+//! Simulated time, and everything that happens in it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+use replication::{Bootstrap, InitialMember, Message, Snapshot};
+
+use super::host::Host;
+use super::network::Network;
+use super::operator::{Goal, context_of};
+use super::oracle::Oracle;
+use super::plan::{Case, Fault, Kind, Millis, Settings, plan};
+use super::process::Process;
+use crate::metrics::Metrics;
+
+pub(super) enum Event {
+    Tick(u64),
+    Turn(u64),
+    Message(Message),
+    Snapshot { from: u64, to: u64, term: u64, snapshot: Snapshot<std::fs::File> },
+    Clients,
+    Operator,
+    Fault(Fault),
+}
+
+pub(super) type Counts = BTreeMap<String, u64>;
+
+pub(super) struct World {
+    pub(super) settings: Settings,
+    pub(super) rng: ChaCha8Rng,
+    pub(super) now: Millis,
+    /// The same, for the members' clocks.
+    pub(super) time: Arc<AtomicU64>,
+    /// By time, then in the order of their making.
+    events: BTreeMap<(Millis, u64), Event>,
+    made: u64,
+    pub(super) hosts: BTreeMap<u64, Host>,
+    pub(super) last_member: u64,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) network: Network,
+    /// Who suffers from what until when.
+    pub(super) lasting: Vec<(u64, Kind, Millis)>,
+    pub(super) goals: VecDeque<(u64, Goal)>,
+    pub(super) oracle: Oracle,
+    pub(super) counts: Counts,
+    /// A hash of when which event happened, and how far the log was.
+    pub(super) trace: u64,
+    pub(super) is_verbose: bool,
+}
+
+impl World {
+    pub(super) fn new(case: Case) -> World {
+        let (settings, faults) = plan(case);
+        let mut world = World {
+            settings,
+            rng: ChaCha8Rng::seed_from_u64(!case.seed),
+            now: 0,
+            time: Arc::default(),
+            events: BTreeMap::new(),
+            made: 0,
+            hosts: BTreeMap::new(),
+            last_member: 0,
+            metrics: Arc::new(Metrics::new(1, crate::version::ETCD_VERSION)),
+            network: Network::default(),
+            lasting: Vec::new(),
+            goals: VecDeque::new(),
+            oracle: Oracle::default(),
+            counts: Counts::new(),
+            trace: 0,
+            is_verbose: false,
+        };
+        let initial = || (1..=settings.voters).map(|id| InitialMember { id, context: context_of(id, false) });
+        initial().for_each(|_| _ = world.add_host(Bootstrap::New(initial().collect())));
+        faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
+        world.after(0, Event::Clients);
+        world.after(0, Event::Operator);
+        world
+    }
+
+    pub(super) fn after(&mut self, wait: Millis, event: Event) {
+        self.made += 1;
+        self.events.insert((self.now + wait, self.made), event);
+    }
+
+    /// Everything before this moment.
+    pub(super) fn run_until(&mut self, end: Millis) {
+        while let Some(next) = self.events.first_entry().filter(|next| next.key().0 < end) {
+            let ((now, number), event) = next.remove_entry();
+            self.set_time(now);
+            self.trace = (self.trace ^ now ^ number << 20 ^ self.oracle.last().index << 44)
+                .wrapping_mul(0x100_0000_01b3);
+            match event {
+                Event::Tick(member) => self.tick(member),
+                Event::Turn(member) => self.turn(member),
+                Event::Message(message) => {
+                    let Message { from, to, kind, term, index, commit, reject, ref entries, .. } = message;
+                    let count = entries.len();
+                    self.tell(format_args!("{from} > {to}: {kind:?} term {term} index {index}+{count} commit {commit} reject {reject}"));
+                    self.deliver(message);
+                }
+                Event::Snapshot { from, to, term, snapshot } => {
+                    self.deliver_snapshot(from, to, term, snapshot)
+                }
+                Event::Clients => self.run_clients(),
+                Event::Operator => self.operate(),
+                Event::Fault(fault) => self.strike(fault),
+            }
+        }
+        self.set_time(end);
+    }
+
+    fn set_time(&mut self, now: Millis) {
+        self.oracle.now += now - self.now;
+        self.now = now;
+        self.time.store(now, Ordering::Relaxed);
+    }
+
+    pub(super) fn host(&mut self, member: u64) -> &mut Host {
+        self.hosts.get_mut(&member).unwrap()
+    }
+
+    pub(super) fn process(&mut self, member: u64) -> &mut Process {
+        self.host(member).process.as_mut().expect("the member runs")
+    }
+
+    pub(super) fn running(&self) -> Vec<u64> {
+        self.hosts.values().filter(|host| host.process.is_some()).map(|host| host.id).collect()
+    }
+
+    /// Of the newest term that has one.
+    pub(super) fn leader(&self) -> Option<u64> {
+        let leaders = self.hosts.values().filter_map(Host::status).filter(|status| status.is_leader());
+        leaders.max_by_key(|status| status.term()).map(replication::Status::member_id)
+    }
+
+    pub(super) fn count(&mut self, what: &str) {
+        self.tell(format_args!("{what}"));
+        *self.counts.entry(what.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn tell(&self, what: fmt::Arguments<'_>) {
+        if self.is_verbose {
+            println!("{:>6} {what}", self.now);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The work of the writer and the background thread, done within the turns: a simulation must know when it happens.
+
+use engine::{Given, ReadAhead, Store, Turn, WARM_BYTES, Writing};
+
+#[derive(Default)]
+pub(crate) struct Inline {
+    /// Turns until something is written; none while the threads do it.
+    turns: Option<u32>,
+    write: Option<Writing>,
+    waited: u32,
+    read: Option<ReadAhead>,
+}
+
+impl Inline {
+    pub(crate) fn turn_on(&mut self, turns: u32) {
+        self.turns = Some(turns);
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.turns.is_some()
+    }
+
+    /// Before a turn: does what is due.
+    pub(super) fn give(&mut self, mut given: Given, store: &Store) -> Result<Given, engine::Error> {
+        if let Some(ahead) = self.read.take() {
+            given.read = Some(ahead.read(&store.reader().view(), WARM_BYTES)?);
+        }
+        self.waited = if self.write.is_some() { self.waited + 1 } else { 0 };
+        if let Some(writing) = self.write.take_if(|_| Some(self.waited) > self.turns) {
+            given.written = Some(writing.run(&mut |_| {}));
+        }
+        Ok(given)
+    }
+
+    /// After it: takes what would go to the threads.
+    pub(super) fn take(&mut self, mut turn: Turn) -> Turn {
+        if self.is_on() {
+            self.write = self.write.take().or(turn.write.take());
+            self.read = turn.read.take();
+        }
+        turn
+    }
+}
