@@ -12,6 +12,7 @@ mod lease;
 mod maintenance;
 mod pages;
 mod peer_pages;
+mod precedence;
 mod probes;
 mod range_stream;
 mod recipes;

@@ -1,7 +1,8 @@
 //! What a collector of traces gets to hear, and that nobody has to wait for it.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 
@@ -203,19 +204,8 @@ fn put(key: &'static [u8]) -> PutRequest {
     PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() }
 }
 
-#[test]
-fn a_put_is_told_as_a_part_of_its_callers_trace() {
-    let dir = tempfile::tempdir().unwrap();
-    let (address, requests) = collect();
-    let mut member = traced(dir.path(), address);
-    with_client(&mut member, async |mut kv| {
-        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
-        kv.put(put(b"silent")).await.unwrap();
-        kv.put(followed(put(b"silent"), "00")).await.unwrap();
-        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
-        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
-    });
+/// Stops the member, which sends what it still has.
+fn spans_at_the_end(mut member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
     member.signal("TERM");
     member.ended();
 
@@ -230,6 +220,74 @@ fn a_put_is_told_as_a_part_of_its_callers_trace() {
         spans.extend(all(resource, 2).flat_map(|scope| all(scope.bytes(), 2).map(|span| told(span.bytes()))));
     }
     assert!(spans.iter().all(|span| span.trace == TRACE), "{spans:#?}");
+    spans
+}
+
+/// The whole answer of the gateway.
+fn post(address: SocketAddr, path: &str, headers: &str, body: &str) -> String {
+    let mut socket = TcpStream::connect(address).unwrap();
+    let length = body.len();
+    write!(socket, "POST /v3/{path} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}")
+        .unwrap();
+    std::io::read_to_string(socket).unwrap()
+}
+
+#[test]
+fn s22_no_password_token_or_value_reaches_the_collector() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let (address, parent) = (member.address(), format!("traceparent: 00-{TRACE}-{CALLER}-01"));
+    let root = r#"{"name":"root","user":"root","role":"root","password":"canary"}"#;
+    let [.., login] = ["auth/user/add", "auth/user/grant", "auth/enable", "auth/authenticate"]
+        .map(|path| post(address, path, &parent, root));
+    let token = login.split_once(r#""token":""#).expect(&login).1.trim_end_matches(['"', '}']);
+    // The value is "canary" too.
+    post(
+        address,
+        "kv/put",
+        &format!("{parent}\r\nAuthorization: {token}"),
+        r#"{"key":"aw==","value":"Y2FuYXJ5"}"#,
+    );
+    let told = format!("{:?}", spans_at_the_end(member, &requests));
+    assert!(told.contains("Auth/Authenticate") && told.contains("\"put\""), "{told}");
+    assert!(!told.contains("canary") && !told.contains(token), "{told}");
+}
+
+#[test]
+fn calls_through_the_gateway_are_told_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let address = member.address();
+    for name in ["Grpc-Metadata-Traceparent", "traceparent", "unrelated"] {
+        post(address, "kv/put", &format!("{name}: 00-{TRACE}-{CALLER}-01"), r#"{"key":"aw=="}"#);
+    }
+    let spans = spans_at_the_end(member, &requests);
+    let (calls, work): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span.parent == CALLER);
+    assert_eq!((calls.len(), work.len()), (2, 2), "{spans:#?}");
+    for call in calls {
+        assert_eq!(call.name, "etcdserverpb.KV/Put");
+        assert_eq!(call.attributes["rpc.response.status_code"], "OK");
+        assert_eq!(call.attributes["server.port"], address.port().to_string());
+        assert!(work.iter().any(|work| work.name == "put" && work.parent == call.id), "{spans:#?}");
+    }
+}
+
+#[test]
+fn a_put_is_told_as_a_part_of_its_callers_trace() {
+    let dir = tempfile::tempdir().unwrap();
+    let (address, requests) = collect();
+    let mut member = traced(dir.path(), address);
+    with_client(&mut member, async |mut kv| {
+        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
+        kv.put(put(b"silent")).await.unwrap();
+        kv.put(followed(put(b"silent"), "00")).await.unwrap();
+        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
+        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+    });
+    let spans = spans_at_the_end(member, &requests);
     let named = |name: &str| spans.iter().filter(move |span| span.name == name).collect::<Vec<_>>();
     let [work] = named("put")[..] else { panic!("one put has come to its handler: {spans:#?}") };
     let calls = named("etcdserverpb.KV/Put");

@@ -65,7 +65,8 @@ class Case:
             text = words[-1].encode().decode("unicode_escape").encode("latin-1")
             self.stdin = re.sub(rb"\{(\d+)\}", lambda count: b"x" * int(count[1]), text)
             words = words[:-2]
-        if words[-2:-1] == ["<tty"]:
+        self.at_once = words[-2:-1] == ["<keys"]
+        if self.at_once or words[-2:-1] == ["<tty"]:
             self.typed = words[-1].encode().decode("unicode_escape").encode("latin-1").splitlines(True)
             words = words[:-2]
         self.words = [word.encode().decode("unicode_escape") if "\\x" in word else word for word in words]
@@ -175,7 +176,7 @@ class Side:
         program = self.etcdctl if case.by_etcdctl else program
         words = [program] + [os.fsencode(w) if w.isascii() else w.encode("latin-1") for w in words]
         if case.typed is not None:
-            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT)
+            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT, case.at_once, case.stop_after)
             return self.normal(shown, b"") + (code,)
         process = subprocess.Popen(words, env=env, stdin=subprocess.PIPE,
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
@@ -324,7 +325,7 @@ def main():
         shutil.rmtree(directory, ignore_errors=True)
     table = sum(tables, []) + [Case("-", "watch across a restart of etcd")]
     if only:
-        for case, want in zip(table, expected):
+        for case, want in zip(table, expected, strict=True):
             if only in case.line:
                 print(f"{case.number}: {case.line}\n  {want}")
     different = sum(differences(name, table, expected, answers, canary) for name, answers in found.items())
@@ -336,7 +337,7 @@ def main():
 def differences(name, table, expected, found, silent):
     """Shows where the program called so is not what it has to be, and counts."""
     count = 0
-    for case, want, got in zip(table, expected, found):
+    for case, want, got in zip(table, expected, found, strict=True):
         may_differ = case.is_exception and name != "etcdctl"
         if (want == got) != may_differ:
             continue
@@ -346,7 +347,7 @@ def differences(name, table, expected, found, silent):
         print(f"{case.number}: {case.line}")
         if may_differ:
             print(f"  {name} does what etcdctl does, and is listed as an exception")
-        for what, a, b in zip(("stdout", "stderr", "exit"), want, got):
+        for what, a, b in zip(("stdout", "stderr", "exit"), want, got, strict=True):
             if a != b:
                 print(f"  {what} of etcdctl: {a!r}\n  {what} called {name}: {b!r}")
     return count

@@ -32,6 +32,8 @@ pub(in crate::run) enum Standing {
     Unconfirmed,
     Founder,
     Joiner,
+    /// It has given up damaged files.
+    Recovering,
 }
 
 /// The file, in JSON.
@@ -52,7 +54,9 @@ impl FirstPeers {
         let damaged = || format!("{} is damaged", path.display());
         let Stored { cluster_id, member_id, standing, members } =
             serde_json::from_slice(&bytes).with_context(damaged)?;
-        let members = members_in(&members).context("it lists no members").with_context(damaged)?;
+        let members = members_in(members.to_string().as_bytes())
+            .context("it lists no members")
+            .with_context(damaged)?;
         Ok(Some(FirstPeers { identity: Identity { cluster_id, member_id }, standing, members }))
     }
 
@@ -97,6 +101,7 @@ impl FirstPeers {
         let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
         match self.standing {
             Standing::Joiner => Bootstrap::Join,
+            Standing::Recovering => Bootstrap::Recover,
             Standing::Founder | Standing::Unconfirmed => {
                 Bootstrap::New(self.members.iter().map(initial).collect())
             }

@@ -1,9 +1,15 @@
 //! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
 
+mod backups;
+mod bootstrap;
 mod corruption;
 mod hand_over;
 mod lease_time;
+mod manual;
 mod outages;
+mod peer_pages;
 mod reconfiguration;
+mod repair;
+mod snapshots;
 mod verdicts;
 mod versions;
