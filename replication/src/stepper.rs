@@ -55,6 +55,7 @@ impl<S: StateMachine> Stepper<S> {
 
     /// As `turn`, after a heartbeat interval.
     pub fn tick(&mut self) -> Result<bool, Error> {
+        self.turns.retry_space()?;
         self.take_turn(true)
     }
 

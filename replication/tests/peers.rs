@@ -152,6 +152,18 @@ fn a_follower_without_memory_follows_and_takes_nothing() {
     assert_eq!(gist(&member.hears([append(4)])), [(AppendResponse, 4)]);
 }
 
+/// As after a disk has lost the writes that replaced them.
+#[test]
+fn a_heartbeat_commits_no_tail_of_an_earlier_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(&config(dir.path()));
+    member.hears((4..10).map(append));
+    member.hears([Message { from: 3, term: 3, commit: 6, ..message(Heartbeat) }]);
+    assert_eq!(member.stepper.status.commit(), 3);
+    member.hears([Message { from: 3, term: 3, commit: 10, ..message(Heartbeat) }]);
+    assert!(member.stepper.status.is_recovering());
+}
+
 /// etcd's followers ask again under the same context.
 #[test]
 fn each_question_of_a_follower_needs_a_confirmation_of_its_own() {

@@ -281,7 +281,7 @@ fn crates_do_not_know_what_they_must_not() {
 }
 
 #[test]
-fn raft_stays_in_four_files() {
+fn raft_stays_in_four_modules() {
     let allowed = ["node.rs", "ready.rs", "log.rs", "membership.rs"];
     for path in sources(&root().join("replication/src")) {
         let text = fs::read_to_string(&path).expect("a source");
@@ -296,7 +296,8 @@ fn raft_stays_in_four_files() {
 
 /// The parts of the server, each above all that it uses. Those of one line don't know each other, and what is not named
 /// here (settings, files, formats) uses none of these.
-const SERVER: [&[&str]; 9] = [
+const SERVER: [&[&str]; 10] = [
+    &["simulation"],
     &["run"],
     &["services"],
     &["gateway"],

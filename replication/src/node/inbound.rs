@@ -10,7 +10,7 @@ use crate::transport::{Message, MessageKind};
 
 impl Node {
     /// A message of a peer. What does not stand up to inspection is dropped.
-    pub fn step(&mut self, message: Message) -> Result<(), Dropped> {
+    pub fn step(&mut self, mut message: Message) -> Result<(), Dropped> {
         let (inspected, own_term) = (self.inspect(&message), self.term());
         if let (Some(recovery), Ok(()) | Err(Dropped::CommitBeyondLog)) = (&mut self.recovery, inspected)
             && !recovery.admits(&message, own_term, &mut self.reads)
@@ -20,6 +20,10 @@ impl Node {
         inspected?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
+        // A heartbeat relies on what was acknowledged. After lost writes, an older leader's entries may stand there again.
+        if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
+            message.commit = 0;
+        }
         let is_answer = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
         if is_answer && self.is_leader() && term == own_term {
             self.heard_from_follower(from);

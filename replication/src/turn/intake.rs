@@ -199,6 +199,14 @@ impl<S: StateMachine> Turns<S> {
         Ok(())
     }
 
+    /// What the log's own thread does now and then, for a log that has none.
+    pub(crate) fn retry_space(&mut self) -> Result<(), Error> {
+        if self.storage.is_refused_space() {
+            self.storage.await_space()?;
+        }
+        Ok(())
+    }
+
     /// From here on callers are refused at once, or let in again.
     pub(super) fn note_space(&mut self) {
         let tight = self.space.look(&self.storage);
