@@ -1,6 +1,10 @@
 //! Sets of keys that somebody may touch, merged from whatever was granted.
 
+mod tree;
+
 use bytes::Bytes;
+
+use tree::Tree;
 
 /// The end that means every key from the first one on.
 const FROM_KEY: &[u8] = b"\0";
@@ -12,14 +16,18 @@ struct Span {
     end: Option<Bytes>,
 }
 
-/// Spans in order, of which no two touch: what is granted in pieces is asked for as a whole.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Spans(Vec<Span>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct Spans {
+    /// In order, and no two touch: what is granted in pieces is asked for as a whole.
+    merged: Vec<Span>,
+    as_granted: Tree,
+}
 
 impl Spans {
-    /// From keys and range ends as etcd writes them.
+    /// From keys and range ends as etcd writes them, in the order of the roles and their permissions.
     pub(super) fn merge(granted: impl Iterator<Item = (Bytes, Bytes)>) -> Spans {
         let mut all: Vec<Span> = granted.map(|(key, range_end)| Span::new(key, &range_end)).collect();
+        let as_granted = Tree::of(&all);
         all.sort_by(|a, b| a.first.cmp(&b.first));
         let mut merged: Vec<Span> = Vec::new();
         for span in all {
@@ -33,28 +41,27 @@ impl Spans {
                 _ => merged.push(span),
             }
         }
-        Spans(merged)
+        Spans { merged, as_granted }
     }
 
-    /// Whether all that the range names is in here. One that ends before it begins names nothing, and still has to lie
-    /// within what was granted, as in etcd.
+    /// Whether all that the range names is in here.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let after = self.0.partition_point(|span| span.first[..] <= *key);
-        let Some(span) = after.checked_sub(1).map(|at| &self.0[at]) else { return false };
-        let before_end = |key: &[u8]| span.end.as_ref().is_none_or(|end| *key < end[..]);
+        let after = self.merged.partition_point(|span| span.first[..] <= *key);
+        let Some(span) = after.checked_sub(1).map(|at| &self.merged[at]) else { return false };
         match range_end {
-            [] => before_end(key),
+            [] => span.ends_after(key),
             FROM_KEY => span.end.is_none(),
-            end => {
-                before_end(key)
-                    && span.first[..] < *end
-                    && span.end.as_ref().is_none_or(|last| *end <= last[..])
-            }
+            end if end <= key => self.as_granted.finds(key, end),
+            end => span.end.as_ref().is_none_or(|last| *end <= last[..]),
         }
     }
 }
 
 impl Span {
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_ref().is_none_or(|end| *key < end[..])
+    }
+
     fn new(key: Bytes, range_end: &Bytes) -> Span {
         let end = match &range_end[..] {
             [] => Some([&key[..], b"\0"].concat().into()),
@@ -99,9 +106,25 @@ mod tests {
     }
 
     #[test]
+    fn a_backward_range_is_allowed_if_the_search_gets_to_its_key() {
+        let (low, middle, high) = (("a", "c"), ("c", "m"), ("m", "p"));
+        for (granted, covered) in [
+            (&[high][..], true),
+            (&[low, high][..], true),
+            (&[high, middle][..], true),
+            (&[middle, high][..], false),
+            // One rotation, and two, make `middle` the root.
+            (&[low, middle, high][..], false),
+            (&[high, low, middle][..], false),
+        ] {
+            assert_eq!(spans(granted).cover(b"n", b"b"), covered, "{granted:?}");
+        }
+    }
+
+    #[test]
     fn what_has_no_end_swallows_what_follows() {
         let granted = spans(&[("q", "\0"), ("z", "zz"), ("b", "c")]);
-        assert_eq!(granted, spans(&[("b", "c"), ("q", "\0")]));
+        assert_eq!(granted.merged, spans(&[("b", "c"), ("q", "\0")]).merged);
         assert!(granted.cover(b"q", b"\0") && granted.cover(b"zzz", b"\0") && granted.cover(b"r", b"s"));
         assert!(!granted.cover(b"p", b"\0") && !granted.cover(b"b", b"\0"));
         assert!(spans(&[("\0", "\0")]).cover(b"\0", b"\0"));
