@@ -73,6 +73,8 @@ pub(crate) struct Turns<S: StateMachine> {
     snapshots: Vec<(u64, u64)>,
     /// The transport has not been told yet.
     members_changed: bool,
+    /// As the status was last told.
+    had_followers: bool,
     /// Senders whose messages were warned about within the last minute, and the tick.
     warned: BTreeMap<u64, u64>,
     /// Empty between turns.
@@ -157,6 +159,7 @@ impl<S: StateMachine> Turns<S> {
             relay: Relay::default(),
             snapshots: Vec::new(),
             members_changed: false,
+            had_followers: false,
             warned: BTreeMap::new(),
             tick: 0,
             patience: config.ticks_in(PATIENCE) + 2 * election,
@@ -301,8 +304,12 @@ impl<S: StateMachine> Turns<S> {
 
     fn tell_status(&mut self) {
         let cells = self.status.cells();
-        self.status.peers_cell().splice(.., self.node.peers());
-        cells.successor.store(self.node.successor().unwrap_or(0), Ordering::Release);
+        // Once more after the last of them has left.
+        let has_followers = self.node.is_leader() && !self.node.is_alone();
+        if mem::replace(&mut self.had_followers, has_followers) || has_followers {
+            self.status.peers_cell().splice(.., self.node.peers());
+            cells.successor.store(self.node.successor().unwrap_or(0), Ordering::Release);
+        }
         cells.last_index.store(self.node.last_index(), Ordering::Release);
         cells.is_recovering.store(self.node.is_recovering(), Ordering::Release);
         cells.term.store(self.node.term(), Ordering::Release);

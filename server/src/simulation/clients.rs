@@ -208,7 +208,7 @@ impl World {
             return;
         }
         match request {
-            Request::Expire(_) => process.shared.lessor.revocation_ended(),
+            Request::Expire(..) => process.shared.lessor.revocation_ended(),
             Request::Checkpoint { left, .. } => {
                 process.shared.lessor.end_checkpoints(&left.iter().map(|(id, _)| *id).collect::<Vec<_>>())
             }
@@ -219,7 +219,7 @@ impl World {
     pub(super) fn expire_leases(&mut self, member: u64) {
         for expired in self.process(member).shared.lessor.scan() {
             let is_bound = self.settings.mutant != Some(Mutant::FormerLeaderRevokes);
-            self.propose(member, Request::Expire(expired.id), is_bound.then_some(expired.term));
+            self.propose(member, Request::Expire(expired.id, expired.term), is_bound.then_some(expired.term));
         }
     }
 

@@ -67,7 +67,7 @@ impl Model {
             }
             Request::Compact(revision) => self.compacted = revision,
             Request::Grant { lease, ttl } => _ = self.leases.insert(lease, ttl),
-            Request::Revoke(lease) | Request::Expire(lease) => {
+            Request::Revoke(lease) | Request::Expire(lease, _) => {
                 let attached = self.keys.iter().filter(|(_, (_, of))| *of == lease);
                 self.write(attached.map(|(key, _)| (*key, None)).collect(), 0);
                 return self.leases.remove(&lease).is_some();

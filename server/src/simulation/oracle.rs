@@ -130,6 +130,9 @@ impl Oracle {
             }
             Applied::Request(id) => {
                 let request = self.request(*id).clone();
+                if let Request::Expire(lease, term) = request {
+                    assert_eq!(term, at.term, "lease {lease} expires by the count of a former leader");
+                }
                 let succeeded = self.model.apply(request.clone());
                 self.settle(*id, Fate::Applied { succeeded, revision: self.model.revision() });
                 if succeeded {
@@ -144,7 +147,7 @@ impl Oracle {
         match request {
             Request::Grant { lease, ttl } => self.promised(lease, ttl, asked),
             Request::Revoke(id) => self.leases.entry(id).or_default().ended = Some((self.now, false)),
-            Request::Expire(id) => {
+            Request::Expire(id, _) => {
                 let lease = self.leases.entry(id).or_default();
                 assert!(
                     self.now >= lease.promised_until,

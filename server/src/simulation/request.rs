@@ -35,8 +35,8 @@ pub(super) enum Request {
         ttl: i64,
     },
     Revoke(i64),
-    /// A leader has found its time up.
-    Expire(i64),
+    /// The leader of this term has found its time up.
+    Expire(i64, u64),
     /// `left`: the seconds that the leader counted then, for leases that nobody renews.
     Checkpoint {
         checkpoints: Vec<pb::LeaseCheckpoint>,
@@ -71,7 +71,7 @@ impl Request {
             Request::Grant { lease, ttl } => {
                 (Operation::LeaseGrant, pb::LeaseGrantRequest { id: lease, ttl }.encode_to_vec())
             }
-            Request::Revoke(id) | Request::Expire(id) => {
+            Request::Revoke(id) | Request::Expire(id, _) => {
                 (Operation::LeaseRevoke, pb::LeaseRevokeRequest { id }.encode_to_vec())
             }
             Request::Checkpoint { checkpoints, .. } => {
