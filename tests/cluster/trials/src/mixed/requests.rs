@@ -1,18 +1,19 @@
 //! One client of a mixed cluster. Its answers are not judged: the twin run does that.
 
-use api::etcdserverpb::TxnRequest;
+use api::etcdserverpb::range_request::SortTarget;
 use api::etcdserverpb::request_op::Request as Op;
+use api::etcdserverpb::{RangeRequest, TxnRequest};
 use cluster_tests::Client;
 use tests::Dice;
 use tests::twin::Request;
 
 use super::users;
 
-/// Leaves out what makes members of etcd 3.5 and 3.6 differ from each other, or from 3.7.
+/// Leaves out what makes members of etcd 3.5 and 3.6 end, or differ from each other or from 3.7.
 pub(super) fn for_old_etcd(mut request: Request) -> Option<Request> {
     match &mut request {
-        // Who may name one depends on the shape of a tree, which changed in 3.7.
-        Request::Txn(txn) if has_backward_range(txn) => return None,
+        Request::Range(range) if has_unknown_sort(range) => return None,
+        Request::Txn(txn) if has_odd_range(txn) => return None,
         // Only the member that was asked looks at these reads, so only that one refuses the txn if one fails.
         Request::Txn(txn) => {
             for branch in [&mut txn.success, &mut txn.failure] {
@@ -26,13 +27,21 @@ pub(super) fn for_old_etcd(mut request: Request) -> Option<Request> {
     Some(request)
 }
 
-fn has_backward_range(txn: &TxnRequest) -> bool {
+/// etcd 3.5 dies of it.
+fn has_unknown_sort(range: &RangeRequest) -> bool {
+    SortTarget::try_from(range.sort_target).is_err()
+}
+
+/// With an unknown sort, or backward: who may name that depends on the shape of a tree, which changed in 3.7.
+fn has_odd_range(txn: &TxnRequest) -> bool {
     let is_backward = |key: &[u8], end: &[u8]| !matches!(end, [] | [0]) && end <= key;
     txn.compare.iter().any(|compare| is_backward(&compare.key, &compare.range_end))
         || txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
-            Some(Op::RequestRange(range)) => is_backward(&range.key, &range.range_end),
+            Some(Op::RequestRange(range)) => {
+                has_unknown_sort(range) || is_backward(&range.key, &range.range_end)
+            }
             Some(Op::RequestDeleteRange(delete)) => is_backward(&delete.key, &delete.range_end),
-            Some(Op::RequestTxn(nested)) => has_backward_range(nested),
+            Some(Op::RequestTxn(nested)) => has_odd_range(nested),
             Some(Op::RequestPut(_)) | None => false,
         })
 }
