@@ -54,12 +54,29 @@ pub(in crate::run) fn confirm(first: &FirstPeers, client: &peers::Client, limit:
         if listing.has_seen_running(member_id) {
             return Err(has_run_before(member_id));
         }
+        refuse_added(first, &listing)?;
         if listing.cluster_id == cluster_id && listing.member(member_id).is_some() {
             witnesses.push(reply.url);
         }
     }
     let is_witness = |member: &&MemberRecord| member.peer_urls.iter().any(|url| witnesses.contains(url));
     Ok(first.members.iter().filter(is_witness).count() >= first.members.len() / 2)
+}
+
+/// `member add` leaves a member without a name, under an id that no founder computes.
+fn refuse_added(first: &FirstPeers, listing: &ask::Listing) -> Result<()> {
+    let Some(own) = first.members.iter().find(|member| member.id == first.identity.member_id) else {
+        return Ok(());
+    };
+    let is_added = |member: &MemberRecord| {
+        member.id != own.id && member.name.is_empty() && member.peer_urls == own.peer_urls
+    };
+    ensure!(
+        !listing.members.iter().any(is_added),
+        "this member was added to the running cluster {:x}: start it with --initial-cluster-state existing, on an empty directory",
+        listing.cluster_id
+    );
+    Ok(())
 }
 
 fn founders(listed: &InitialCluster, own_id: u64, token: &str) -> FirstPeers {

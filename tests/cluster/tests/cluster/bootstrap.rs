@@ -104,7 +104,10 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
     let (longer, moved) =
         (format!("{right},m2={elsewhere}"), right.replace(&cluster[1].peer_url(), &elsewhere));
     let new = &mut cluster[1];
-    is_refused(new, &[&longer], "member count is unequal").await?;
+    is_refused(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
+    // On a busy machine the answer comes after the log was made.
+    new.wipe()?;
+    is_refused(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal").await?;
     is_refused(new, &[&moved], "PeerURLs: no match found for existing member").await?;
     is_refused(new, &[&right, "--reported-version=3.6"], "incompatible with current running cluster").await?;
     is_refused(new, &["--reported-version=3.7", "--max-learners=0"], "too many learner members").await?;

@@ -298,7 +298,7 @@ impl Client {
                 if !failure.is_unavailable() || repeat == Repeat::No && refusal.is_none() {
                     return Err(failure);
                 }
-                refusal.into_iter().for_each(|why| *self.trouble.borrow_mut() = why);
+                *self.trouble.borrow_mut() = refusal.unwrap_or_else(|| failure.to_string());
                 self.forget(at);
                 tokio::time::sleep(PAUSE).await;
             }
