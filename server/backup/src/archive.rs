@@ -37,6 +37,8 @@ pub struct Stretch {
     pub to: Mark,
     /// Those between the two can't be restored.
     pub is_gap: bool,
+    /// The key that was given, or the lack of one, does not fit its history.
+    pub is_locked: bool,
 }
 
 /// The histories at a location.
@@ -57,6 +59,7 @@ struct History {
     catalog: Catalog,
     /// Or the fault of it. Only the end of a history depends on it.
     head: Result<Head, String>,
+    is_locked: bool,
 }
 
 impl Target {
@@ -87,7 +90,7 @@ impl Archive {
         let histories = chosen.map(|name| History::read(&remote, name)).collect::<Result<Vec<_>, _>>()?;
         match (only, &remote.location) {
             (_, location) if names.is_empty() => Err(Error::NotCovered(format!(
-                "{location} holds no backup: expected the --backup-url of the members, with histories below it"
+                "{location} holds no backup: if it is the folder of one history, give its parent and --history"
             ))),
             (Some(only), location) if histories.is_empty() => Err(Error::NotCovered(format!(
                 "{location} has no history {only:?}, but {}",
@@ -172,7 +175,8 @@ impl History {
             Err(fault @ Error::Piece { .. }) => Err(fault.to_string()),
             other => Ok(other?),
         };
-        Ok(History { head, catalog: Catalog::read(remote, name)? })
+        let is_locked = head.is_err() && remote.is_of_other_key(&Head::name(name))?;
+        Ok(History { head, is_locked, catalog: Catalog::read(remote, name)? })
     }
 
     /// The newest state that is known to have been.
@@ -188,7 +192,13 @@ impl History {
     fn stretches(&self) -> Vec<Stretch> {
         let (spans, mut stretches) = (self.catalog.spans(), Vec::new());
         let mut add = |from, to, is_gap| {
-            stretches.push(Stretch { history: self.catalog.history.clone(), from, to, is_gap })
+            stretches.push(Stretch {
+                history: self.catalog.history.clone(),
+                from,
+                to,
+                is_gap,
+                is_locked: self.is_locked,
+            })
         };
         for (number, &(from, to)) in spans.iter().enumerate() {
             add(from, self.prolong(to), false);

@@ -109,6 +109,20 @@ impl Lineage {
     }
 }
 
+/// A key that was forgotten must not put a readable copy beside an encrypted one.
+pub(crate) fn refuse_forgotten_key(remote: &Remote) -> Result<(), Error> {
+    if !remote.has_key()
+        && let Some(newest) = histories(remote)?.last()
+        && remote.is_of_other_key(&Head::name(newest))?
+    {
+        return Err(Error::Setting(format!(
+            "the backup at {} is encrypted: give --backup-key-file, or another --backup-url to do without",
+            remote.location
+        )));
+    }
+    Ok(())
+}
+
 pub(crate) fn fingerprint(view: &View, revision: i64) -> Result<Option<u64>, Error> {
     if revision <= view.compact_revision() {
         return Ok(None);

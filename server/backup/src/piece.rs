@@ -87,6 +87,12 @@ pub(crate) fn unwrap(name: &str, summed: &[u8], key: Option<&Key>) -> Result<Vec
     }
 }
 
+/// What a piece says of its key, unverified.
+pub(crate) fn key_id(piece: &[u8]) -> Option<u64> {
+    let mut rest = piece.strip_prefix(MAGIC)?.strip_prefix(&[FORMAT])?;
+    take_header(&mut rest).map(|header| header.key_id)
+}
+
 pub(crate) fn random() -> io::Result<[u8; SALT_BYTES]> {
     let made = ring::rand::generate(&ring::rand::SystemRandom::new());
     made.map(ring::rand::Random::expose).map_err(|_| io::Error::other("the system gives no random bytes"))

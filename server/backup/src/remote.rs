@@ -68,6 +68,16 @@ impl Remote {
         sealed.map(|sealed| piece::open(name, &sealed, self.key.as_ref())).transpose()
     }
 
+    pub(crate) fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Whether a piece is there and was written with another key, where none counts as one.
+    pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool, Error> {
+        let id = self.runtime.block_on(self.fetch(name))?.and_then(|sealed| piece::key_id(&sealed));
+        Ok(id.is_some_and(|id| id != self.key.as_ref().map_or(0, Key::id)))
+    }
+
     /// Fetches all at once, and opens one after the other.
     pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>, Error>> {
         let fetched = self.runtime.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));

@@ -140,7 +140,7 @@ impl Prepared {
     /// Once the member has replayed its log.
     pub fn start(self, member: Member, tap: Tap) -> Result<Backup, Error> {
         let Prepared { options, encrypted, for_log, for_checkpoints } = self;
-        info!(url = %options.location, encrypted, max_lag = ?options.max_lag, "backing up continuously");
+        info!(url = %options.location, encrypted, max_lag = ?options.max_lag, "continuous backup is on; this member writes it only while it leads");
         let shared = Arc::new(Shared::new(options, member, tap));
         let (running, ended) = channel();
         let backup = Backup { shared: Arc::clone(&shared), ended };

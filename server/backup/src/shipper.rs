@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use crate::catalog::{Name, new_history};
 use crate::head::{Head, Writer};
-use crate::lineage::{Found, Lineage, fingerprint};
+use crate::lineage::{Found, Lineage, fingerprint, refuse_forgotten_key};
 use crate::piece::FULL_BYTES;
 use crate::remote::Remote;
 use crate::service::{Shared, Task, Tenure};
@@ -149,6 +149,7 @@ impl Shipper {
     }
 
     fn begin_history(&mut self, me: Writer) -> Result<(String, Head), Error> {
+        refuse_forgotten_key(&self.remote)?;
         self.lineage.refuse_bare_folder(&self.remote)?;
         let (history, end) = (new_history()?, self.shared.tap.recent().end());
         let head = self.put_head(&history, me, end, None)?;

@@ -28,6 +28,12 @@ impl Backup {
             "" => return Ok(None),
             url => url.parse().or_else(|error| refuse(format!("--backup-url: {error}")))?,
         };
+        // As a rule, a variable that was not set.
+        if key_file.is_none() && flags.is_given("backup-key-file") {
+            return refuse(
+                "--backup-key-file is empty: name a file, or leave it out to back up without encryption",
+            );
+        }
         let data_dir = std::path::absolute(data_dir).ok();
         if location.folder().zip(data_dir).is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
             return refuse("--backup-url must not lie in the data directory");

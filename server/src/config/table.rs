@@ -339,7 +339,12 @@ pub const FLAGS: &[Flag] = &[
     ),
     own("backup-key-file", Text, "", "File of 64 hexadecimal digits that the backup is encrypted with."),
     own("backup-max-lag", Duration, "10s", "How far the backup may be behind."),
-    own("backup-retention", Duration, "168h0m0s", "How far back every moment can be restored."),
+    own(
+        "backup-retention",
+        Duration,
+        "168h0m0s",
+        "How far back every moment can be restored; the largest unit is h.",
+    ),
     own(
         "backup-checkpoint-interval",
         Duration,

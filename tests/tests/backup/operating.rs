@@ -150,6 +150,7 @@ fn bad_settings_are_refused_before_anything_is_made() {
     for (flag, words) in [
         (format!("{url}/data/backups").as_str(), "must not lie in the data directory"),
         ("--backup-url=ftp://user:hush@127.0.0.1", "--backup-url: takes no credentials"),
+        ("--backup-key-file=", "--backup-key-file is empty"),
         ("--backup-max-lag=0", "--backup-max-lag must be at least 100ms"),
         ("--backup-retention=-1h", "--backup-retention must be at least 1s"),
         ("--backup-buffer-bytes=1", "--backup-buffer-bytes must be from"),

@@ -113,6 +113,19 @@ fn a_copy_of_a_data_directory_and_its_original_part_ways() {
 }
 
 #[test]
+fn a_forgotten_key_leaves_no_readable_copy() {
+    let site = Site { key: Key::parse(&[b'a'; 64]), ..Site::new() };
+    let data = site.sole(Data::new()).data;
+    assert!(!site.archive(None).stretches()[0].is_locked);
+    let site = Site { key: None, ..site };
+    let (before, mut member) = (site.names("/"), site.start(1, data));
+    member.elected(1);
+    assert!(member.shipper.round().unwrap_err().to_string().contains("give --backup-key-file"));
+    assert_eq!(site.names("/"), before);
+    assert!(site.archive(None).stretches()[0].is_locked);
+}
+
+#[test]
 fn another_key_begins_another_history() {
     let site = Site::new();
     let member = site.sole(Data::new());

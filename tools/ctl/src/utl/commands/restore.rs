@@ -94,15 +94,21 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
     let text = match format {
         "json" => {
             let moment = |mark: Mark| json!({ "revision": mark.revision, "time": mark.time.to_string() });
-            let rows = stretches.map(|Stretch { history, from, to, is_gap }| {
-                json!({ "history": history, "from": moment(from), "to": moment(to), "gap": is_gap })
+            let rows = stretches.map(|Stretch { history, from, to, is_gap, is_locked }| {
+                json!({ "history": history, "from": moment(from), "to": moment(to), "gap": is_gap, "wrong_key": is_locked })
             });
             format!("{}\n", rows.collect::<serde_json::Value>())
         }
         "simple" | "table" => {
-            let rows = stretches.map(|Stretch { history, from, to, is_gap }| {
+            let rows = stretches.map(|Stretch { history, from, to, is_gap, is_locked }| {
                 let revisions = format!("{} to {}", from.revision, to.revision);
-                let state = if is_gap { "GAP" } else { "restorable" };
+                let state = if is_gap {
+                    "GAP"
+                } else if is_locked {
+                    "WRONG KEY"
+                } else {
+                    "restorable"
+                };
                 vec![history, revisions, from.time.to_string(), to.time.to_string(), state.to_owned()]
             });
             table::draw(&["history", "revisions", "from", "to", "state"], &rows.collect::<Vec<_>>())
