@@ -89,6 +89,8 @@ enum Proof {
     Token(Arc<Pass>),
     /// That of a certificate, or the member's own.
     Name(Arc<str>),
+    /// They were asked and showed none, which is enough for an empty transaction.
+    Nothing,
 }
 
 impl Caller {
@@ -97,13 +99,14 @@ impl Caller {
         let name = match by {
             Proof::Token(pass) => &pass.0.login.user,
             Proof::Name(name) => name,
+            Proof::Nothing => return Who::default(),
         };
         Who { name, revision: *revision }
     }
 
     /// Whether it is known who they are.
     pub(crate) fn is_somebody(&self) -> bool {
-        self.0.is_some()
+        self.0.as_ref().is_some_and(|known| !matches!(known.by, Proof::Nothing))
     }
 
     /// What the log says of them.
@@ -202,6 +205,7 @@ impl Rights {
     /// To be asked when an answer is ready: what was read may be newer than the rules under which it was allowed.
     pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
         match &caller.0 {
+            Some(Known { by: Proof::Nothing, .. }) => Ok(()),
             Some(known) if known.revision != self.revision.load(Ordering::Acquire) => {
                 Err(grpc::AUTH_OLD_REVISION)
             }
@@ -234,7 +238,8 @@ impl Rights {
         }
         // The gateway's own certificate says nothing of whoever sent the request through it.
         let name = common_name.filter(|_| !metadata.from_gateway());
-        Ok(Caller(name.map(|name| Known { by: Proof::Name(rules.name(name)), revision: rules.revision })))
+        let by = name.map_or(Proof::Nothing, |name| Proof::Name(rules.name(name)));
+        Ok(Caller(Some(Known { by, revision: rules.revision })))
     }
 
     /// What a login begins with, if tokens are given out through the log.
