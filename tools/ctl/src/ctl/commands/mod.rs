@@ -75,7 +75,7 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
     ("Prints the version of etcdctl", "Prints the versions of gravenctl and of the etcdctl it follows"),
 ];
 
-/// The program itself.
+/// The program itself. Commands stand in etcdctl's order, which suggestions follow.
 pub(crate) static ROOT: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,
@@ -85,14 +85,15 @@ pub(crate) static ROOT: Command = Command {
         &del::DEL,
         &txn::TXN,
         &compaction::COMPACTION,
-        &endpoint::ENDPOINT,
+        &alarm::ALARM,
         &defrag::DEFRAG,
-        &snapshot::SNAPSHOT,
+        &endpoint::ENDPOINT,
+        &move_leader::MOVE_LEADER,
         &watch::WATCH,
         &version::VERSION,
         &lease::LEASE,
         &member::MEMBER,
-        &alarm::ALARM,
+        &snapshot::SNAPSHOT,
         &make_mirror::MAKE_MIRROR,
         &lock::LOCK,
         &elect::ELECT,
@@ -101,10 +102,9 @@ pub(crate) static ROOT: Command = Command {
         &role::ROLE,
         &check::CHECK,
         &COMPLETION,
+        &downgrade::DOWNGRADE,
         &help::OPTIONS,
         &help::HELP_COMMAND,
-        &downgrade::DOWNGRADE,
-        &move_leader::MOVE_LEADER,
     ],
     action: Action::Overview,
     corrections: CORRECTIONS,
