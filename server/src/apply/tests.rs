@@ -342,8 +342,8 @@ fn revocations_in_flight_are_bounded_and_go_on() {
 #[test]
 fn an_entry_that_is_not_understood_stops_the_member() {
     let cases: [(&'static [u8], &str); 3] = [
-        // `downgrade_info_set`, with a header.
-        (b"\xb2\x51\x00\xa2\x06\x02\x08\x07", "does not know (field 1302 of InternalRaftRequest)"),
+        // A field that no etcd has, with a header.
+        (b"\xba\x51\x00\xa2\x06\x02\x08\x07", "does not know (field 1303 of InternalRaftRequest)"),
         (b"\xa2\x06\x02\x08\x07", "it asks for nothing"),
         (b"\x22\xff", "holds no InternalRaftRequest"),
     ];

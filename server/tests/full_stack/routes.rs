@@ -32,6 +32,8 @@ fn body(method: Method) -> &'static str {
         Method::Watch => r#"{"create_request":{"key":"aw=="}}"#,
         Method::UserGet => r#"{"name":"root"}"#,
         Method::UserAdd => r#"{"name":"new"}"#,
+        // The member's own address: whoever may add it is refused later.
+        Method::MemberAdd => r#"{"peerURLs":["http://localhost:2380"]}"#,
         Method::LeaseRevoke => r#"{"ID":8}"#,
         Method::LeaseKeepAlive | Method::LeaseTimeToLive => r#"{"ID":7,"keys":true}"#,
         Method::Lock | Method::Campaign => r#"{"name":"aw==","lease":7}"#,
@@ -71,11 +73,11 @@ fn s04_every_path_in_everybodys_name() {
         for (asker, token) in askers(&mut users, expired).await {
             let header = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
             for (path, method, needs) in routes(&member) {
-                let (status, told) = ask(&member, "POST", path, &header, body(method)).await;
+                let (_, told) = ask(&member, "POST", path, &header, body(method)).await;
                 let expected = refusal(needs, asker);
                 if method == Method::Observe {
                     assert_eq!(told.contains("\"kv\""), expected.is_none(), "{asker:?}: {told}");
-                } else if status != 501 {
+                } else {
                     assert_eq!(refusal_in(&told), expected, "{asker:?} asks for {path}: {told}");
                 }
             }
