@@ -191,7 +191,7 @@ fn a_raised_revision_leaves_only_the_newest_keys() {
     let mut refused = place.store();
     let result =
         take(&Reader::open(file.as_slice()).unwrap(), &mut refused, Compacted::AfterRaisingBy(i64::MAX));
-    assert!(matches!(result, Err(Error::Foreign(_))));
+    assert!(matches!(result, Err(Error::Target(_))));
 }
 
 /// bbolt has no checksums over its pages, so that some of these become stores with other values; none is a panic.
