@@ -110,7 +110,9 @@ fn logins_and_guesses() {
     assert_eq!((&document["results"]["requests"], failures(&document).len()), (&50.into(), 0));
     let (document, _) = measured(load(&fake, &[&user[..], &["--wrong"]].concat()), 0);
     let kinds = &document["results"]["kinds"];
-    assert_eq!((&kinds[0]["name"], &kinds[0]["count"]), (&"compared".into(), &50.into()), "{kinds}");
+    let intervals = kinds[0]["timeline"]["intervals"].as_array().unwrap();
+    let count: u64 = intervals.iter().map(|interval| interval["count"].as_u64().unwrap()).sum();
+    assert_eq!((kinds[0]["name"].as_str(), count), (Some("compared"), 50), "{kinds}");
     let output = load(&fake, &["login"]).output().unwrap();
     assert!(text(&output.stderr).contains("--user NAME:PASSWORD"), "{}", text(&output.stderr));
 }
