@@ -33,13 +33,16 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     let (data_dir, mut first) = take_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
-    replication.wal.method = wal_method::choose(
-        &config.storage.wal_method,
-        data_dir.wal_dir(),
-        &data_dir.wal_method_file(),
-        &*io,
-        &metrics.wal_probe_median_seconds,
-    );
+    // A database without a log is refused below, and no measurement may be left beside it.
+    if has_log(config) || !data_dir.engine_file().exists() {
+        replication.wal.method = wal_method::choose(
+            &config.storage.wal_method,
+            data_dir.wal_dir(),
+            &data_dir.wal_method_file(),
+            &*io,
+            &metrics.wal_probe_median_seconds,
+        );
+    }
     let (store, opening) = open_both(&replication, Arc::clone(&io), &data_dir, config.storage.lock_memory)?;
     let Identity { cluster_id, member_id } = opening.identity();
     let opening = refuse_foreign_engine(&store, opening, first.standing, &data_dir)?;

@@ -91,6 +91,8 @@ fn unusable_data_directories_are_refused_and_left_alone() {
     fs::rename(&log, &away).unwrap();
     refused("a log that is gone", &own, "holds no log");
     fs::create_dir(&log).unwrap();
+    // As if the disk had never been measured.
+    fs::write(own.join("member/wal-method"), "").unwrap();
     refused("a log that is empty", &own, "holds no log");
     fs::remove_dir(&log).unwrap();
     fs::rename(&away, &log).unwrap();
