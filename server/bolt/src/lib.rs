@@ -50,7 +50,10 @@
 //! Nothing in a file is trusted: every page is compared with what its parent says about it before anything in it is
 //! given out, a run of pages is read only if its elements need it, and no walk looks at more pages than the file has.
 //! A walk keeps up to 256 KiB for each level of a tree, and one value, of up to 64 MiB.
+//!
+//! [`Writer`] puts the pages of a bucket side by side and its leaves in order, so [`Arriving`] can read one from a stream.
 
+mod arriving;
 mod check;
 mod cursor;
 mod error;
@@ -62,6 +65,7 @@ mod shape;
 mod source;
 mod writer;
 
+pub use arriving::{Arrived, Arriving};
 pub use check::Contents;
 pub use cursor::{Cursor, Entry};
 pub use error::Error;

@@ -9,7 +9,7 @@ use crate::page::{ELEMENT_BYTES, HEAD_BYTES, Head, IS_BUCKET, Kind, u32_at, u64_
 /// What a node keeps in memory at most. bbolt splits a node that has more than a page and four keys.
 pub(crate) const KEPT_BYTES: u64 = 256 << 10;
 /// The longest value that is read. etcd advises against requests of more than 10 MiB.
-const LONGEST_VALUE: u64 = 64 << 20;
+pub(crate) const LONGEST_VALUE: u64 = 64 << 20;
 
 /// A page, or run of pages, whose elements can be asked for.
 #[derive(Debug)]

@@ -1,6 +1,8 @@
 //! Which record comes to lie on which page: decided from lengths alone, so that a pass which only counts and the one
 //! that writes agree.
 
+use std::ops::Range;
+
 use crate::Error;
 use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEAD_BYTES, PAGE_BYTES, check_lengths};
 
@@ -48,6 +50,13 @@ impl Sizes {
         self.shape.record(key_bytes, value_bytes, &mut |_| Ok(()))
     }
 
+    /// The bytes of the file that the bucket before the current one takes, for [`Arriving`](crate::Arriving). A small
+    /// bucket lies in the root, and has none of its own.
+    pub fn previous_bucket(&self) -> Range<u64> {
+        let offset = |given| (FIRST_PAGE + given) * PAGE_BYTES as u64;
+        offset(self.shape.previous.start)..offset(self.shape.previous.end)
+    }
+
     /// All buckets were brought.
     pub fn finish(mut self) -> Result<Layout, Error> {
         self.shape.finish(&mut |_| Ok(()))
@@ -82,6 +91,10 @@ type Steps<'a> = &'a mut dyn FnMut(Step) -> Result<(), Error>;
 pub(crate) struct Shape {
     /// Pages given out, without those before [`FIRST_PAGE`].
     given: u64,
+    /// How many that were when the current bucket began.
+    given_before: u64,
+    /// Those of the bucket before it.
+    previous: Range<u64>,
     /// Length of the name, and the bucket's tree.
     bucket: Option<(usize, Tree)>,
     root: Tree,
@@ -91,6 +104,7 @@ impl Shape {
     pub(crate) fn bucket(&mut self, name: usize, steps: Steps<'_>) -> Result<(), Error> {
         self.end_bucket(steps)?;
         check_lengths(name, 0)?;
+        self.given_before = self.given;
         self.bucket = Some((name, Tree::default()));
         Ok(())
     }
@@ -113,6 +127,7 @@ impl Shape {
             Some(bytes) => (None, bytes),
             None => (Some(tree.finish(&mut self.given, &mut |full| steps(Step::OfBucket(full)))?), 0),
         };
+        self.previous = self.given_before..self.given;
         let entry = BUCKET_BYTES + inline;
         self.root.record(&mut self.given, name, entry, &mut |full| steps(Step::OfRoot(full)))?;
         steps(Step::BucketEnds { root })

@@ -1,5 +1,7 @@
 //! The headers by which members introduce themselves. Ids are in hexadecimal.
 
+use std::ops::Range;
+
 use http::HeaderMap;
 
 use crate::{Options, Request};
@@ -16,6 +18,8 @@ pub(crate) const OFFER: &str = "X-Graven-Accept-Snapshot";
 /// On a snapshot: how it is compressed.
 pub(crate) const ENCODING: &str = "Content-Encoding";
 pub(crate) const ZSTD: &str = "zstd";
+/// On a snapshot: `SnapshotHead::history`, as `start-end`. etcd ignores it.
+pub(crate) const HISTORY: &str = "X-Graven-History";
 
 /// The oldest version that etcd 3 talks to.
 const OLDEST: &str = "3.0.0";
@@ -48,6 +52,11 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 pub(crate) fn id(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(text(headers, name)?, 16).ok()
+}
+
+pub(crate) fn range(headers: &HeaderMap, name: &str) -> Option<Range<u64>> {
+    let (start, end) = text(headers, name)?.split_once('-')?;
+    Some(start.parse().ok()?..end.parse().ok()?)
 }
 
 pub(crate) fn hex(id: u64) -> String {

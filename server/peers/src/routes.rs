@@ -84,7 +84,8 @@ impl Server {
     async fn take(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Refusal> {
         let peer = check_caller(&self.shared, &head.headers, caller.shown.as_ref(), Wish::Speak)?;
         if head.uri.path() == snapshot::PATH {
-            return snapshot::receive(self, peer, compression(head, headers::ENCODING), body).await;
+            let history = headers::range(&head.headers, headers::HISTORY).unwrap_or_default();
+            return snapshot::receive(self, peer, compression(head, headers::ENCODING), history, body).await;
         }
         let bytes_max = self.shared.options.message_bytes_max();
         let announced = within(body.size_hint().upper().unwrap_or(bytes_max as u64), bytes_max)?;

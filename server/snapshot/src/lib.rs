@@ -13,6 +13,7 @@
 //! All but the members and `meta` is in the store as it is here, byte for byte. Ids and the members' JSON are here too,
 //! because they are what a snapshot's next cluster is made of.
 
+mod arriving;
 mod claims;
 mod error;
 mod identity;
@@ -25,6 +26,7 @@ mod save;
 mod spill;
 mod take;
 
+pub use arriving::take_arriving;
 pub use claims::Claims;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::ops::Range;
 
 use api::authpb;
 use bolt::{Layout, Sizes, Writer};
@@ -11,10 +12,14 @@ use prost::Message as _;
 use crate::leases::{LeaseTimes, renewed};
 use crate::{Claims, DOWNGRADE_KEY, Error, VERSION_KEY, context_of};
 
+/// The bucket that follows `key`.
+const AFTER_HISTORY: &str = "lease";
+
 /// A view that is going to be a snapshot. Keeps the pages it can see from being used again until it is dropped.
 pub struct Saving {
     view: View,
     layout: Layout,
+    history: Range<u64>,
     claims: Claims,
 }
 
@@ -37,14 +42,19 @@ impl Saving {
     }
 
     fn measure(view: View, claims: Claims, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
-        let mut pass = Measuring { sizes: Sizes::new(), is_wanted };
+        let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
         bring(&view, &claims, &mut pass)?;
-        Ok(Self { layout: pass.sizes.finish()?, view, claims })
+        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, claims })
     }
 
     /// Length of the snapshot, without a checksum behind it.
     pub fn file_bytes(&self) -> u64 {
         self.layout.file_bytes()
+    }
+
+    /// Where in it the history is, for [`take_arriving`](crate::take_arriving).
+    pub fn history_bytes(&self) -> Range<u64> {
+        self.history.clone()
     }
 
     /// The version of etcd's storage that it has; empty while the cluster has none.
@@ -73,12 +83,17 @@ trait Pass {
 
 struct Measuring<F> {
     sizes: Sizes,
+    history: Range<u64>,
     is_wanted: F,
 }
 
 impl<F: Fn() -> bool> Pass for Measuring<F> {
     fn bucket(&mut self, name: &str) -> Result<(), bolt::Error> {
-        self.sizes.bucket(name.len())
+        self.sizes.bucket(name.len())?;
+        if name == AFTER_HISTORY {
+            self.history = self.sizes.previous_bucket();
+        }
+        Ok(())
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), bolt::Error> {
@@ -122,7 +137,7 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
         pass.record(&key[..length], record.stored)?;
     }
-    pass.bucket("lease")?;
+    pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
         let renewed = renewed(stored).filter(|_| claims.leases == LeaseTimes::Whole);
         Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)

@@ -30,7 +30,19 @@ pub enum Compacted {
 /// them durable. Who belonged to the cluster stays behind. After an error the store is of no use.
 pub fn take<S: Source>(snapshot: &Reader<S>, store: &mut Store, compacted: Compacted) -> Result<(), Error> {
     let compact_revision = refuse_unknown(snapshot)?;
-    take_history(snapshot, store)?;
+    if !take_history(store, |each| each_record(snapshot, "key", each))? {
+        return Err(Error::Foreign("it has no bucket \"key\"".into()));
+    }
+    take_rest(snapshot, store, compact_revision, compacted)
+}
+
+/// All that follows the history.
+pub(crate) fn take_rest<S: Source>(
+    snapshot: &Reader<S>,
+    store: &mut Store,
+    compact_revision: i64,
+    compacted: Compacted,
+) -> Result<(), Error> {
     for (name, bucket, check) in [
         ("lease", SystemBucket::Lease, is_lease as fn(&[u8], &[u8]) -> bool),
         ("alarm", SystemBucket::Alarm, |alarm, _| AlarmMember::decode(alarm).is_ok()),
@@ -72,7 +84,7 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
 }
 
 /// Returns up to where history was compacted, or was going to be; -1 for nowhere.
-fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
+pub(crate) fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
     let mut compact_revision = -1;
     each_record(snapshot, "meta", |key, value| {
         match key {
@@ -97,9 +109,16 @@ fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
     Ok(compact_revision)
 }
 
-fn take_history<S: Source>(snapshot: &Reader<S>, store: &mut Store) -> Result<(), Error> {
+/// Takes a key and its value.
+type Each<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
+
+/// `records` goes through the bucket `key`.
+pub(crate) fn take_history<T>(
+    store: &mut Store,
+    records: impl FnOnce(Each<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
     let (mut before, mut spill) = (None, Spill::start()?);
-    let found = each_record(snapshot, "key", |key, stored| {
+    let found = records(&mut |key, stored| {
         let (revision, tombstone) = revision_of(key)
             .filter(|(revision, _)| Some(*revision) > before)
             .ok_or_else(|| garbled("key", key))?;
@@ -114,7 +133,7 @@ fn take_history<S: Source>(snapshot: &Reader<S>, store: &mut Store) -> Result<()
     });
     // A failed write first: it is why the store has refused whatever came after.
     spill.wait(store)?;
-    if found? { Ok(()) } else { Err(Error::Foreign("it has no bucket \"key\"".into())) }
+    found
 }
 
 fn take_bucket<S: Source>(

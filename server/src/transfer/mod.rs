@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   leader     view -> etcd's database, made while it is sent                                  send.rs
-//!   follower   -> a file without a name -> a store in member/incoming/, durable                receive.rs
+//!   follower   -> a store in member/incoming/, durable                                         receive.rs
 //!              -> the driver, if raft still needs it: renamed to member/db, then published     staged.rs
 //! ```
 //!
@@ -19,3 +19,5 @@ mod tests;
 
 pub(crate) use carrier::Carrier;
 pub(crate) use meters::meters;
+#[cfg(test)]
+pub(crate) use {receive::complete, send::prepare};

@@ -1,18 +1,17 @@
 //! A leader's snapshot becomes a store. Whatever is wrong with it is found here, where it costs nothing but itself.
 
-use std::io::{self, BufWriter, Read, Write};
+use std::io::Read;
+use std::sync::atomic::Ordering;
 
 use api::graven::MemberRecord;
 use engine::{Applied, Reader};
 use peers::SnapshotHead;
 use replication::Snapshot;
-use snapshot::{Compacted, Error, Membership};
+use snapshot::{Error, Membership, take_arriving};
 
 use super::staged::Stage;
 use crate::apply::Received;
 use crate::cluster;
-
-const WRITE_BYTES: usize = 1 << 20;
 
 /// `own` is the state that it is going to replace.
 pub(super) fn receive(
@@ -21,18 +20,22 @@ pub(super) fn receive(
     database: &mut dyn Read,
     own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
-    // etcd's pages come in no order.
-    let spool = stage.nameless_file()?;
-    let mut writer = BufWriter::with_capacity(WRITE_BYTES, &spool);
-    io::copy(database, &mut writer)?;
-    writer.flush()?;
-    drop(writer);
-    let file = bolt::Reader::open(spool)?;
-    let membership = settle(Membership::read(&file)?, head)?;
-
-    let (at, conf_state) = (head.at, head.membership.encode());
     let mut state = stage.empty_state()?;
-    snapshot::take(&file, &mut state.store, Compacted::AsSaved)?;
+    // A sender gives up on a receiver that pauses for long, as one with a slow disk does for a checkpoint.
+    let history = if stage.was_cut_off.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
+    let stored = take_arriving(database, history.clone(), stage.nameless_file()?, &mut state.store);
+    stage.was_cut_off.store(stored.is_err() && !history.is_empty(), Ordering::Relaxed);
+    complete(state, stored?, head, own)
+}
+
+/// Gives a store that has taken the snapshot its members and its place in the log, and makes it durable.
+pub(crate) fn complete(
+    mut state: Received,
+    stored: Membership,
+    head: &SnapshotHead,
+    own: &Reader,
+) -> Result<Snapshot<Received>, Error> {
+    let (membership, at, conf_state) = (settle(stored, head)?, head.at, head.membership.encode());
     let (own, revision) = (own.view(), state.store.revision());
     if at.index > own.applied().index && revision < own.revision() {
         return Err(Error::Foreign(format!(

@@ -20,9 +20,9 @@ pub(super) enum NotSent {
 
 /// Waits until the peer has stored it; the view is let go as soon as it is sent. Returns the bytes of the database.
 pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<u64, NotSent> {
-    let head = SnapshotHead { from: peers.member_id(), to, term, ..describe(&snapshot)? };
     // Before the connection is made: it takes longer than a receiver waits.
-    let saving = Saving::begin(snapshot.state)?;
+    let (head, saving) = prepare(snapshot)?;
+    let head = SnapshotHead { from: peers.member_id(), to, term, ..head };
     let (bytes, mut damage) = (saving.file_bytes(), None);
     let found = &mut damage;
     let sent = peers.send_snapshot(&head, move |out| {
@@ -37,8 +37,8 @@ pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) 
     Ok(bytes)
 }
 
-/// All of the head that follows from the state.
-pub(super) fn describe(snapshot: &Snapshot<View>) -> Result<SnapshotHead, snapshot::Error> {
+/// All of the head that follows from the state, and the database.
+pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHead, Saving), snapshot::Error> {
     let Membership { members, removed, cluster_version, .. } = Membership::load(snapshot.state.contents())?;
     let as_etcds = |MemberRecord { id, name, peer_urls, client_urls, is_learner }| etcd::Member {
         id,
@@ -48,10 +48,13 @@ pub(super) fn describe(snapshot: &Snapshot<View>) -> Result<SnapshotHead, snapsh
         is_learner,
     };
     let members: Vec<_> = members.into_iter().map(as_etcds).collect();
-    Ok(SnapshotHead {
+    let saving = Saving::begin(snapshot.state)?;
+    let head = SnapshotHead {
         at: snapshot.at,
         membership: replication::Membership::decode(&snapshot.conf_state)?,
         data: etcd::store_of(&members, &removed, &cluster_version.unwrap_or_default()).into(),
+        history: saving.history_bytes(),
         ..SnapshotHead::default()
-    })
+    };
+    Ok((head, saving))
 }

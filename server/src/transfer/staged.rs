@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use engine::{OsFile, Store};
 
@@ -18,6 +18,8 @@ pub(super) struct Stage {
     lock_memory: bool,
     /// One state may wait for the driver while the next arrives.
     files: AtomicU64,
+    /// The last snapshot came to nothing while its history went straight into a store.
+    pub(super) was_cut_off: AtomicBool,
 }
 
 /// A name that is removed when it is dropped.
@@ -31,7 +33,7 @@ impl Stage {
         {
             tracing::warn!(path = %folder.display(), %error, "cannot remove what is left of a received snapshot");
         }
-        Stage { database, folder, lock_memory, files: AtomicU64::new(0) }
+        Stage { database, folder, lock_memory, files: AtomicU64::new(0), was_cut_off: AtomicBool::new(false) }
     }
 
     /// Its space is free again once it is closed.

@@ -8,10 +8,10 @@ use api::graven::MemberRecord;
 use engine::{Applied, OsFile, Store, SystemBucket};
 use peers::SnapshotHead;
 use replication::{Position, Snapshot};
-use snapshot::{DOWNGRADE_KEY, Saving, VERSION_KEY};
+use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 
 use super::receive::receive;
-use super::send::describe;
+use super::send::prepare;
 use super::staged::Stage;
 use crate::cluster::Membership;
 
@@ -52,7 +52,8 @@ fn sent(store: &Store) -> (SnapshotHead, Vec<u8>) {
         conf_state,
         state: store.reader().view(),
     };
-    (describe(&saved).unwrap(), Saving::begin(saved.state).unwrap().write(Vec::new()).unwrap())
+    let (head, saving) = prepare(saved).unwrap();
+    (head, saving.write(Vec::new()).unwrap())
 }
 
 #[test]
@@ -101,5 +102,48 @@ fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
         let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
         assert!(said.contains(why), "{said}");
         assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn history_goes_into_the_store_without_waiting_in_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    // Three levels of pages.
+    let leader = store(&folder.path().join("leader"), 20_000);
+    let (head, file) = sent(&leader);
+    for (name, history, waits) in [("told", head.history, false), ("untold", 0..0, true)] {
+        let (mut taken, spool) =
+            (open(&folder.path().join(name)), folder.path().join(format!("{name}.spool")));
+        snapshot::take_arriving(&file[..], history, fs::File::create_new(&spool).unwrap(), &mut taken)
+            .unwrap();
+        let hash = |store: &Store| store.reader().view().hash_kv(0).unwrap().hash;
+        assert_eq!((taken.revision(), hash(&taken)), (leader.revision(), hash(&leader)));
+        assert_eq!(fs::read(spool).unwrap().windows(5).any(|bytes| bytes == b"value"), waits);
+    }
+}
+
+#[test]
+fn history_that_is_cut_short_or_elsewhere_than_told_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = store(&folder.path().join("db"), 5);
+    let stage = Stage::clear(folder.path().join("db"), false);
+    let (head, file) = sent(&store(&folder.path().join("leader"), 300));
+    let (whole, start, end) = (&file, head.history.start, head.history.end);
+    for (history, mut file, why) in [
+        (start..end, &file[..start as usize + 5000], "read at byte"),
+        (start..end, &file[..end as usize], "the file ends"),
+        (start..start + 4096, &file, "its history is not at"),
+        (start..end - 4096, &file, "not one tree"),
+        (start + 4096..end, &file, "before its only parent"),
+        (start..end + 4096, &file, "a bucket among its records"),
+        (0..end, &file, "neither a branch nor a leaf"),
+        (start..u64::MAX, &file, "not whole pages"),
+    ] {
+        let head = SnapshotHead { history, ..head.clone() };
+        let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        assert!(said.contains(why), "{said}");
+        assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+        // The next try does not rely on it.
+        receive(&stage, &head, &mut &whole[..], &own.reader()).unwrap();
     }
 }

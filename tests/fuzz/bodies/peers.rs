@@ -59,7 +59,7 @@ fn decoded(kind: StreamKind, bytes: &[u8], piece: usize) -> (Vec<Message>, Optio
 pub(super) fn heads() -> Vec<Vec<u8>> {
     let (at, membership) =
         (Position { index: 900, term: 3 }, Membership { voters: vec![1, 3], learners: vec![2] });
-    vec![SnapshotHead { from: 1, to: 2, term: 4, at, membership, data: "{}".into() }.encode()]
+    vec![SnapshotHead { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode()]
 }
 
 /// What is taken has a membership that replication can read.

@@ -1,5 +1,7 @@
 //! `MsgSnap`: what stands before the database in the body of a snapshot.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use prost::Message;
 use replication::{Membership, Position};
@@ -23,6 +25,8 @@ pub struct SnapshotHead {
     pub membership: Membership,
     /// etcd's v2 store as JSON, from which versions before 3.7 take the members.
     pub data: Bytes,
+    /// The bytes of the database that have its history, in order; empty if that is not known. Travels in a header.
+    pub history: Range<u64>,
 }
 
 impl SnapshotHead {
@@ -52,7 +56,7 @@ impl SnapshotHead {
         let membership = metadata.members.and_then(ConfState::membership);
         let membership =
             membership.ok_or(Malformed::Contradiction("a snapshot with an impossible membership"))?;
-        Ok(SnapshotHead { from, to, term, at, membership, data })
+        Ok(SnapshotHead { from, to, term, at, membership, data, history: 0..0 })
     }
 }
 

@@ -1,6 +1,7 @@
 //! A snapshot on its way in.
 
 use std::io::{self, BufRead, Read};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,6 +28,7 @@ pub(crate) async fn receive(
     server: &Server,
     peer: Arc<Peer>,
     compression: Compression,
+    history: Range<u64>,
     mut body: Incoming,
 ) -> Result<(), Refusal> {
     let room = Arc::clone(&server.room_for_snapshot).try_acquire_owned().map_err(|_| Refusal::Busy)?;
@@ -38,7 +40,7 @@ pub(crate) async fn receive(
         let _room = room;
         shared.meters.snapshots_received.count(&from.label, || {
             let body = unpack(Arriving { pieces: arriving, current: Some(Bytes::new()) }, compression)?;
-            store(&*raft, (from.id, shared.options.member_id), &mut Counted { body, count })
+            store(&*raft, (from.id, shared.options.member_id), history, &mut Counted { body, count })
         })
     });
     let mut patience = Patience::new(server.shared.options.read_timeout);
@@ -68,7 +70,12 @@ fn unpack(body: Arriving, compression: Compression) -> io::Result<Box<dyn Read>>
     Ok(Box::new(decoder))
 }
 
-fn store(raft: &dyn Raft, (from, to): (u64, u64), body: &mut dyn Read) -> Result<(), Refusal> {
+fn store(
+    raft: &dyn Raft,
+    (from, to): (u64, u64),
+    history: Range<u64>,
+    body: &mut dyn Read,
+) -> Result<(), Refusal> {
     let (mut length, mut head) = ([0; 8], Vec::new());
     body.read_exact(&mut length).map_err(|_| Malformed::Garbled)?;
     let length = within(u64::from_be_bytes(length), HEAD_BYTES_MAX)?;
@@ -78,7 +85,7 @@ fn store(raft: &dyn Raft, (from, to): (u64, u64), body: &mut dyn Read) -> Result
     match SnapshotHead::decode(head.into())? {
         head if head.from != from => Err(Refusal::Sender),
         head if head.to != to => Err(Refusal::Receiver),
-        head => Ok(raft.receive(head, body)?),
+        head => Ok(raft.receive(SnapshotHead { history, ..head }, body)?),
     }
 }
 

@@ -37,8 +37,9 @@ pub(crate) fn send(
     let sent = shared.meters.snapshots_sent.count(&peer.label, || {
         let ((pieces, made), (tell, told)) = (mpsc::channel(PIECES_MAX), oneshot::channel());
         let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
+        let request = request_for(head, compression);
         shared.spawn(async move {
-            let _ = tell.send(to.at_url(|url| post(&transport, &to, url, compression, made)).await);
+            let _ = tell.send(to.at_url(|url| post(&transport, &to, url, request, made)).await);
         });
         match write(&pieces, compression, head, database) {
             Err(error) if !pieces.is_closed() => Err(error.into()),
@@ -114,17 +115,23 @@ impl Write for Flushing<'_> {
     }
 }
 
+fn request_for(head: &SnapshotHead, compression: Compression) -> Request {
+    let request = Request::post(PATH)
+        .header("Content-Type", "application/octet-stream")
+        .header(headers::HISTORY, &format!("{}-{}", head.history.start, head.history.end));
+    match compression {
+        Compression::None => request,
+        Compression::Zstd => request.header(headers::ENCODING, headers::ZSTD),
+    }
+}
+
 async fn post(
     shared: &Shared,
     peer: &Peer,
     url: Url,
-    compression: Compression,
+    request: Request,
     made: mpsc::Receiver<Piece>,
 ) -> Result<(), Error> {
-    let mut request = Request::post(PATH).header("Content-Type", "application/octet-stream");
-    if compression == Compression::Zstd {
-        request = request.header(headers::ENCODING, headers::ZSTD);
-    }
     let (body, taken) = mpsc::channel(1);
     let request =
         headers::introduce(request, &shared.options).to(&url)?.map(|_| Either::Right(Pieces(taken)));

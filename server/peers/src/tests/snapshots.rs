@@ -13,6 +13,7 @@ fn head() -> SnapshotHead {
         at: Position { index: 9, term: 4 },
         membership,
         data: "{}".into(),
+        history: 12_288..40_960,
     }
 }
 
