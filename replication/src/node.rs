@@ -108,6 +108,8 @@ pub struct Node {
     reads: ReadRounds,
     outbox: Outbox,
     ticks: u64,
+    /// The tick at which leader or term last changed.
+    leadership_since: u64,
     /// Of this leader.
     followers: BTreeMap<u64, Follower>,
     /// Messages to the leader got lost, and nothing was heard from it since.
@@ -169,6 +171,7 @@ impl Node {
             reads,
             outbox: Outbox::default(),
             ticks: 0,
+            leadership_since: 0,
             followers: BTreeMap::new(),
             leader_unreachable: false,
             recovery: None,
@@ -382,6 +385,7 @@ impl Node {
         let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
         if leadership != self.leadership {
             self.leadership = leadership;
+            self.leadership_since = self.ticks;
             self.leadership_told = false;
             self.leader_unreachable = false;
             self.followers.clear();

@@ -111,9 +111,17 @@ impl Node {
         let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
         let places = self.followers.iter().filter_map(|(id, follower)| self.place_of(*id, follower));
         let slowest = places.fold(applied, u64::min);
-        let log = self.raw.mut_store();
-        log.keep_applied(slowest, entries.saturating_sub(applied - slowest), limits.catch_up_bytes);
-        log.keep_applied(applied, u64::MAX, limits.lag_bytes);
+        if !self.awaits_first_answers() {
+            let entries = entries.saturating_sub(applied - slowest);
+            self.raw.mut_store().keep_applied(slowest, entries, limits.catch_up_bytes);
+        }
+        self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
+    }
+
+    /// A new leader commits with its fastest followers, before it knows what the others need.
+    fn awaits_first_answers(&self) -> bool {
+        self.ticks - self.leadership_since <= ANSWER_TICKS
+            && self.peers().any(|peer| !self.followers.contains_key(&peer.id))
     }
 
     /// The index after which entries are kept for it, if any are.
