@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mutants::{Mutant, mutated};
 
 use crate::Error;
 use crate::agreement::LogRange;
@@ -60,7 +61,7 @@ impl Opening {
             return Err(Error::LogBehindState { applied: applied.index, last: 0 });
         }
         let mut marks = Marks::read(&config, &io)?;
-        if recovers {
+        if recovers && !mutated(Mutant::DamageIgnored) {
             marks.set(Mark::Recovering)?;
         }
         let identity = config.identity;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use mutants::{Mutant, mutated};
 
 use crate::Error;
 use crate::membership::{MembershipChange, MembershipKind};
@@ -38,6 +39,9 @@ pub(crate) fn leave_alone(id: u64, promotion: &Bytes, log: &mut Restored) -> Res
         return Err(Error::NotMember { member: id });
     }
     others.remove(&id);
+    if mutated(Mutant::ForcedKeepsLearners) {
+        others.retain(|other| !log.membership.learners.contains(other));
+    }
     if others.is_empty() {
         return Ok(None);
     }

@@ -4,6 +4,8 @@
 //! something else, one that means harm. Everything found here is dropped instead and told to the caller. The rules
 //! are checked against what this member knows at this moment, in `LogView`.
 
+use mutants::{Mutant, mutated};
+
 use crate::membership::{Membership, MembershipChange};
 use crate::state_machine::Position;
 use crate::transport::{Entry, EntryKind, Message, MessageKind};
@@ -126,7 +128,8 @@ pub(crate) fn inspect(message: &Message, view: &LogView) -> Result<(), Dropped> 
 fn well_formed(message: &Message, view: &LogView) -> Result<(), Dropped> {
     // etcd passes these on under the name of who made them, and that one may lead by now.
     let is_passed_on = matches!(message.kind, MessageKind::Propose | MessageKind::ReadRequest);
-    if message.to != view.id || message.from == 0 || (message.from == view.id && !is_passed_on) {
+    let is_for_another = message.to != view.id && !mutated(Mutant::OtherMembersMessages);
+    if is_for_another || message.from == 0 || (message.from == view.id && !is_passed_on) {
         return Err(Dropped::Address);
     }
     let numbers = [message.log_term, message.index, message.commit, message.reject_hint];

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::{Buf, BufMut, Bytes};
+use mutants::{Mutant, mutated};
 
 use crate::ready::ReadOutcome;
 use crate::state_machine::{Leadership, Refused};
@@ -136,7 +137,9 @@ impl ReadRounds {
 
     pub(crate) fn answered_by_leader(&mut self, context: &[u8], index: u64) {
         let Some(counter) = self.counter_of(context) else { return };
-        let answered = self.at_leader.extract_if(.., |asked| asked.first <= counter);
+        let answered = self
+            .at_leader
+            .extract_if(.., |asked| asked.first <= counter || mutated(Mutant::ReadContextReused));
         self.outcomes.extend(answered.map(|asked| ReadOutcome { round: asked.round, index: Ok(index) }));
     }
 

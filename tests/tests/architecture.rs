@@ -139,14 +139,14 @@ const OF_TESTS: [&str; 5] = ["tests", "tests/cluster", "tests/cluster/trials", "
 /// Crate -> the crates of ours it may depend on.
 fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
     BTreeMap::from([
-        ("engine", &[] as &[_]),
-        ("wal", &[]),
+        ("engine", &["graven-mutants"] as &[_]),
+        ("wal", &["graven-mutants"]),
         ("server/api", &[]),
         ("server/bolt", &[]),
         ("server/etcd", &["graven-bolt"]),
         ("server/spans", &[]),
         ("server/front", &["graven-spans", "graven-text", "graven-tls"]),
-        ("replication", &["graven-wal"]),
+        ("replication", &["graven-mutants", "graven-wal"]),
         ("server/files", &[]),
         ("server/backup", &["graven-api", "graven-engine", "graven-snapshot", "graven-text"]),
         ("server/discovery", &["graven-api", "graven-tls"]),
@@ -162,6 +162,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
                 "graven-etcd",
                 "graven-files",
                 "graven-front",
+                "graven-mutants",
                 "graven-peers",
                 "graven-replication",
                 "graven-snapshot",
@@ -184,6 +185,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ),
         ("bench/measure", &["graven-files", "graven-text", "graven-wal"]),
         ("bench", &["graven-api", "graven-engine", "graven-measure", "graven-tls", "graven-wal"]),
+        ("tools/mutants", &[]),
         ("tools/text", &[]),
         ("tools/tls", &[]),
         // The clients do not know the server.
@@ -222,6 +224,15 @@ fn crates_depend_downwards_only() {
         for name in named.iter().filter(|name| name.starts_with("graven-")) {
             assert!(allowed.contains(&name.as_str()), "{krate} depends on {name}");
         }
+    }
+}
+
+#[test]
+fn only_tests_can_plant_mutants() {
+    for krate in allowed().into_keys().chain(OF_TESTS).chain(["."]) {
+        let manifest = fs::read_to_string(root().join(krate).join("Cargo.toml")).expect("a manifest");
+        let mut sections = manifest.split("\n[").filter(|section| section.contains("planting\""));
+        assert!(sections.all(|section| section.starts_with("dev-dependencies]")), "{krate}");
     }
 }
 

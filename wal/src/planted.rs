@@ -1,6 +1,8 @@
 //! Faults that the crash programme plants, to prove that it would find them. In the product there is none: what is asked here
 //! is a constant. `tests/crash` compiles these sources once more with a file of its own in this one's place.
 
+use mutants::{Mutant, mutated};
+
 /// What a log may do wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -30,6 +32,6 @@ pub(crate) enum Fault {
     ShowsEarly,
 }
 
-pub(crate) const fn planted(_: Fault) -> bool {
-    false
+pub(crate) fn planted(fault: Fault) -> bool {
+    fault == Fault::AcknowledgesFirst && mutated(Mutant::LogNotSynced)
 }

@@ -8,6 +8,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mutants::{Mutant, mutated};
+
 use crate::batch::{Entry, HardState};
 use crate::error::{Damage, Error, Evidence};
 use crate::planted::{Fault, planted};
@@ -295,7 +297,9 @@ impl Scanned {
         if let Some(sector) = self.lanes.written_from(behind).next() {
             return Err(self.no_frame(stop, Evidence::LaterWrite { offset: (sector * SECTOR) as u64 }));
         }
-        if (first..behind).any(|sector| self.lanes.mark(sector) == Mark::Foreign) {
+        if (first..behind).any(|sector| self.lanes.mark(sector) == Mark::Foreign)
+            && !mutated(Mutant::TornTailRefused)
+        {
             return Ok(Tail::Torn { bytes: header.frame_bytes() });
         }
         Err(self.no_frame(stop, Evidence::WholeOnDisk))

@@ -13,6 +13,8 @@
 //! crash it goes on from the last checkpoint, where the tree and the scan agree. Visiting a record twice
 //! does nothing the second time.
 
+use mutants::{Mutant, mutated};
+
 use super::contents::{decode_head, inconsistent};
 use super::planted::{Fault, planted};
 use super::{Observed, Revision, Store};
@@ -129,7 +131,9 @@ impl Store {
             let revision = record.revision;
             let garbled = || inconsistent(format_args!("the record of revision {revision:?} is garbled"));
             found.useless.extend(record.previous().transpose().map_err(|_| garbled())?);
-            let useless = revision.main < compact || planted(Fault::TombstoneAtCompact);
+            let useless = revision.main < compact
+                || planted(Fault::TombstoneAtCompact)
+                || mutated(Mutant::TombstoneCompacted);
             if record.is_tombstone() && useless {
                 let entry = contents.entry_of(record.key().ok_or_else(garbled)?)?;
                 found.entries.extend(entry.map(|entry| (revision, entry)));

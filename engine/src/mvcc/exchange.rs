@@ -1,5 +1,7 @@
 //! History as etcd stores it: given out, and taken in from elsewhere.
 
+use mutants::{Mutant, mutated};
+
 use super::contents::inconsistent;
 use super::record::{KeyValue, key_of};
 use super::records::Records;
@@ -103,6 +105,8 @@ impl Write<'_> {
         self.begin_change()?;
         if let Some(prev) = existing(&stored) {
             self.detach(key, &prev)?;
+        } else if mutated(Mutant::FirstTombstoneLost) {
+            return Ok(());
         }
         let head = Head { modified: revision.main, sub: revision.sub, ..Head::default() };
         self.append(key, descent, stored, head, None)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use mutants::{Mutant, mutated};
 
 use super::append::Tail;
 use super::contents::{Contents, inconsistent};
@@ -146,13 +147,18 @@ impl Store {
             false => options,
         };
         let mut tree = Tree::open(file, options)?;
-        let state = State::decode(tree.meta())?;
+        let mut state = State::decode(tree.meta())?;
         let newest = newest_revision(&tree)?;
         if newest > state.revision {
             return Err(inconsistent(format_args!(
                 "there is a record of revision {newest}, but the store's revision is {}",
                 state.revision
             )));
+        }
+        if mutated(Mutant::RevisionGoesBack) && state.compact == newest {
+            let mut last = Contents::of_writer(&tree, newest, &state).records(Revision::new(newest, 0));
+            let is_deletion = last.try_next()?.is_some_and(|record| record.is_tombstone());
+            state.revision -= i64::from(is_deletion);
         }
         let reader = Reader::new(View::new(tree.publish(), state));
         Ok(Store {
@@ -218,7 +224,8 @@ impl Store {
     /// Shows readers everything finished so far. Once per batch.
     pub fn publish(&mut self) {
         self.assert_whole();
-        self.tree.set_meta(self.state.encode());
+        let applied = if mutated(Mutant::IndexStoredLate) { self.durable } else { self.state.applied };
+        self.tree.set_meta(State { applied, ..self.state }.encode());
         self.published = self.state;
         self.reader.publish(View::new(self.tree.publish(), self.state));
     }
@@ -306,7 +313,7 @@ impl Store {
     /// memory it was kept in goes with [`Store::swap_slice`], to be called until there is no more. A checkpoint of a store
     /// that this one has replaced changes nothing.
     pub fn swap_begin(&mut self, done: CheckpointDone) {
-        if !self.tree.has_begun(&done.tree) {
+        if !self.tree.has_begun(&done.tree) && !mutated(Mutant::UpkeepOutlivesSnapshot) {
             return;
         }
         (self.durable, self.durable_appended) = (done.applied, done.appended);

@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use mutants::{Mutant, mutated};
 
 use super::Turns;
 use crate::Error;
@@ -111,7 +112,8 @@ impl<S: StateMachine> Turns<S> {
     /// Whether these entries are applied while they are written: they are committed as soon as they are durable here, whatever
     /// comes, and there is enough in them to be worth it.
     fn goes_ahead(&self, entries: &[Entry]) -> bool {
-        entries.iter().map(|entry| entry.data.len()).sum::<usize>() >= AHEAD_BYTES
+        let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
+        (bytes >= AHEAD_BYTES || mutated(Mutant::AnsweredBeforeDurable))
             && self.node.is_sole_voter()
             && self.node.applied_in_term()
             && entries.first().is_some_and(|first| first.index == self.applied.index + 1)
@@ -121,6 +123,9 @@ impl<S: StateMachine> Turns<S> {
     /// Applies entries while they are written. Where there was no room for them, some may have been applied all the same.
     fn go_ahead(&mut self, persist: Persist) -> Result<(), Error> {
         self.storage.begin(persist)?.into_iter().try_for_each(|entry| self.apply(entry))?;
+        if mutated(Mutant::AnsweredBeforeDurable) {
+            self.publish();
+        }
         self.storage.finish()
     }
 

@@ -3,6 +3,8 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
+use mutants::{Mutant, mutated};
+
 use super::{Staged, Turns};
 use crate::Error;
 use crate::ledger::Sent;
@@ -84,7 +86,9 @@ impl<S: StateMachine> Turns<S> {
 
     fn stage(&mut self, packed: Packed<S::Ticket>) -> Result<(), Error> {
         let Some(packed) = self.known(packed) else { return Ok(()) };
-        if packed.term().is_some_and(|term| !self.node.is_leader() || self.node.term() != term) {
+        if packed.term().is_some_and(|term| !self.node.is_leader() || self.node.term() != term)
+            && !mutated(Mutant::FormerLeaderRevokes)
+        {
             self.refuse_packed(packed, Refused::NotLeader);
             return Ok(());
         }

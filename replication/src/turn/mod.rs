@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mutants::{Mutant, mutated};
+
 use crate::Error;
 use crate::boot::Log;
 use crate::config::{Config, Limits};
@@ -269,6 +271,9 @@ impl<S: StateMachine> Turns<S> {
         self.log_damaged = maintenance.log_damaged;
         if maintenance.short_of_space {
             self.storage.rest();
+        }
+        if mutated(Mutant::LogReleasedEarly) {
+            self.storage.release_before(self.applied.index + 1)?;
         }
         if let Some(index) = maintenance.release_before {
             self.storage.release_before(index.min(self.applied.index + 1))?;

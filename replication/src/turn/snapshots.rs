@@ -5,6 +5,8 @@
 //! second step leaves the member as it was. After it, the mark tells the next start that the state is rightly ahead of
 //! the log, and that start takes the remaining steps.
 
+use mutants::{Mutant, mutated};
+
 use super::Turns;
 use crate::Error;
 use crate::inspect::Dropped;
@@ -52,7 +54,10 @@ impl<S: StateMachine> Turns<S> {
         }
         self.storage.begin_anew(at, Vec::new(), self.node.hard_state())?;
         self.marks.end_installing()?;
-        (self.applied, self.dirty, self.members_changed) = (at, true, true);
+        if !mutated(Mutant::OldIndexAfterSnapshot) {
+            self.applied = at;
+        }
+        (self.dirty, self.members_changed) = (true, true);
         self.carry_out(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output })?;
         self.node.applied(at.index);
         Ok(())

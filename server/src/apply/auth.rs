@@ -9,6 +9,7 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{Contents, Store};
 use front::grpc::{self, Status};
+use mutants::{Mutant, mutated};
 
 use super::Ticket;
 use super::answer::{Answer, Desk};
@@ -38,7 +39,9 @@ pub(super) struct Entry<'e> {
 impl Book {
     pub(super) fn new(store: &Store, rights: Arc<Rights>) -> Result<Book, engine::Error> {
         let mut book = Book { rules: Arc::default(), changed: false, rights };
-        book.replace(Rules::load(store.contents())?);
+        if !mutated(Mutant::AuthNotLoaded) {
+            book.replace(Rules::load(store.contents())?);
+        }
         book.publish();
         Ok(book)
     }

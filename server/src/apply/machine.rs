@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, CompactError, Contents, Store, View};
 use front::grpc::{self, Code, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
+use mutants::{Mutant, mutated};
 use replication::{
     Leadership, Maintenance, MembershipChange, Position, Progress, Refused, Room, Snapshot, StateMachine,
 };
@@ -351,7 +352,9 @@ impl Machine {
         let (raised, rules) = (Raised::load(store.contents())?, Rules::load(store.contents())?);
         keep().map_err(NotInstalled::NotKept)?;
         store.publish();
-        self.book.replace(rules);
+        if !mutated(Mutant::AuthStaleAfterSnapshot) {
+            self.book.replace(rules);
+        }
         self.book.publish();
         self.store.install(store);
         self.lessor.replace(leases);
@@ -401,7 +404,12 @@ impl StateMachine for Machine {
             return;
         }
         let begun = self.stopwatch.begin();
-        self.advance(at);
+        if !mutated(Mutant::RefusalKeepsIndex) {
+            self.advance(at);
+        }
+        if mutated(Mutant::IndexStoredEarly) {
+            _ = self.store.store_all();
+        }
         let ticket = waiter.map(|waiter| waiter.ticket);
         let whole = self.book.is_on().then(|| proposal.clone());
         let result = match Proposal::decode(proposal) {
@@ -414,6 +422,9 @@ impl StateMachine for Machine {
             // The others may well know it. Whoever steps over it has another state from here on.
             Err(why) => return self.fail(&NotApplied { index: at.index, why }),
         };
+        if mutated(Mutant::RefusalKeepsIndex) && result.is_ok() {
+            self.advance(at);
+        }
         match (result, ticket) {
             (Err(Failure::Damaged(error)), ticket) => {
                 if let Some(id) = ticket.and_then(Ticket::caller) {
@@ -502,7 +513,9 @@ impl StateMachine for Machine {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
             // Also from one term of its own to the next: somebody else may have renewed leases in between.
-            self.lessor.demote();
+            if !mutated(Mutant::FormerLeaderKeepsLeases) {
+                self.lessor.demote();
+            }
             self.promotion = leadership.is_leader.then_some(leadership.term);
         }
         self.leadership = leadership;

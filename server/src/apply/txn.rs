@@ -4,6 +4,7 @@ use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Change, Contents, KeyRange, Write};
 use front::grpc::{self, Code, Status};
+use mutants::{Mutant, mutated};
 
 use super::answer::{Answer, Desk};
 use super::responses::Responses;
@@ -33,7 +34,9 @@ pub(super) fn execute(
     let mut looked = Operations { ranges: path.compared, ..Operations::default() };
     let checked = check(start, &path, &mut looked);
     executed.add(looked);
-    checked?;
+    if desk.wanted || !mutated(Mutant::TxnFailsOnOneMember) {
+        checked?;
+    }
     let mut responses = Responses::default();
     let mut counted = Operations::default();
     let too_large = run(&mut write, &path, &mut counted, desk.wanted.then_some(&mut responses))?;

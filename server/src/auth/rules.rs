@@ -11,6 +11,7 @@ use api::authpb::{self, permission};
 use bytes::Bytes;
 use engine::{Contents, SystemBucket};
 use front::grpc::{self, Status};
+use mutants::{Mutant, mutated};
 use prost::Message;
 
 use super::access::Access;
@@ -102,6 +103,7 @@ impl Rules {
         }
         if let Some(revision) = contents.system_get(SystemBucket::Auth, REVISION)?
             && let Ok(bytes) = revision.try_into()
+            && !mutated(Mutant::AuthRevisionDrifts)
         {
             rules.revision = u64::from_be_bytes(bytes);
         }

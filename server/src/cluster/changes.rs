@@ -5,6 +5,7 @@ use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use front::grpc::{self, Status};
+use mutants::{Mutant, mutated};
 use replication::{MembershipChange, MembershipKind};
 use snapshot::member_in;
 
@@ -46,6 +47,7 @@ pub(crate) fn validate(
     };
     match change.kind {
         MembershipKind::AddVoter if is_promotion(&change.context) => match existing? {
+            member if mutated(Mutant::PromotionNotStored) => Ok(Effect::Becomes(member)),
             member if member.is_learner => Ok(Effect::Becomes(MemberRecord { is_learner: false, ..member })),
             _ => Err(grpc::MEMBER_NOT_LEARNER),
         },
@@ -65,7 +67,10 @@ pub(crate) fn validate(
             false => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
         },
         MembershipKind::Update => {
-            let member = existing?;
+            let mut member = existing?;
+            if mutated(Mutant::UpdatePromotes) {
+                member.is_learner = false;
+            }
             Ok(Effect::Becomes(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
         }
     }

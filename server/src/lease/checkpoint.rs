@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use mutants::{Mutant, mutated};
+
 /// A checkpoint is renewed when it is off by a fiftieth of the time to live, within these bounds in seconds.
 const LEAST_DRIFT: i64 = 5;
 const MOST_DRIFT: i64 = 300;
@@ -43,7 +45,7 @@ impl Checkpoint {
 
     /// The seconds that a new leader gives the lease.
     pub(super) fn left_of(&self, ttl: i64) -> i64 {
-        if self.seconds > 0 { self.seconds.min(ttl) } else { ttl }
+        if self.seconds > 0 && !mutated(Mutant::TimeToLiveReset) { self.seconds.min(ttl) } else { ttl }
     }
 
     /// The seconds to record, if it is time for that.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
+use mutants::{Mutant, mutated};
 
 use super::checkpoint::{Checkpoint, Checkpoints};
 
@@ -129,7 +130,7 @@ impl Deadlines {
     pub(crate) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotCounting };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
-        if lease.expiry.is_some_and(|at| at <= now) {
+        if lease.expiry.is_some_and(|at| at <= now) && !mutated(Mutant::RevokedLeaseRenewed) {
             return Renewal::Expiring;
         }
         lease.checkpoint.renewed = true;

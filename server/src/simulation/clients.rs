@@ -3,22 +3,23 @@
 use std::mem;
 use std::sync::mpsc::channel;
 
-use api::etcdserverpb::{CompactionResponse, LeaseCheckpoint};
+use api::etcdserverpb::CompactionResponse;
 use bytes::Bytes;
 use prost::Message as _;
 use rand::RngExt as _;
-use replication::ReadGate;
+use replication::{ReadGate, Refused};
 
-use super::mutants::Mutant;
 use super::observed::{Applied, Seen};
 use super::plan::{ELECTION, HEALED, Millis, TICK};
-use super::request::{Key, Request};
+use super::request::{KEYS, Key, Request};
 use super::world::{Event, World};
 use crate::apply::{Ticket, Waiter};
 use crate::lease::{Checkpoints, Renewal};
 
 /// Seconds of the leases that nobody renews.
 const LONG_TTL: i64 = 25;
+/// The disks are looked at for one answer in so many.
+const AUDIT_EVERY: u64 = 16;
 
 /// What is answered after a read index.
 pub(super) enum Question {
@@ -49,19 +50,20 @@ impl World {
     /// Deletes, and compacts all that it expects to be there then.
     fn tidy_up(&mut self, member: u64) {
         let model = &self.oracle.model;
-        let (key, revision) = ((b'a'..b'g').max_by_key(|key| model.changed(*key)).unwrap(), model.revision());
+        let (key, revision) = (KEYS.max_by_key(|key| model.changed(*key)).unwrap(), model.revision());
         self.propose(member, Request::Delete(key), None);
         self.propose(member, Request::Compact(revision + 1), None);
     }
 
     fn act(&mut self, member: u64) {
-        let (key, model) = (self.rng.random_range(b'a'..b'g'), &self.oracle.model);
+        let (key, model) = (self.rng.random_range(KEYS), &self.oracle.model);
         let length = if self.rng.random_ratio(1, 8) { 400 } else { 1 };
         let value = Bytes::from(format!("{:7}", self.oracle.next_id()).repeat(length));
         let leases = model.leases.iter().filter(|(_, ttl)| **ttl < LONG_TTL);
         let lease = leases.map(|(id, _)| *id).nth(self.rng.random_range(0..2)).unwrap_or(-1);
         let request = match self.rng.random_range(0..100) {
-            0..14 => Request::Put { key, value, lease: 0 },
+            0..12 => Request::Put { key, value, lease: 0 },
+            12..14 => Request::Recall { key, revision: (model.revision() - 3).max(1), value },
             14..17 => Request::Put { key, value, lease },
             17..19 => Request::Intrude { key, value },
             19..29 => Request::Delete(key),
@@ -77,8 +79,8 @@ impl World {
             }
             43 => Request::Revoke(lease),
             44 => Request::ListAlarms,
-            45..47 => model.next_auth_step(),
-            47..62 => return self.renew(lease),
+            45..48 => model.next_auth_step(key),
+            48..62 => return self.renew(lease),
             62..74 => return self.watch(member),
             74 => return self.process(member).shared.defragments.ask(front::testing::call(0)).unwrap(),
             _ => {
@@ -121,6 +123,7 @@ impl World {
         process.calls.insert(id, call);
         if let Err(rejected) = queued {
             process.stepper.state().seen.push(Seen::Refused(id, rejected.why));
+            self.count(&format!("turned away: {:?}", rejected.why));
         }
         self.wake(member);
     }
@@ -151,13 +154,11 @@ impl World {
                 let view = self.process(member).stepper.state().view();
                 self.oracle.read(key, floor, &view);
             }
-            Question::Renew { lease, asked } => match self.process(member).shared.lessor.renew(lease) {
-                Renewal::Renewed(ttl) => self.oracle.promised(lease, ttl, asked),
-                Renewal::Expiring if self.settings.mutant == Some(Mutant::RevokedLeaseRenewed) => {
-                    self.oracle.promised(lease, 2, asked)
+            Question::Renew { lease, asked } => {
+                if let Renewal::Renewed(ttl) = self.process(member).shared.lessor.renew(lease) {
+                    self.oracle.promised(lease, ttl, asked);
                 }
-                _ => {}
-            },
+            }
         }
     }
 
@@ -173,10 +174,7 @@ impl World {
                 {
                     self.end_call(member, id)
                 }
-                Seen::Installed => {
-                    self.process(member).shared.watcher.installed();
-                    self.count("snapshots installed");
-                }
+                Seen::Installed => self.count("snapshots installed"),
                 _ => {}
             }
             self.oracle.see(member, seen);
@@ -186,14 +184,17 @@ impl World {
                 // Every response begins with its header.
                 let header =
                     answer.ok().and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
-                self.oracle.answered(id, header.map(|header| header.revision));
+                let at = self.oracle.answered(id, header.map(|header| header.revision));
+                if id % AUDIT_EVERY == 0 {
+                    self.audit(at);
+                }
                 self.end_call(member, id);
             }
         }
         for (question, verdict) in mem::take(&mut self.process(member).questions) {
             match verdict.try_recv() {
                 Ok(Ok(_)) => self.answer(member, &question),
-                Ok(Err(_)) => self.oracle.refusals += 1,
+                Ok(Err(why)) => self.oracle.refusals += u64::from(why != Refused::TooMany),
                 Err(_) => self.process(member).questions.push((question, verdict)),
             }
         }
@@ -218,8 +219,7 @@ impl World {
 
     pub(super) fn expire_leases(&mut self, member: u64) {
         for expired in self.process(member).shared.lessor.scan() {
-            let is_bound = self.settings.mutant != Some(Mutant::FormerLeaderRevokes);
-            self.propose(member, Request::Expire(expired.id, expired.term), is_bound.then_some(expired.term));
+            self.propose(member, Request::Expire(expired.id, expired.term), Some(expired.term));
         }
     }
 
@@ -239,10 +239,7 @@ impl World {
         let left: Vec<(i64, i64)> = left.into_iter().filter(|(_, seconds)| *seconds > 0).collect();
         if !left.is_empty() && !is_under_way {
             let ids: Vec<i64> = left.iter().map(|(id, _)| *id).collect();
-            let checkpoints: Vec<LeaseCheckpoint> = match self.settings.mutant {
-                Some(Mutant::TimeToLiveReset) => Vec::new(),
-                _ => lessor.begin_checkpoints(&ids, Checkpoints::Kept),
-            };
+            let checkpoints = lessor.begin_checkpoints(&ids, Checkpoints::Kept);
             self.propose(member, Request::Checkpoint { checkpoints, left }, Some(term));
         }
     }

@@ -11,8 +11,6 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use wal::{Access, AlignedBuffer, Chosen, Method, UnderWay};
 
-use super::mutants::Mutant;
-
 const SECTOR: u64 = 512;
 
 type Names = BTreeMap<String, Arc<Inode>>;
@@ -27,13 +25,17 @@ pub(super) struct Medium {
     earlier: Vec<Names>,
     /// So many syncs succeed, and none after them.
     pub(super) fuse: Option<u32>,
+    /// The same for reads and writes.
+    pub(super) io_fuse: Option<u32>,
+    /// The next write to the database changes nothing.
+    pub(super) loses_write: bool,
+    pub(super) has_lied: bool,
     pub(super) has_failed: bool,
     /// No file grows.
     pub(super) is_full: bool,
     /// Writes of the log go on by themselves, as with io_uring.
     pub(super) overlaps: bool,
     pub(super) syncs: u64,
-    pub(super) mutant: Option<Mutant>,
 }
 
 struct Inode {
@@ -84,6 +86,14 @@ impl Disk {
         if medium.has_failed { Err(io::Error::other("the disk has failed")) } else { Ok(()) }
     }
 
+    fn transfer(&self) -> io::Result<()> {
+        let medium = &mut *self.medium();
+        let fails = medium.io_fuse == Some(0);
+        medium.io_fuse = medium.io_fuse.map(|left| left.saturating_sub(1));
+        medium.has_failed |= fails;
+        if fails { Err(rustix::io::Errno::IO.into()) } else { Ok(()) }
+    }
+
     /// Made if it is not there.
     pub(super) fn file(&self, name: &str) -> File {
         let known = self.medium().names.get(name).cloned();
@@ -116,7 +126,7 @@ impl Disk {
                 }
             }
         }
-        (medium.fuse, medium.has_failed) = (None, false);
+        (medium.fuse, medium.io_fuse, medium.has_failed, medium.has_lied) = (None, None, false, false);
     }
 
     /// Flips a bit in a used part of each file whose name ends so.
@@ -130,11 +140,16 @@ impl Disk {
         }
     }
 
-    /// Another disk with the same files.
-    pub(super) fn copy(&self) -> Disk {
-        let copy = Disk::default();
-        for (name, inode) in &self.medium().names {
-            copy.file(name).inode.content.write_all_at(&inode.read(0, inode.length()), 0).unwrap();
+    /// Another disk with what the worst power cut would leave of the files whose names end so.
+    pub(super) fn durable_copy(&self, ending: &str) -> Disk {
+        let (copy, medium) = (Disk::default(), self.medium());
+        let names = medium.earlier.first().unwrap_or(&medium.names);
+        for (name, inode) in names.iter().filter(|(name, _)| name.ends_with(ending)) {
+            let (file, length) = (copy.file(name), inode.length());
+            file.inode.content.write_all_at(&inode.read(0, length), 0).unwrap();
+            for (offset, before) in inode.durable.lock().unwrap().range(..length) {
+                file.inode.content.write_all_at(before, *offset).unwrap();
+            }
         }
         copy.medium().earlier.clear();
         copy
@@ -180,18 +195,15 @@ impl File {
         if refused { Err(rustix::io::Errno::NOSPC.into()) } else { Ok(()) }
     }
 
-    fn flush_unless(&self, mutant: Mutant) -> io::Result<()> {
-        self.disk.flush()?;
-        if self.disk.medium().mutant != Some(mutant) {
-            self.inode.durable.lock().unwrap().clear();
-        }
-        Ok(())
+    fn flush(&self) -> io::Result<()> {
+        self.disk.flush().map(|()| self.inode.durable.lock().unwrap().clear())
     }
-}
 
-impl engine::File for File {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn store(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.check_room(offset + bytes.len() as u64)?;
+        let transferred = self.disk.transfer();
+        let half = (bytes.len() / 2).next_multiple_of(SECTOR as usize).min(bytes.len());
+        let bytes = if transferred.is_ok() { bytes } else { &bytes[..half] };
         let (before, mut durable) =
             (self.inode.read(offset, bytes.len() as u64), self.inode.durable.lock().unwrap());
         let sectors = before.chunks(SECTOR as usize).zip(bytes.chunks(SECTOR as usize));
@@ -200,11 +212,21 @@ impl engine::File for File {
                 durable.entry(offset + number * SECTOR).or_insert_with(|| before.to_vec());
             }
         }
-        self.inode.content.write_all_at(bytes, offset)
+        self.inode.content.write_all_at(bytes, offset).and(transferred)
+    }
+}
+
+impl engine::File for File {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if std::mem::take(&mut self.disk.medium().loses_write) {
+            self.disk.medium().has_lied = true;
+            return Ok(());
+        }
+        self.store(offset, bytes)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.flush_unless(Mutant::StateNotSynced)
+        self.flush()
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -227,14 +249,13 @@ impl wal::File for File {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.disk.transfer()?;
         self.inode.content.read_at(into, offset)
     }
 
     fn write_durable(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        // With the mutant, each write is durable only when the next one begins.
-        self.inode.durable.lock().unwrap().clear();
         let written = self.write(offset, bytes)?;
-        self.flush_unless(Mutant::AnsweredBeforeDurable).map(|()| written)
+        self.flush().map(|()| written)
     }
 
     fn begin_durable(
@@ -250,11 +271,11 @@ impl wal::File for File {
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        engine::File::write_at(self, offset, bytes).map(|()| bytes.len())
+        self.store(offset, bytes).map(|()| bytes.len())
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.disk.flush().map(|()| self.inode.durable.lock().unwrap().clear())
+        self.flush()
     }
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {

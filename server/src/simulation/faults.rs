@@ -6,8 +6,19 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::database::DATABASE;
+use super::disk::Disk;
+use super::durability::Promises;
 use super::plan::{Fault, Kind};
-use super::world::World;
+use super::world::{Event, World};
+
+/// A follower's disk as it was when it began to lie.
+pub(super) struct Past {
+    member: u64,
+    disk: Disk,
+    term: u64,
+    /// The last change of the membership.
+    changed_at: u64,
+}
 
 impl World {
     pub(super) fn suffers(&self, member: u64, kind: Kind) -> bool {
@@ -32,6 +43,16 @@ impl World {
             }
             Kind::FailingDisk => self.host(member).disk.medium().fuse = Some(rng.random_range(0..20)),
             Kind::FailingLater => self.host(member).later_fuse = Some(rng.random_range(0..8)),
+            Kind::FailingIo => self.host(member).disk.medium().io_fuse = Some(rng.random_range(0..20)),
+            Kind::LostWrite if runs => self.host(member).disk.medium().loses_write = true,
+            Kind::RollBack if can_spare => {
+                let (disk, term) = (
+                    self.host(anybody).disk.durable_copy(""),
+                    self.process(anybody).stepper.status.applied_term(),
+                );
+                let past = Past { member: anybody, disk, term, changed_at: self.oracle.changed_at };
+                return self.after(lasts / 4, Event::RollBack(past));
+            }
             Kind::FullDisk | Kind::SlowDisk | Kind::FastTicks | Kind::BadNetwork => {
                 self.lasting.retain(|(.., until)| *until > self.now);
                 self.lasting.push((member, kind, until));
@@ -41,6 +62,7 @@ impl World {
                 self.crash(member, lasts / 4);
                 self.host(member).disk.damage(ending, &mut rng);
                 self.host(member).damaged = Some(ending);
+                self.host(member).promises = Promises::default();
             }
             Kind::LogDistrusted if runs => self.process(member).stepper.state().distrusts_log = true,
             Kind::Pause => self.host(member).busy_until = until,
@@ -62,12 +84,35 @@ impl World {
             Kind::MoveLeader if runs => self.process(member).stepper.proposer.transfer_leader(anybody),
             Kind::Replacement if can_spare => self.replace(member),
             Kind::MemberChange
-                if self.hosts.values().all(|host| host.damaged.is_none()) && self.goals.is_empty() =>
+                if self.hosts.values().all(|host| !host.has_lost_data()) && self.goals.is_empty() =>
             {
                 self.change_members(member, &mut rng)
             }
             _ => return,
         }
         self.count(&format!("fault {kind:?}"));
+    }
+
+    /// Nobody can notice a lost vote, or the loss of an entry that no quorum has without this member: those are spared.
+    pub(super) fn go_back(&mut self, Past { member, disk, term, changed_at }: Past) {
+        if !self.is_whole()
+            || self.oracle.changed_at != changed_at
+            || self.leader().is_none_or(|leader| leader == member)
+        {
+            return;
+        }
+        let last = self.process(member).stepper.status.last_index();
+        let mut statuses = self.hosts.values().filter_map(|host| host.status());
+        if statuses.all(|status| status.term() == term && status.applied() >= last) {
+            self.put_back(member, disk);
+            self.count("fault RollBack");
+        }
+    }
+
+    pub(super) fn put_back(&mut self, member: u64, disk: Disk) {
+        let last = self.process(member).stepper.status.last_index();
+        self.crash(member, 0);
+        let host = self.host(member);
+        (host.disk, host.lacks, host.promises) = (disk, Some(last), Promises::default());
     }
 }

@@ -10,7 +10,7 @@ use replication::{Bootstrap, Status};
 
 use super::database::DATABASE;
 use super::disk::Disk;
-use super::mutants::Mutant;
+use super::durability::Promises;
 use super::plan::{ELECTION, Kind, Millis, TICK};
 use super::process::Process;
 use super::world::{Event, World};
@@ -33,6 +33,9 @@ pub(super) struct Host {
     pub(super) later_fuse: Option<u32>,
     /// The ending of the files that were damaged, until it takes part again.
     pub(super) damaged: Option<&'static str>,
+    /// Its disk has lied about entries up to this one, until it has them again.
+    pub(super) lacks: Option<u64>,
+    pub(super) promises: Promises,
     /// It had an identity before its disk was emptied; and how often it was refused for that.
     pub(super) refused_as_wiped: Option<u32>,
     /// The member that had its address before.
@@ -54,7 +57,11 @@ impl Host {
     /// Whether the disk has given a reason to stop.
     pub(super) fn has_excuse(&self) -> bool {
         let medium = self.disk.medium();
-        medium.has_failed || medium.is_full
+        medium.has_failed || medium.has_lied || medium.is_full
+    }
+
+    pub(super) fn has_lost_data(&self) -> bool {
+        self.damaged.is_some() || self.lacks.is_some()
     }
 
     pub(super) fn light_fuse(&mut self) {
@@ -69,7 +76,6 @@ impl World {
         self.last_member += 1;
         let (id, disk, jumped) = (self.last_member, Disk::default(), Arc::<AtomicU64>::default());
         disk.medium().overlaps = self.settings.overlaps;
-        disk.medium().mutant = self.settings.mutant;
         let (epoch, parts) = (Instant::now(), [Arc::clone(&self.time), Arc::clone(&jumped)]);
         let millis = move || parts.iter().map(|part| part.load(Ordering::Relaxed)).sum();
         let host = Host {
@@ -84,6 +90,8 @@ impl World {
             busy_until: 0,
             later_fuse: None,
             damaged: None,
+            lacks: None,
+            promises: Promises::default(),
             refused_as_wiped: None,
             predecessor: 0,
             watched: 0,
@@ -124,8 +132,7 @@ impl World {
             }
             (Err(_), Some(ending)) if !host.has_excuse() => {
                 host.disk.discard(|name| name != DATABASE || ending == DATABASE);
-                let ignores = self.settings.mutant == Some(Mutant::DamageIgnored);
-                host.bootstrap = if ignores { Bootstrap::Join } else { Bootstrap::Recover };
+                host.bootstrap = Bootstrap::Recover;
                 self.count("repairs");
             }
             (Err(error), _) => self.stopped(id, &error),
@@ -162,6 +169,12 @@ impl World {
         let more = if ticked { process.stepper.tick() } else { process.stepper.turn() };
         let is_recovering = process.stepper.status.is_recovering();
         let leaving = mem::take(&mut *process.shared.port.leaving());
+        leaving.messages.iter().for_each(|message| host.promises.sent(message));
+        if more.is_ok() {
+            host.promises.check(process);
+            process.check_limits();
+            host.lacks.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
+        }
         host.busy_until = now + (host.disk.medium().syncs - syncs) * sync_time;
         host.damaged.take_if(|_| !is_recovering && more.is_ok());
         self.hear(id);
@@ -183,7 +196,9 @@ impl World {
     /// A member ends only for a reason that it was given. A full disk is none for one that runs.
     pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
         let host = self.host(id);
-        let is_excused = host.disk.medium().has_failed || (host.process.is_none() && host.has_excuse());
+        let has_lied = host.disk.medium().has_lied;
+        let is_excused =
+            has_lied || host.disk.medium().has_failed || (host.process.is_none() && host.has_excuse());
         match (&mut host.refused_as_wiped, error.downcast_ref()) {
             (Some(count), Some(replication::Error::Wiped { .. })) => *count += 1,
             _ => assert!(is_excused, "member {id} stops: {error:#}"),

@@ -6,7 +6,7 @@
 //!                       network      wal -------------->  disk       faults strike here, and at clocks and processes
 //! ```
 //!
-//! `oracle` and `watcher` say what must hold at every moment, `phases` what must hold in the end. A run that fails is
+//! `oracle`, `durability` and `watcher` say what must hold at every moment, `phases` what must hold in the end. A run that fails is
 //! shrunk to fewer faults and printed as a command that repeats it with its trace. For a long search:
 //!
 //! ```text
@@ -19,10 +19,10 @@
 mod clients;
 mod database;
 mod disk;
+mod durability;
 mod faults;
 mod host;
 mod model;
-mod mutants;
 mod network;
 mod observed;
 mod operator;

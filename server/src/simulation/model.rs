@@ -1,10 +1,10 @@
 //! The store as it ought to be: maps and a full history, sharing no code with the server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::request::{Key, Request};
+use super::request::{GUEST, KEYS, Key, ROOT, Request};
 
 /// A put, or a deletion.
 pub(super) type Change = (Key, Option<Bytes>);
@@ -18,8 +18,10 @@ pub(super) struct Model {
     /// With their times to live.
     pub(super) leases: BTreeMap<i64, i64>,
     pub(super) compacted: i64,
-    has_root: bool,
-    root_has_role: bool,
+    users: BTreeSet<&'static str>,
+    has_guest_role: bool,
+    empowered: BTreeSet<&'static str>,
+    permitted: BTreeSet<Key>,
     is_guarded: bool,
 }
 
@@ -41,13 +43,20 @@ impl Model {
         self.keys.get(&key).map_or(0, |(revision, _)| *revision)
     }
 
-    /// What to ask for next, so that authentication goes on and off.
-    pub(super) fn next_auth_step(&self) -> Request {
-        match (self.has_root, self.root_has_role, self.is_guarded) {
-            (false, ..) => Request::AddRoot,
-            (_, false, _) => Request::EmpowerRoot,
-            (.., false) => Request::EnableAuth,
-            _ => Request::DisableAuth,
+    pub(super) fn admits_guest(&self, key: Key) -> bool {
+        !self.is_guarded || self.permitted.contains(&key) || self.permitted.contains(&(key - 1))
+    }
+
+    /// What to ask for next, so that authentication goes on and off and the guest's rights come and go.
+    pub(super) fn next_auth_step(&self, key: Key) -> Request {
+        match [ROOT, GUEST].into_iter().find(|user| !self.empowered.contains(user)) {
+            Some(user) if !self.users.contains(user) => Request::AddUser(user),
+            Some(GUEST) if !self.has_guest_role => Request::AddGuestRole,
+            Some(user) => Request::Empower(user),
+            None if !self.is_guarded => Request::EnableAuth,
+            None if key == KEYS.start => Request::DisableAuth,
+            None if self.permitted.contains(&key) => Request::Forbid(key),
+            None => Request::Permit(key),
         }
     }
 
@@ -56,8 +65,11 @@ impl Model {
         match request {
             Request::Put { lease, .. } if lease != 0 && !self.leases.contains_key(&lease) => return false,
             Request::Put { key, value, lease } => self.write(vec![(key, Some(value))], lease),
-            Request::Intrude { .. } if self.is_guarded => return false,
-            Request::Intrude { key, value } => self.write(vec![(key, Some(value))], 0),
+            Request::Intrude { key, .. } if !self.admits_guest(key) => return false,
+            Request::Recall { revision, .. } if revision < self.compacted => return false,
+            Request::Intrude { key, value } | Request::Recall { key, value, .. } => {
+                self.write(vec![(key, Some(value))], 0)
+            }
             Request::Delete(key) => self.write(vec![(key, None)], 0),
             Request::Swap { key, revision, value } if self.changed(key) == revision => {
                 self.write(vec![(key, Some(value)), (key + 1, None)], 0);
@@ -72,8 +84,11 @@ impl Model {
                 self.write(attached.map(|(key, _)| (*key, None)).collect(), 0);
                 return self.leases.remove(&lease).is_some();
             }
-            Request::AddRoot => return !std::mem::replace(&mut self.has_root, true),
-            Request::EmpowerRoot => self.root_has_role = true,
+            Request::AddUser(user) => return self.users.insert(user),
+            Request::AddGuestRole => return !std::mem::replace(&mut self.has_guest_role, true),
+            Request::Empower(user) => _ = self.empowered.insert(user),
+            Request::Permit(key) => _ = self.permitted.insert(key),
+            Request::Forbid(key) => return self.permitted.remove(&key),
             Request::EnableAuth => self.is_guarded = true,
             Request::DisableAuth => self.is_guarded = false,
             Request::Swap { .. } | Request::Checkpoint { .. } | Request::ListAlarms => {}

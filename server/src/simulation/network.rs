@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use engine::View;
 use rand::RngExt as _;
 use replication::{Delivery, Message, MessageKind, Snapshot};
 
 use super::database;
-use super::mutants::Mutant;
 use super::plan::{ELECTION, Kind, Millis};
 use super::world::{Event, World};
 
@@ -17,18 +15,6 @@ pub(super) struct Network {
     /// By sender and receiver: until when nothing gets through, and when the last message arrives.
     pub(super) cut_until: BTreeMap<(u64, u64), Millis>,
     arrival: BTreeMap<(u64, u64), Millis>,
-    /// The context of each member's newest read round.
-    contexts: BTreeMap<u64, Bytes>,
-}
-
-fn context_of(message: &mut Message) -> Option<&mut Bytes> {
-    match message.kind {
-        MessageKind::Heartbeat | MessageKind::HeartbeatResponse if !message.context.is_empty() => {
-            Some(&mut message.context)
-        }
-        MessageKind::ReadRequest | MessageKind::ReadResponse => Some(&mut message.entries[0].data),
-        _ => None,
-    }
 }
 
 impl World {
@@ -36,14 +22,13 @@ impl World {
         self.network.cut_until.get(&(from, to)).is_some_and(|until| *until > self.now)
     }
 
-    pub(super) fn send(&mut self, from: u64, mut message: Message) {
-        self.mutate_message(from, &mut message);
-        let to = message.to;
+    pub(super) fn send(&mut self, from: u64, message: Message) {
+        let to = self.tenant(message.to);
         let is_down = self.hosts.get(&to).and_then(|host| host.status()).is_none();
         if is_down || self.is_cut(from, to) {
             // A transport hears of a refused connection, and not always of a cut.
             if self.rng.random_ratio(1, if is_down { 2 } else { 20 }) && self.now > super::plan::CALM {
-                self.process(from).stepper.peers.unreachable(to);
+                self.process(from).stepper.peers.unreachable(message.to);
             }
         } else if self.suffers(from, Kind::BadNetwork) || self.suffers(to, Kind::BadNetwork) {
             let most = if message.kind == MessageKind::Propose { 1 } else { 2 };
@@ -60,27 +45,13 @@ impl World {
         }
     }
 
-    fn mutate_message(&mut self, from: u64, message: &mut Message) {
-        match (self.settings.mutant, message.kind) {
-            (Some(Mutant::OtherMembersMessages), _) => {
-                let heir = self.hosts.values().find(|host| host.predecessor == message.to);
-                message.to = heir.map_or(message.to, |host| host.id);
-            }
-            (Some(Mutant::ReadContextReused), MessageKind::Heartbeat | MessageKind::ReadRequest) => {
-                self.network.contexts.extend(context_of(message).map(|context| (from, context.clone())));
-            }
-            _ => {}
-        }
+    /// Who listens at a member's address.
+    fn tenant(&self, member: u64) -> u64 {
+        self.hosts.values().find(|host| host.predecessor == member).map_or(member, |host| host.id)
     }
 
-    pub(super) fn deliver(&mut self, mut message: Message) {
-        let to = message.to;
-        if let Some(newest) = self.network.contexts.get(&to)
-            && matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::ReadResponse)
-            && let Some(context) = context_of(&mut message)
-        {
-            *context = newest.clone();
-        }
+    pub(super) fn deliver(&mut self, message: Message) {
+        let to = self.tenant(message.to);
         if let Some(process) = self.hosts.get(&to).and_then(|host| host.process.as_ref()) {
             process.stepper.peers.deliver(vec![message]);
             self.wake(to);
@@ -90,19 +61,17 @@ impl World {
     pub(super) fn send_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: Snapshot<View>) {
         let delay = self.rng.random_range(0..2 * ELECTION);
         self.count("snapshots sent");
-        self.after(delay, Event::Snapshot { from, to, term, snapshot: database::save(snapshot) });
+        self.after(
+            delay,
+            Event::Snapshot { from, to, term, snapshot: database::save(snapshot, delay % 4 == 0) },
+        );
     }
 
-    pub(super) fn deliver_snapshot(
-        &mut self,
-        from: u64,
-        to: u64,
-        term: u64,
-        snapshot: Snapshot<std::fs::File>,
-    ) {
+    pub(super) fn deliver_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: &database::Sent) {
         let (is_cut, mut delivery) = (self.is_cut(from, to), Delivery::Failed);
         if let Some(host) = self.hosts.get_mut(&to).filter(|host| host.process.is_some() && !is_cut) {
-            match database::receive(&host.disk, snapshot, self.rng.random()) {
+            let own = host.process.as_mut().unwrap().stepper.state().machine.store().reader();
+            match database::receive(&host.disk, snapshot, &own, self.rng.random()) {
                 Ok(snapshot) => {
                     host.light_fuse();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);

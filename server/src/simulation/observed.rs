@@ -3,18 +3,19 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
 use replication::{
-    Leadership, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, Refused, Room,
-    Snapshot, StateMachine,
+    Leadership, Maintenance, Membership, MembershipChange, Position, Progress, Refused, Room, Snapshot,
+    StateMachine,
 };
 
-use super::mutants::Mutant;
 use super::process::Port;
+use super::request::{GUEST, KEYS, Key, header};
 use crate::apply::{Machine, Received, Waiter};
-use crate::auth::Rights;
-use crate::kv::{Operation, Proposal};
+use crate::auth::{self, Access, Rights};
+use crate::cluster;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Applied {
@@ -29,7 +30,7 @@ pub(super) enum Seen {
     Leads(u64),
     Applied(Position, Applied),
     Installed,
-    State { index: u64, revision: i64, digest: u64 },
+    State { index: u64, revision: i64, digest: u64, readable: Vec<Key> },
     Refused(u64, Refused),
 }
 
@@ -42,19 +43,12 @@ pub(super) struct Observed {
     port: Port,
     /// What is applied during its write counts only once it is shown.
     unpublished: Vec<Seen>,
-    mutant: Option<Mutant>,
-    /// What a mutant takes for the applied index, until the next batch.
-    stale: Option<Position>,
 }
 
 impl Observed {
-    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port, mutant: Option<Mutant>) -> Observed {
+    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
-        let stored = machine.applied();
-        let stale = (mutant == Some(Mutant::IndexStoredLate))
-            .then(|| Position { index: stored.index.saturating_sub(1), ..stored });
-        let mut observed =
-            Observed { machine, seen, distrusts_log: false, rights, port, unpublished, mutant, stale };
+        let mut observed = Observed { machine, seen, distrusts_log: false, rights, port, unpublished };
         observed.show();
         observed
     }
@@ -74,26 +68,39 @@ impl Observed {
             SystemBucket::Members,
             SystemBucket::MembersRemoved,
             SystemBucket::AuthUsers,
+            SystemBucket::AuthRoles,
+            SystemBucket::Alarm,
         ] {
             view.system_range(bucket).unwrap().hash(&mut hasher);
         }
         if index > 0 {
-            self.seen.push(Seen::State { index, revision, digest: hasher.finish() });
+            self.seen.push(Seen::State {
+                index,
+                revision,
+                digest: hasher.finish(),
+                readable: self.readable(&view),
+            });
         }
     }
 
-    fn apply_mutated(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
-        let is_denied = || self.rights.rules().enabled && proposal.windows(5).any(|name| name == b"guest");
-        match (self.mutant, Proposal::decode(proposal.clone()).unwrap().operation) {
-            (Some(Mutant::TxnSeesCompaction), Operation::Txn)
-                if self.machine.store().compaction_pending() =>
-            {
-                self.machine.applied_empty(at)
-            }
-            (Some(Mutant::DenialKeepsIndex), Operation::Put) if is_denied() => {}
-            (Some(Mutant::AlarmListKeepsIndex), Operation::Alarm) => {}
-            _ => self.machine.apply(at, proposal, waiter),
-        }
+    /// The keys that the gate would let the guest read.
+    fn readable(&self, view: &View) -> Vec<Key> {
+        let may_read = |key: &Key| {
+            let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };
+            auth::decide(&self.rights.rules(), header(0, GUEST), Access::Range(&range), view.contents())
+                .is_ok()
+        };
+        KEYS.filter(may_read).collect()
+    }
+
+    /// The members that clients are told of are those that raft counts.
+    fn check_members(&self) {
+        let listed = cluster::Membership::load(self.machine.store().contents()).unwrap().members;
+        let ids = |learns| {
+            listed.iter().filter(|member| member.is_learner == learns).map(|member| member.id).collect()
+        };
+        let counted = Membership::decode(&self.conf_state()).unwrap();
+        assert_eq!(Membership { voters: ids(false), learners: ids(true) }, counted, "two memberships");
     }
 }
 
@@ -104,7 +111,7 @@ impl StateMachine for Observed {
     type Received = Received;
 
     fn applied(&self) -> Position {
-        self.stale.unwrap_or(self.machine.applied())
+        self.machine.applied()
     }
 
     fn conf_state(&self) -> Vec<u8> {
@@ -128,7 +135,7 @@ impl StateMachine for Observed {
         let (caller, waiter) = ticket.flatten().unzip();
         assert_eq!(caller.unwrap_or(id), id, "a caller is told of another's entry");
         self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
-        self.apply_mutated(at, proposal, waiter);
+        self.machine.apply(at, proposal, waiter);
     }
 
     fn admits(&self, change: &MembershipChange) -> bool {
@@ -139,17 +146,12 @@ impl StateMachine for Observed {
         &mut self,
         at: Position,
         change: MembershipChange,
-        mut conf_state: Vec<u8>,
+        conf_state: Vec<u8>,
         _: Option<Self::Ticket>,
     ) {
         self.unpublished.push(Seen::Applied(at, Applied::Members(Membership::decode(&conf_state).unwrap())));
-        if self.mutant == Some(Mutant::PromotionNotStored)
-            && change.kind == MembershipKind::AddVoter
-            && at.term > 1
-        {
-            conf_state = self.conf_state();
-        }
         self.machine.apply_membership(at, change, conf_state, None);
+        self.check_members();
     }
 
     fn applied_empty(&mut self, at: Position) {
@@ -172,7 +174,6 @@ impl StateMachine for Observed {
     }
 
     fn end_batch(&mut self, progress: Progress) {
-        self.stale = None;
         self.machine.end_batch(progress);
         if self.port.has_stopped() {
             return;
@@ -189,21 +190,14 @@ impl StateMachine for Observed {
     }
 
     fn install(&mut self, snapshot: Snapshot<Received>) {
-        let rules = self.rights.rules();
-        self.stale = (self.mutant == Some(Mutant::OldIndexAfterSnapshot)).then(|| self.applied());
         self.machine.install(snapshot);
-        if self.mutant == Some(Mutant::AuthStaleAfterSnapshot) {
-            self.rights.publish(rules);
-        }
+        self.check_members();
         self.seen.push(Seen::Installed);
         self.show();
     }
 
     fn maintain(&mut self) -> Maintenance {
-        let mut maintenance = self.machine.maintain();
-        if self.mutant == Some(Mutant::LogReleasedEarly) {
-            maintenance.release_before = Some(self.applied().index + 1);
-        }
+        let maintenance = self.machine.maintain();
         if !self.distrusts_log {
             return maintenance;
         }

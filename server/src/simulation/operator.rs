@@ -16,6 +16,8 @@ pub(super) enum Goal {
     Promoted,
     Voter,
     Removed,
+    /// Asked for once.
+    Updated,
 }
 
 pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
@@ -28,7 +30,7 @@ impl World {
     pub(super) fn is_whole(&self) -> bool {
         let knows = |status: &replication::Status| status.applied() >= self.oracle.changed_at;
         self.goals.is_empty()
-            && self.hosts.values().all(|host| host.damaged.is_none() && host.status().is_some_and(knows))
+            && self.hosts.values().all(|host| !host.has_lost_data() && host.status().is_some_and(knows))
     }
 
     pub(super) fn join(&mut self, goal: Goal) -> u64 {
@@ -49,10 +51,11 @@ impl World {
 
     pub(super) fn change_members(&mut self, member: u64, rng: &mut ChaCha8Rng) {
         let (voters, learners) = (self.oracle.membership.voters.len(), &self.oracle.membership.learners);
-        match rng.random_range(0..4) {
+        match rng.random_range(0..5) {
             0 if learners.len() < 2 => _ = self.join(Goal::Learner),
             1 if voters < 5 => _ = self.join(Goal::Voter),
             2 if voters < 5 && !learners.is_empty() => self.goals.push_back((learners[0], Goal::Promoted)),
+            3 => self.goals.push_back((*learners.first().unwrap_or(&member), Goal::Updated)),
             _ if voters >= 3 || learners.contains(&member) => self.goals.push_back((member, Goal::Removed)),
             _ => {}
         }
@@ -69,6 +72,10 @@ impl World {
             Goal::Voter if !votes => (MembershipKind::AddVoter, context_of(member_id, false)),
             Goal::Promoted if !votes => (MembershipKind::AddVoter, cluster::promotion_of(member_id)),
             Goal::Removed if votes || learns => (MembershipKind::Remove, Bytes::new()),
+            Goal::Updated => {
+                self.goals.pop_front();
+                (MembershipKind::Update, context_of(member_id, false))
+            }
             _ => {
                 self.hosts.retain(|id, _| *id != member_id || votes || learns);
                 self.goals.pop_front();

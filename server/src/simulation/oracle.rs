@@ -8,7 +8,7 @@ use replication::{Membership, Message, MessageKind, Position, Refused};
 use super::model::Model;
 use super::observed::{Applied, Seen};
 use super::plan::Millis;
-use super::request::{Key, Request};
+use super::request::{KEYS, Key, Request};
 
 /// Seconds that a new leader may count beyond what the last one did: the distance of checkpoints, an election, rounding.
 const LEASE_SLACK: i64 = 8;
@@ -19,6 +19,7 @@ enum Fate {
     /// Its caller was told that it is not applied.
     Refused(Refused),
     Applied {
+        at: Position,
         succeeded: bool,
         revision: i64,
     },
@@ -36,6 +37,8 @@ struct Chosen {
     what: Applied,
     revision: i64,
     digest: Option<u64>,
+    /// By the guest.
+    readable: Vec<Key>,
 }
 
 #[derive(Default)]
@@ -56,6 +59,7 @@ pub(super) struct Oracle {
     asked: Vec<Asked>,
     log: Vec<Chosen>,
     pub(super) membership: Membership,
+    pub(super) former_membership: Membership,
     /// Index of its last change.
     pub(super) changed_at: u64,
     pub(super) leaders: BTreeMap<u64, u64>,
@@ -95,9 +99,10 @@ impl Oracle {
                 let chosen = self.log.get(at.index as usize - 1).map(|chosen| (chosen.term, &chosen.what));
                 assert_eq!(chosen, Some((at.term, &what)), "member {member} applies another entry at {at:?}");
             }
-            Seen::State { index, revision, digest } => {
+            Seen::State { index, revision, digest, readable } => {
                 let chosen = self.log.get_mut(index as usize - 1).expect("a state is ahead of the log");
                 assert_eq!(revision, chosen.revision, "revision of member {member} at index {index}");
+                assert_eq!(readable, chosen.readable, "rights on member {member} at index {index}");
                 assert_eq!(
                     digest,
                     *chosen.digest.get_or_insert(digest),
@@ -105,7 +110,7 @@ impl Oracle {
                 );
             }
             Seen::Refused(id, why) => {
-                self.refusals += 1;
+                self.refusals += u64::from(why != Refused::TooMany);
                 if !matches!(why, Refused::LeaderChanged | Refused::Stopped) {
                     self.settle(id, Fate::Refused(why));
                 }
@@ -126,7 +131,8 @@ impl Oracle {
             Applied::Nothing => {}
             Applied::Members(membership) if *membership == self.membership => {}
             Applied::Members(membership) => {
-                (self.membership, self.changed_at) = (membership.clone(), at.index)
+                self.former_membership = std::mem::replace(&mut self.membership, membership.clone());
+                self.changed_at = at.index;
             }
             Applied::Request(id) => {
                 let request = self.request(*id).clone();
@@ -134,13 +140,20 @@ impl Oracle {
                     assert_eq!(term, at.term, "lease {lease} expires by the count of a former leader");
                 }
                 let succeeded = self.model.apply(request.clone());
-                self.settle(*id, Fate::Applied { succeeded, revision: self.model.revision() });
+                self.settle(*id, Fate::Applied { at, succeeded, revision: self.model.revision() });
                 if succeeded {
                     self.follow_leases(request, self.asked[*id as usize - 1].at);
                 }
             }
         }
-        self.log.push(Chosen { term: at.term, what, revision: self.model.revision(), digest: None });
+        let readable = KEYS.filter(|key| self.model.admits_guest(*key)).collect();
+        self.log.push(Chosen {
+            term: at.term,
+            what,
+            revision: self.model.revision(),
+            digest: None,
+            readable,
+        });
     }
 
     fn follow_leases(&mut self, request: Request, asked: Millis) {
@@ -184,15 +197,16 @@ impl Oracle {
         }
     }
 
-    /// With the revision in its header, unless it is an error.
-    pub(super) fn answered(&mut self, id: u64, told: Option<i64>) {
+    /// With the revision in its header, unless it is an error. Returns its entry.
+    pub(super) fn answered(&mut self, id: u64, told: Option<i64>) -> Position {
         let Asked { request, fate, .. } = &self.asked[id as usize - 1];
-        let Fate::Applied { succeeded, revision } = *fate else {
+        let Fate::Applied { at, succeeded, revision } = *fate else {
             panic!("{request:?} is answered while {fate:?}")
         };
         assert_eq!(told, succeeded.then_some(revision), "the answer to {request:?}");
         self.acknowledged = self.acknowledged.max(revision);
         self.answers += 1;
+        at
     }
 
     /// A linearizable read, which began when `floor` was acknowledged.

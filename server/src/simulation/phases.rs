@@ -5,6 +5,7 @@ use rand::RngExt as _;
 use replication::{Bootstrap, Membership, StateMachine as _};
 
 use super::clients::Question;
+use super::durability::Promises;
 use super::operator::Goal;
 use super::plan::{CALM, ELECTION, HEALED, Millis, TICK};
 use super::request::Request;
@@ -19,7 +20,8 @@ impl World {
         (0..self.settings.learners).for_each(|_| _ = self.join(Goal::Learner));
         self.run_until(HEALED);
         for host in self.hosts.values_mut() {
-            (host.later_fuse, host.disk.medium().fuse) = (None, None);
+            let mut medium = host.disk.medium();
+            (host.later_fuse, medium.fuse, medium.io_fuse, medium.loses_write) = (None, None, None, false);
         }
         // Until no delayed message is left.
         self.run_until(HEALED + 5 * ELECTION);
@@ -54,8 +56,7 @@ impl World {
     fn is_at_rest(&mut self) -> bool {
         let (index, revision) = (self.oracle.last().index, self.oracle.model.revision());
         let Some(leader) = self.leader().filter(|_| self.is_whole()) else { return false };
-        self.running().into_iter().all(|member| {
-            let process = self.process(member);
+        self.hosts.values_mut().filter_map(|host| host.process.as_mut()).all(|process| {
             process.shared.watcher.is_stalled = false;
             let status = &process.stepper.status;
             (status.leader(), status.applied(), status.last_index(), status.proposals_pending())
@@ -63,7 +64,7 @@ impl World {
                 && !status.is_recovering()
                 && process.calls.is_empty()
                 && process.questions.is_empty()
-                && process.shared.watcher.next > revision
+                && process.shared.watcher.due(&self.oracle.model) > revision
                 && !process.stepper.state().distrusts_log
         })
     }
@@ -111,6 +112,7 @@ impl World {
         self.crash(member, 0);
         let host = self.host(member);
         host.disk.discard(|_| true);
+        host.promises = Promises::default();
         (host.bootstrap, host.refused_as_wiped) = (Bootstrap::Join, Some(0));
         self.within(10 * ELECTION, "a refusal at each start", |world| {
             world.host(member).refused_as_wiped > Some(1)
@@ -120,11 +122,10 @@ impl World {
     /// A disk that has lied about its last syncs.
     fn roll_back(&mut self, member: u64) {
         self.count("end: rolled back");
-        let copy = self.host(member).disk.copy();
+        let copy = self.host(member).disk.durable_copy("");
         self.converge();
         self.run_until(self.now + ELECTION);
-        self.crash(member, 0);
-        self.host(member).disk = copy;
+        self.put_back(member, copy);
         self.converge();
     }
 

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
+use mutants::{MUTANTS, Mutant};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-
-use super::mutants::{MUTANTS, Mutant};
 
 /// Simulated time, in milliseconds.
 pub(super) type Millis = u64;
@@ -15,7 +14,7 @@ pub(super) const ELECTION: Millis = 10 * TICK;
 /// Nothing may go wrong before this.
 pub(super) const CALM: Millis = 5_000;
 /// Faults have ended by then.
-pub(super) const HEALED: Millis = 65_000;
+pub(super) const HEALED: Millis = 110_000;
 
 /// One run.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +54,12 @@ pub(super) enum Kind {
     FailingDisk,
     /// The same, counted from the next start or the next snapshot.
     FailingLater,
+    /// One of the next reads fails, or a write half-way.
+    FailingIo,
+    /// The disk confirms a write to the database that it never makes.
+    LostWrite,
+    /// The disk of a follower lies about all its syncs for a while, and then loses power.
+    RollBack,
     FullDisk,
     SlowDisk,
     /// A flipped bit in the log or the database of a member that is down.
@@ -75,11 +80,14 @@ pub(super) enum Kind {
     MemberChange,
 }
 
-const KINDS: [Kind; 17] = [
+const KINDS: [Kind; 20] = [
     Kind::Crash,
     Kind::PowerCut,
     Kind::FailingDisk,
     Kind::FailingLater,
+    Kind::FailingIo,
+    Kind::LostWrite,
+    Kind::RollBack,
     Kind::FullDisk,
     Kind::SlowDisk,
     Kind::Damage,
@@ -117,7 +125,6 @@ pub(super) struct Settings {
     pub(super) overlaps: bool,
     /// Longest way of a message in a sound network.
     pub(super) latency: Millis,
-    pub(super) mutant: Option<Mutant>,
 }
 
 /// Each run has only some kinds of faults, so that these meet often.
@@ -134,12 +141,11 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         checkpoint_turns: one_of(&[0, 5]) as u32,
         overlaps: one_of(&[0, 1]) == 1,
         latency: one_of(&[2, 10, 30]),
-        mutant: case.mutant,
     };
     let kinds: Vec<Kind> =
         KINDS.into_iter().filter(|kind| *kind == Kind::Crash || rng.random_ratio(2, 3)).collect();
     let mut faults = Vec::new();
-    for number in 0..32 {
+    for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];
         let longest = match kind {
             Kind::FullDisk => 40,

@@ -5,7 +5,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use engine::{Store, View};
 use front::loops::{Loops, Prepared};
 use replication::{
@@ -15,7 +15,6 @@ use replication::{
 use super::clients::Question;
 use super::database;
 use super::host::Host;
-use super::mutants::Mutant;
 use super::observed::Observed;
 use super::plan::{ELECTION, Settings};
 use super::watcher::Watcher;
@@ -28,6 +27,8 @@ use crate::lease::Lessor;
 use crate::upkeep::{CheckpointPolicy, Defragments, Upkeep, UpkeepParts};
 
 const CLUSTER: u64 = 0xc1;
+/// Proposals that wait at a member, and reads.
+const MOST_PENDING: usize = 48;
 
 /// What leaves a process.
 #[derive(Clone, Default)]
@@ -86,35 +87,43 @@ pub(super) struct Shared {
 
 impl Process {
     pub(super) fn start(host: &Host, settings: &Settings, seed: u64) -> Result<Process> {
-        let store = database::open(&host.disk, settings.mutant)?;
+        let store = database::open(&host.disk)?;
         let loops = Loops::prepare(1);
         let shared = Shared {
             port: Port::default(),
             lessor: Arc::new(Lessor::new(host.clock(), Duration::from_millis(ELECTION))),
             defragments: Arc::new(Defragments::new(loops.completions())),
-            watcher: Watcher::new(store.reader(), host.clock(), settings.mutant),
+            watcher: Watcher::new(store.reader(), host.clock()),
             loops,
         };
         let mut state = shared.machine(host, settings, store)?;
         let (config, io) = (config(host, settings, seed), Arc::new(host.disk.clone()));
-        if settings.mutant == Some(Mutant::TornTailRefused)
-            && let Ok((_, found)) =
-                wal::Wal::open(&config.wal_dir, Arc::new(host.disk.copy()), config.wal.clone())
-        {
-            ensure!(found.torn_tail.is_none(), "the last record is damaged");
-        }
         let log = Opening::begin(&config, io, state.applied())?.replay(&mut state)?;
         let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
         Ok(Process { stepper, shared, calls: BTreeMap::new(), questions: Vec::new() })
     }
+
+    pub(super) fn check_limits(&self) {
+        let status = &self.stepper.status;
+        let waiting = [status.proposals_pending(), status.reads_pending()];
+        assert!(
+            waiting.iter().all(|count| *count <= MOST_PENDING as u64),
+            "{waiting:?} proposals and reads wait"
+        );
+    }
+}
+
+pub(super) fn log_options(settings: &Settings) -> wal::Options {
+    let (upkeep, fill) = (wal::Upkeep::Inline, wal::Fill::Allocate);
+    wal::Options { segment_bytes: settings.segment_bytes, upkeep, fill, spares: 0, ..wal::Options::default() }
 }
 
 fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     let identity = Identity { cluster_id: CLUSTER, member_id: host.id };
     let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
     config.force_new_cluster = host.is_forced.then(|| cluster::promotion_of(host.id));
-    config.wal.segment_bytes = settings.segment_bytes;
-    (config.wal.upkeep, config.wal.fill, config.wal.spares) = (wal::Upkeep::Inline, wal::Fill::Allocate, 0);
+    config.wal = log_options(settings);
+    config.limits.pending = MOST_PENDING;
     (config.limits.proposal_bytes, config.limits.batch_bytes) = (4 << 10, 8 << 10);
     config.limits.catch_up_entries = settings.catch_up_entries;
     config.limits.committed_bytes_per_turn = settings.applied_bytes_per_turn;
@@ -146,7 +155,7 @@ impl Shared {
 
     fn machine(&self, host: &Host, settings: &Settings, store: Store) -> Result<Observed> {
         let rights = Arc::new(Rights::new(&crate::config::Auth::default(), 1, host.clock())?);
-        let (no_rules, sizes, port) = (rights.rules(), Arc::<StoreSizes>::default(), self.port.clone());
+        let (sizes, port) = (Arc::<StoreSizes>::default(), self.port.clone());
         let parts = Parts {
             cluster_id: CLUSTER,
             member_id: host.id,
@@ -166,10 +175,6 @@ impl Shared {
             upkeep: self.upkeep(host, settings)?,
             fail_stop: Arc::new(move |error| port.leaving().stopped = Some(error.to_string())),
         };
-        let machine = Machine::new(store, parts)?;
-        if settings.mutant == Some(Mutant::AuthNotLoaded) {
-            rights.publish(no_rules);
-        }
-        Ok(Observed::new(machine, rights, self.port.clone(), settings.mutant))
+        Ok(Observed::new(Machine::new(store, parts)?, rights, self.port.clone()))
     }
 }

@@ -1,6 +1,8 @@
 //! What clients and errands ask for, as the model reads it and as the log has it.
 
-use api::authpb::UserAddOptions;
+use std::ops::Range;
+
+use api::authpb::{Permission, UserAddOptions, permission};
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::{self as pb, request_op};
 use bytes::{Buf as _, Bytes};
@@ -10,6 +12,11 @@ use crate::kv::{Header, Operation, Proposal};
 
 pub(super) type Key = u8;
 
+pub(super) const KEYS: Range<Key> = b'a'..b'g';
+/// Users, each with a role of its name.
+pub(super) const ROOT: &str = "root";
+pub(super) const GUEST: &str = "guest";
+
 #[derive(Clone, Debug)]
 pub(super) enum Request {
     Put {
@@ -17,7 +24,7 @@ pub(super) enum Request {
         value: Bytes,
         lease: i64,
     },
-    /// By a user without rights.
+    /// By the guest.
     Intrude {
         key: Key,
         value: Bytes,
@@ -25,6 +32,12 @@ pub(super) enum Request {
     Delete(Key),
     /// If `key` was last changed at `revision`: puts it and deletes the next one.
     Swap {
+        key: Key,
+        revision: i64,
+        value: Bytes,
+    },
+    /// Puts `key`, and reads it as it was at `revision`.
+    Recall {
         key: Key,
         revision: i64,
         value: Bytes,
@@ -43,8 +56,12 @@ pub(super) enum Request {
         left: Vec<(i64, i64)>,
     },
     ListAlarms,
-    AddRoot,
-    EmpowerRoot,
+    AddUser(&'static str),
+    AddGuestRole,
+    Empower(&'static str),
+    /// The guest may use this key and the next one.
+    Permit(Key),
+    Forbid(Key),
     EnableAuth,
     DisableAuth,
 }
@@ -52,8 +69,8 @@ pub(super) enum Request {
 impl Request {
     pub(super) fn encode(&self, id: u64) -> (Operation, Bytes) {
         let (operation, body) = self.body();
-        let username = if matches!(self, Request::Intrude { .. }) { "guest" } else { "root" };
-        let mut proposal = Proposal::wrap(Header { id, username, auth_revision: 1 << 30 }, operation, &body);
+        let username = if matches!(self, Request::Intrude { .. }) { GUEST } else { ROOT };
+        let mut proposal = Proposal::wrap(header(id, username), operation, &body);
         (operation, proposal.copy_to_bytes(proposal.remaining()))
     }
 
@@ -64,6 +81,9 @@ impl Request {
             Request::Delete(key) => (Operation::DeleteRange, delete(key).encode_to_vec()),
             Request::Swap { key, revision, value } => {
                 (Operation::Txn, swap(key, revision, value).encode_to_vec())
+            }
+            Request::Recall { key, revision, value } => {
+                (Operation::Txn, recall(key, revision, value).encode_to_vec())
             }
             Request::Compact(revision) => {
                 (Operation::Compaction, pb::CompactionRequest { revision, physical: false }.encode_to_vec())
@@ -78,19 +98,37 @@ impl Request {
                 (Operation::LeaseCheckpoint, pb::LeaseCheckpointRequest { checkpoints }.encode_to_vec())
             }
             Request::ListAlarms => (Operation::Alarm, Vec::new()),
-            Request::AddRoot => {
+            Request::AddUser(name) => {
                 let options = Some(UserAddOptions { no_password: true });
-                let request = pb::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };
+                let request = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
                 (Operation::AuthUserAdd, request.encode_to_vec())
             }
-            Request::EmpowerRoot => {
-                let request = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+            Request::Empower(name) => {
+                let request = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
                 (Operation::AuthUserGrantRole, request.encode_to_vec())
+            }
+            Request::AddGuestRole => {
+                (Operation::AuthRoleAdd, pb::AuthRoleAddRequest { name: GUEST.into() }.encode_to_vec())
+            }
+            Request::Permit(key) => {
+                let (key, range_end) = (vec![key].into(), vec![key + 2].into());
+                let perm = Some(Permission { perm_type: permission::Type::Readwrite.into(), key, range_end });
+                let request = pb::AuthRoleGrantPermissionRequest { name: GUEST.into(), perm };
+                (Operation::AuthRoleGrantPermission, request.encode_to_vec())
+            }
+            Request::Forbid(key) => {
+                let (key, range_end) = (vec![key].into(), vec![key + 2].into());
+                let request = pb::AuthRoleRevokePermissionRequest { role: GUEST.into(), key, range_end };
+                (Operation::AuthRoleRevokePermission, request.encode_to_vec())
             }
             Request::EnableAuth => (Operation::AuthEnable, Vec::new()),
             Request::DisableAuth => (Operation::AuthDisable, Vec::new()),
         }
     }
+}
+
+pub(super) fn header(id: u64, username: &str) -> Header<'_> {
+    Header { id, username, auth_revision: 1 << 30 }
 }
 
 fn put(key: Key, value: Bytes, lease: i64) -> pb::PutRequest {
@@ -99,6 +137,14 @@ fn put(key: Key, value: Bytes, lease: i64) -> pb::PutRequest {
 
 fn delete(key: Key) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: vec![key].into(), ..Default::default() }
+}
+
+fn recall(key: Key, revision: i64, value: Bytes) -> pb::TxnRequest {
+    let range = pb::RangeRequest { key: vec![key].into(), revision, ..Default::default() };
+    let steps =
+        [request_op::Request::RequestPut(put(key, value, 0)), request_op::Request::RequestRange(range)];
+    let success = steps.map(|request| pb::RequestOp { request: Some(request) }).into();
+    pb::TxnRequest { success, ..Default::default() }
 }
 
 fn swap(key: Key, revision: i64, value: Bytes) -> pb::TxnRequest {

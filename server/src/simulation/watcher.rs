@@ -1,9 +1,10 @@
-//! A client that watches all keys through a member's hub. It must see every revision once, whole and in order, or be told
+//! A client that watches keys through a member's hub. It must see every revision once, whole and in order, or be told
 //! that history was compacted; and no progress notification may be ahead of the events.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::etcdserverpb::watch_create_request::FilterType;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -16,7 +17,7 @@ use front::testing::StreamEnd;
 use prost::Message as _;
 
 use super::model::{Change, Model};
-use super::mutants::Mutant;
+use super::request::{KEYS, Key};
 use crate::apply::EventSink;
 use crate::lease::Clock;
 use crate::member::HubSink;
@@ -26,44 +27,45 @@ pub(super) struct Watcher {
     stream: Option<(WatchStream, StreamEnd)>,
     hub: Arc<Hub>,
     loops: Prepared,
-    reader: Reader,
     clock: Clock,
-    start: i64,
-    /// The revision that it has to see next.
+    first_key: Key,
+    filter: Option<FilterType>,
+    /// It has seen all that it wants before this revision.
     pub(super) next: i64,
     /// It reads nothing.
     pub(super) is_stalled: bool,
-    mutant: Option<Mutant>,
 }
 
 impl Watcher {
-    pub(super) fn new(reader: Reader, clock: Clock, mutant: Option<Mutant>) -> Watcher {
+    pub(super) fn new(reader: Reader, clock: Clock) -> Watcher {
         let loops = Loops::prepare(1);
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(1), fragment_bytes: 1 << 20 };
-        let hub = Arc::new(Hub::new(reader.clone(), loops.inbox(), header, options));
-        Watcher { stream: None, hub, loops, reader, clock, start: 0, next: 0, is_stalled: false, mutant }
+        let hub = Arc::new(Hub::new(reader, loops.inbox(), header, options));
+        Watcher { stream: None, hub, loops, clock, first_key: 0, filter: None, next: 0, is_stalled: false }
     }
 
     pub(super) fn sink(&self) -> Box<dyn EventSink> {
         Box::new(HubSink(Arc::clone(&self.hub)))
     }
 
+    /// What it asks for changes with the revision.
     pub(super) fn watch_from(&mut self, revision: i64) {
-        (self.start, self.next) = (revision.max(2), revision.max(2));
-        match self.mutant {
-            Some(Mutant::FutureWatchedEarly) => self.open(self.start.min(self.reader.view().revision() + 1)),
-            _ => self.open(self.start),
-        }
-    }
-
-    fn open(&mut self, start_revision: i64) {
-        let (end, all) = (StreamEnd::new(256), Bytes::from_static(b"\0"));
+        self.next = revision.max(2);
+        (self.first_key, self.filter) = match revision % 6 {
+            1 => (KEYS.start, Some(FilterType::Noput)),
+            2 => (KEYS.start, Some(FilterType::Nodelete)),
+            3 => (KEYS.start + 3, None),
+            _ => (KEYS.start, None),
+        };
+        let end = StreamEnd::new(256);
         self.stream = Some((self.hub.open(end.waker()), end));
         let create = WatchCreateRequest {
-            key: all.clone(),
-            range_end: all,
-            start_revision,
+            key: vec![self.first_key].into(),
+            range_end: Bytes::from_static(b"\0"),
+            start_revision: self.next,
+            filters: self.filter.map(i32::from).into_iter().collect(),
+            prev_kv: true,
             progress_notify: true,
             ..Default::default()
         };
@@ -79,10 +81,19 @@ impl Watcher {
         end.enter((self.clock)(), |out| stream.request(WatchRequest { request_union: Some(request) }, out));
     }
 
-    pub(super) fn installed(&mut self) {
-        if self.mutant == Some(Mutant::HistoryRepeated) {
-            self.open(self.start);
-        }
+    fn wanted_at(&self, revision: i64, model: &Model) -> Vec<Change> {
+        let is_wanted = |(key, value): &&Change| {
+            let hidden_by = if value.is_some() { FilterType::Noput } else { FilterType::Nodelete };
+            *key >= self.first_key && self.filter != Some(hidden_by)
+        };
+        model.changes_at(revision).iter().filter(is_wanted).cloned().collect()
+    }
+
+    /// The next revision that has, or may come to have, something for it.
+    pub(super) fn due(&self, model: &Model) -> i64 {
+        let mut made = self.next..=model.revision();
+        let found = made.find(|revision| !self.wanted_at(*revision, model).is_empty());
+        found.unwrap_or(self.next.max(model.revision() + 1))
     }
 
     /// Does what the loop would, and checks what the client reads.
@@ -98,9 +109,7 @@ impl Watcher {
             return;
         }
         let frames = end.take_sent().into_iter();
-        let mut responses: Vec<_> =
-            frames.map(|frame| WatchResponse::decode(frame.message()).unwrap()).collect();
-        self.mutate(&mut responses);
+        let responses: Vec<_> = frames.map(|frame| WatchResponse::decode(frame.message()).unwrap()).collect();
         for response in responses.iter().filter(|response| !response.created) {
             if response.canceled {
                 let compacted = response.compact_revision;
@@ -109,48 +118,33 @@ impl Watcher {
                     "at {}: {response:?}",
                     self.next
                 );
-                return if self.mutant == Some(Mutant::CompactionNotTold) {
-                    self.open(compacted)
-                } else {
-                    self.watch_from(compacted)
-                };
+                return self.watch_from(compacted);
             }
             self.check(response, model);
         }
     }
 
     fn check(&mut self, response: &WatchResponse, model: &Model) {
-        let told = response.header.unwrap().revision;
-        assert!(
-            !response.events.is_empty() || told < self.next,
-            "progress to {told} before the events of {}",
-            self.next
-        );
+        let (told, due) = (response.header.unwrap().revision, self.due(model));
+        assert!(!response.events.is_empty() || told < due, "progress to {told} before the events of {due}");
         for events in response.events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
-            assert_eq!(revision_of(&events[0]), self.next, "a watcher gets another revision than the next");
+            let due = self.due(model);
+            assert_eq!(revision_of(&events[0]), due, "a watcher gets another revision than the next");
             let changes: Vec<Change> = events.iter().map(change_of).collect();
-            assert_eq!(changes, model.changes_at(self.next), "events of revision {}", self.next);
-            self.next += 1;
+            assert_eq!(changes, self.wanted_at(due, model), "events of revision {due}");
+            events.iter().for_each(|event| check_past(event, model));
+            self.next = due + 1;
         }
     }
+}
 
-    fn mutate(&self, responses: &mut [WatchResponse]) {
-        if self.mutant == Some(Mutant::ProgressOvertakes) {
-            responses.sort_by_key(|response| response.canceled || !response.events.is_empty());
-        }
-        for WatchResponse { events, .. } in responses {
-            match (self.mutant, &events[..]) {
-                (Some(Mutant::TombstoneCompacted), _) => {
-                    let compacted = self.reader.view().compact_revision();
-                    events.retain(|event| revision_of(event) != compacted || change_of(event).1.is_some());
-                }
-                (Some(Mutant::EventsDoubled), [one, other]) if revision_of(one) == revision_of(other) => {
-                    events.extend_from_within(..)
-                }
-                _ => {}
-            }
-        }
-    }
+/// An event tells what its key was before, unless that is compacted, and whether the key is new.
+fn check_past(event: &Event, model: &Model) {
+    let (revision, (key, value)) = (revision_of(event), change_of(event));
+    let (told, before) = (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(key, revision - 1));
+    assert!(told == before || (told.is_none() && revision <= model.compacted), "the past of {event:?}");
+    let is_new = event.kv.as_ref().unwrap().create_revision == revision;
+    assert_eq!(is_new, value.is_some() && before.is_none(), "the creation of {event:?}");
 }
 
 fn revision_of(event: &Event) -> i64 {

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use replication::{Bootstrap, InitialMember, Message, Snapshot};
+use replication::{Bootstrap, InitialMember, Message};
 
+use super::database::Sent;
+use super::faults::Past;
 use super::host::Host;
 use super::network::Network;
 use super::operator::{Goal, context_of};
@@ -21,10 +23,11 @@ pub(super) enum Event {
     Tick(u64),
     Turn(u64),
     Message(Message),
-    Snapshot { from: u64, to: u64, term: u64, snapshot: Snapshot<std::fs::File> },
+    Snapshot { from: u64, to: u64, term: u64, snapshot: Sent },
     Clients,
     Operator,
     Fault(Fault),
+    RollBack(Past),
 }
 
 pub(super) type Counts = BTreeMap<String, u64>;
@@ -54,6 +57,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(case: Case) -> World {
+        mutants::plant(case.mutant);
         let (settings, faults) = plan(case);
         let mut world = World {
             settings,
@@ -103,11 +107,12 @@ impl World {
                     self.deliver(message);
                 }
                 Event::Snapshot { from, to, term, snapshot } => {
-                    self.deliver_snapshot(from, to, term, snapshot)
+                    self.deliver_snapshot(from, to, term, &snapshot)
                 }
                 Event::Clients => self.run_clients(),
                 Event::Operator => self.operate(),
                 Event::Fault(fault) => self.strike(fault),
+                Event::RollBack(past) => self.go_back(past),
             }
         }
         self.set_time(end);

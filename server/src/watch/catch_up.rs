@@ -6,6 +6,7 @@ use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use engine::ChangeKind;
 use front::grpc::StreamOut;
+use mutants::{Mutant, mutated};
 
 use super::events::WatchEvent;
 use super::hub::{Hub, StreamSide};
@@ -118,6 +119,9 @@ fn cancel_compacted(
     index: &mut Index<(u64, i64)>,
     out: &mut StreamOut<'_>,
 ) -> usize {
+    if mutated(Mutant::CompactionNotTold) && !out.ready() {
+        stream.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(compacted));
+    }
     let lost = stream.watchers.iter().filter(|(_, w)| !w.synced && w.next < compacted);
     let lost: Vec<i64> = lost.map(|(id, _)| *id).collect();
     for watch_id in &lost {

@@ -10,6 +10,7 @@ use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
 use front::grpc::StreamWaker;
 use front::loops::{LoopId, LoopInbox};
+use mutants::{Mutant, mutated};
 
 use super::events::EventBatch;
 use super::index::Index;
@@ -309,7 +310,8 @@ impl StreamSide {
             }
         }
         for watcher in watchers.values_mut().filter(|watcher| watcher.synced) {
-            let next = watcher.next.max(seen + 1);
+            let next =
+                if mutated(Mutant::HistoryRepeated) { watcher.start } else { watcher.next.max(seen + 1) };
             if next <= current {
                 lag_from(watcher, next);
             }
@@ -329,6 +331,9 @@ impl StreamSide {
             watcher.open.filter(|(of, _)| *of == revision).and_then(|(_, at)| self.deliveries.get_mut(at));
         if let Some(delivery) = known.filter(|d| d.watch_id == watch_id && d.revision == revision) {
             delivery.more.push(at);
+            if mutated(Mutant::EventsDoubled) {
+                delivery.more.push(at);
+            }
             return true;
         }
         watcher.open = Some((revision, self.deliveries.len()));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use engine::{KeyRange, View};
 use front::grpc::{Code, Status, StreamOut};
 use front::loops::LoopId;
+use mutants::{Mutant, mutated};
 use spans::{Span, Value};
 
 use super::catch_up;
@@ -199,6 +200,9 @@ impl WatchStream {
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
         let stream = streams.get_mut(&self.number).expect("the stream is registered while it lives");
+        if mutated(Mutant::ProgressOvertakes) {
+            self.progress(&hub, stream, *seen, out);
+        }
         if let Err(error) = deliver(&hub, stream, out) {
             return give_up(&error, out);
         }

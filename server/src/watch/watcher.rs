@@ -3,6 +3,7 @@
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
 use engine::KeyRange;
+use mutants::{Mutant, mutated};
 use spans::Span;
 
 /// Where a watcher stands. Its cursor `next` alone says what it still has to see: everything from `next` on.
@@ -32,7 +33,8 @@ impl Watcher {
     pub(super) fn new(range: KeyRange, request: &WatchCreateRequest, current: i64) -> Watcher {
         let filter = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = request.start_revision;
-        let next = if start == 0 { current + 1 } else { start };
+        let from_now = start == 0 || (mutated(Mutant::FutureWatchedEarly) && start > current);
+        let next = if from_now { current + 1 } else { start };
         Watcher {
             range,
             next,
