@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use front::http::HttpAnswer;
 use tracing::warn;
 
@@ -21,7 +22,7 @@ const INTERVAL: Duration = client::IDLE.saturating_sub(Duration::from_secs(1));
 const DRIFT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) fn answer() -> HttpAnswer {
-    let now = humantime::format_rfc3339_nanos(SystemTime::now().max(SystemTime::UNIX_EPOCH));
+    let now = DateTime::<Utc>::from(SystemTime::now()).to_rfc3339_opts(SecondsFormat::Nanos, true);
     HttpAnswer::text(200, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
 }
 
@@ -56,16 +57,7 @@ async fn probe(shared: &Shared, url: Url) -> Result<(Duration, Duration), Error>
 /// etcd gives its local time.
 fn time_in(answer: &str) -> Option<SystemTime> {
     let answer: serde_json::Value = serde_json::from_str(answer).ok()?;
-    let now = answer.get("Now")?.as_str().filter(|now| now.is_ascii())?;
-    if now.ends_with('Z') {
-        return humantime::parse_rfc3339(now).ok();
-    }
-    let (local, zone) = now.split_at(now.rfind(['+', '-'])?);
-    let (hours, minutes) = zone[1..].split_once(':')?;
-    let number = |text: &str| text.parse::<u8>().ok().map(u64::from);
-    let offset = Duration::from_secs(3600 * number(hours)? + 60 * number(minutes)?);
-    let local = humantime::parse_rfc3339_weak(local).ok()?;
-    if zone.starts_with('+') { local.checked_sub(offset) } else { local.checked_add(offset) }
+    DateTime::parse_from_rfc3339(answer.get("Now")?.as_str()?).ok().map(SystemTime::from)
 }
 
 #[cfg(test)]
