@@ -35,6 +35,36 @@ pub fn compare_urls(left: &[String], right: &[String], deadline: Instant) -> Res
     Err(Error::OtherUrls(format!("resolved urls: {a:?} != {b:?}")))
 }
 
+/// Compares the URLs that `--initial-cluster` lists for the member `name` with those it advertises, as [`compare_urls`] does.
+///
+/// # Errors
+/// Which flag lacks which URL.
+pub fn check_advertised(
+    name: &str,
+    listed: &[String],
+    advertised: &[String],
+    deadline: Instant,
+) -> Result<(), Error> {
+    let Err(why) = compare_urls(advertised, listed, deadline) else { return Ok(()) };
+    let only_in = |urls: &[String], others: &[String]| -> Vec<String> {
+        urls.iter().filter(|url| !others.contains(url)).cloned().collect()
+    };
+    let named =
+        |urls: &[String]| urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
+    let unadvertised = named(&only_in(listed, advertised));
+    let unlisted = only_in(advertised, listed).join(",");
+    let (advertised, listed) = (advertised.join(","), named(listed));
+    Err(Error::OtherUrls(if !unadvertised.is_empty() {
+        format!(
+            "--initial-cluster has {unadvertised} but missing from --initial-advertise-peer-urls={advertised} ({why})"
+        )
+    } else if !unlisted.is_empty() {
+        format!("--initial-advertise-peer-urls has {unlisted} but missing from --initial-cluster={listed}")
+    } else {
+        format!("failed to resolve {advertised} to match --initial-cluster={listed} ({why})")
+    }))
+}
+
 /// With an address in place of its host, IPv4 if there is one. As in etcd, `localhost` is only ever equal to itself.
 fn resolved(url: &str, deadline: Instant) -> Result<String, Error> {
     let scheme = match url.split_once("://") {

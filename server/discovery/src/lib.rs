@@ -17,7 +17,7 @@ mod url;
 pub use address::{Address, Place, Stream};
 pub use dns::Resolver;
 pub use error::Error;
-pub use hosts::compare_urls;
+pub use hosts::{check_advertised, compare_urls};
 pub use registry::register;
 pub use service::{Login, Service};
 pub use srv::{client_endpoints, members_in_dns};

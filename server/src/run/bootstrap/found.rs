@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, ensure};
 use api::graven::MemberRecord;
 use replication::Identity;
 use tracing::warn;
@@ -21,7 +21,8 @@ pub(super) fn found(
 ) -> Result<FirstPeers> {
     let bootstrap = &config.cluster.bootstrap;
     let own = own(&listed, &config.name)?;
-    refuse_other_urls(own, &config.cluster.peer_urls)?;
+    let deadline = Instant::now() + RESOLVE_LIMIT;
+    discovery::check_advertised(&own.name, &own.peer_urls, &config.cluster.peer_urls, deadline)?;
     refuse_duplicate_urls(&listed)?;
     let id = member_id(&own.peer_urls, &bootstrap.token, None);
     if let MemberSource::Service(service) = &bootstrap.source {
@@ -104,32 +105,4 @@ fn meet(service: &discovery::Service, id: u64, own: &InitialCluster) -> Result<I
     let listed = InitialCluster::parse(&found).map_err(|_| failed(&"discovery: invalid peer URL"))?;
     ensure!(!listed.has_duplicate_url(), "discovery cluster {listed} has duplicate url");
     Ok(listed)
-}
-
-/// What the cluster is told about this member must be what this member says of itself.
-fn refuse_other_urls(listed: &InitialMember, advertised: &[String]) -> Result<()> {
-    let Err(why) = discovery::compare_urls(advertised, &listed.peer_urls, Instant::now() + RESOLVE_LIMIT)
-    else {
-        return Ok(());
-    };
-    let only_in = |urls: &[String], others: &[String]| -> Vec<String> {
-        urls.iter().filter(|url| !others.contains(url)).cloned().collect()
-    };
-    let named = |urls: &[String]| InitialCluster::of_one(&listed.name, urls);
-    let (unannounced, unlisted) =
-        (only_in(&listed.peer_urls, advertised), only_in(advertised, &listed.peer_urls));
-    let (advertised, own) = (advertised.join(","), named(&listed.peer_urls));
-    if !unannounced.is_empty() {
-        let missing = named(&unannounced);
-        bail!(
-            "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} ({why})"
-        );
-    }
-    if !unlisted.is_empty() {
-        bail!(
-            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={own}",
-            unlisted.join(",")
-        );
-    }
-    bail!("failed to resolve {advertised} to match --initial-cluster={own} ({why})")
 }

@@ -23,7 +23,7 @@ pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) 
             text::quote(name.as_bytes())
         )
     })?;
-    check_advertised(name, own, &advertised)?;
+    discovery::check_advertised(name, own, &advertised, Instant::now()).map_err(|error| error.to_string())?;
     let mut seen = BTreeSet::new();
     if !members.values().flatten().all(|url| seen.insert(url)) {
         let all: Vec<_> = members.iter().map(|(name, urls)| named(name, urls)).collect();
@@ -40,26 +40,6 @@ pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) 
     members.sort_by_key(|member| member.id);
     let cluster_id = snapshot::cluster_id(&members.iter().map(|member| member.id).collect::<Vec<_>>());
     Ok(Beginning { identity: Identity { cluster_id, member_id }, members, requests: Vec::new() })
-}
-
-/// The member's URLs in `--initial-cluster` are those it advertises, or lead to the same addresses.
-fn check_advertised(name: &str, own: &[String], advertised: &[String]) -> Result<(), String> {
-    let Err(why) = discovery::compare_urls(advertised, own, Instant::now()) else { return Ok(()) };
-    let without = |all: &[String], some: &[String]| -> Vec<String> {
-        all.iter().filter(|url| !some.contains(url)).cloned().collect()
-    };
-    let (unadvertised, unnamed) =
-        (named(name, &without(own, advertised)), without(advertised, own).join(","));
-    let (listed, all) = (advertised.join(","), named(name, advertised));
-    Err(if !unadvertised.is_empty() {
-        format!(
-            "--initial-cluster has {unadvertised} but missing from --initial-advertise-peer-urls={listed} ({why})"
-        )
-    } else if !unnamed.is_empty() {
-        format!("--initial-advertise-peer-urls has {unnamed} but missing from --initial-cluster={all}")
-    } else {
-        format!("failed to resolve {listed} to match --initial-cluster={all} ({why})")
-    })
 }
 
 fn named(name: &str, urls: &[String]) -> String {
@@ -122,7 +102,7 @@ mod tests {
                 "m",
                 "m=http://a:1",
                 "http://a:1,http://c:1",
-                "--initial-advertise-peer-urls has http://c:1 but missing from --initial-cluster=m=http://a:1,m=http://c:1",
+                "--initial-advertise-peer-urls has http://c:1 but missing from --initial-cluster=m=http://a:1",
             ),
         ] {
             assert_eq!(
