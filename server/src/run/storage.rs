@@ -1,6 +1,7 @@
 //! Opening what is on disk: the directory, the log and the engine, and whether they belong together.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,17 +34,16 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
     let (data_dir, mut first) = take_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
-    // A database without a log is refused below, and no measurement may be left beside it.
-    if has_log(config) || !data_dir.engine_file().exists() {
-        replication.wal.method = wal_method::choose(
-            &config.storage.wal_method,
-            data_dir.wal_dir(),
-            &data_dir.wal_method_file(),
-            &*io,
-            &metrics.wal_probe_median_seconds,
-        );
-    }
-    let (store, opening) = open_both(&replication, Arc::clone(&io), &data_dir, config.storage.lock_memory)?;
+    let stored = Stored::find(&data_dir, &*io)?;
+    replication.wal.method = wal_method::choose(
+        &config.storage.wal_method,
+        data_dir.wal_dir(),
+        &data_dir.wal_method_file(),
+        &*io,
+        &metrics.wal_probe_median_seconds,
+    );
+    let (store, opening) =
+        open_both(&replication, Arc::clone(&io), &data_dir, &stored, config.storage.lock_memory)?;
     let Identity { cluster_id, member_id } = opening.identity();
     let opening = refuse_foreign_engine(&store, opening, first.standing, &data_dir)?;
     first.adopt(opening.identity());
@@ -102,6 +102,54 @@ fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, F
     Ok((taken, first))
 }
 
+/// What the files say before the disk is measured, which leaves a file, and before the log is opened, which needs the outcome.
+struct Stored {
+    applied: replication::Position,
+    /// Up to this revision the database has what is in no log.
+    restored: Option<i64>,
+}
+
+impl Stored {
+    /// Refuses a member that lacks its log or a readable database. Writes nothing.
+    fn find(data_dir: &DataDir, io: &dyn wal::Io) -> Result<Stored> {
+        let path = data_dir.engine_file();
+        let cannot_open = || format!("cannot open {}", path.display());
+        let has_log = wal::exists(data_dir.wal_dir(), io)
+            .with_context(|| format!("cannot list {}", data_dir.wal_dir().display()))?;
+        let restored = files::restored(data_dir.wal_dir())
+            .with_context(|| format!("cannot read {}", data_dir.wal_dir().join(files::RESTORED).display()))?;
+        let applied = match std::fs::symlink_metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                check_restored(&path, 0, restored)?;
+                engine::Applied::default()
+            }
+            Err(error) => return Err(error).with_context(cannot_open),
+            Ok(_) if !has_log => bail!(
+                "{} is there, but {} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
+                path.display(),
+                data_dir.wal_dir().display()
+            ),
+            Ok(_) => {
+                let file = engine::OsFile::open_read_only(&path).with_context(cannot_open)?;
+                engine::applied(&file).with_context(cannot_open)?
+            }
+        };
+        let applied = replication::Position { index: applied.index, term: applied.term };
+        Ok(Stored { applied, restored })
+    }
+}
+
+fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<()> {
+    match restored {
+        Some(restored) if revision < restored => bail!(Lost(format!(
+            "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is not in \
+             its log: restore it again, or put the database back",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Opens the engine, and finds the log, or makes both. The log is made first: an engine file without a log is never a
 /// beginning, but what is left of a member whose log is gone, and with it what was acknowledged since the last
 /// checkpoint.
@@ -113,42 +161,14 @@ fn open_both(
     config: &replication::Config,
     io: Arc<dyn wal::Io>,
     data_dir: &DataDir,
+    stored: &Stored,
     lock_memory: bool,
 ) -> Result<(engine::Store, Opening)> {
     let path = data_dir.engine_file();
     let cannot_open = || format!("cannot open {}", path.display());
-    let has_log = wal::exists(data_dir.wal_dir(), &*io)
-        .with_context(|| format!("cannot list {}", data_dir.wal_dir().display()))?;
-    let restored = files::restored(data_dir.wal_dir())
-        .with_context(|| format!("cannot read {}", data_dir.wal_dir().join(files::RESTORED).display()))?;
-    let is_whole = |revision: i64| match restored {
-        Some(restored) if revision < restored => bail!(Lost(format!(
-            "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is not in \
-             its log: restore it again, or put the database back",
-            path.display()
-        ))),
-        _ => Ok(()),
-    };
-    let applied = match std::fs::symlink_metadata(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            is_whole(0)?;
-            engine::Applied::default()
-        }
-        Err(error) => return Err(error).with_context(cannot_open),
-        Ok(_) if !has_log => bail!(
-            "{} is there, but {} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
-            path.display(),
-            data_dir.wal_dir().display()
-        ),
-        Ok(_) => {
-            let file = engine::OsFile::open_read_only(&path).with_context(cannot_open)?;
-            engine::applied(&file).with_context(cannot_open)?
-        }
-    };
-    let applied = replication::Position { index: applied.index, term: applied.term };
-    let mut opening = Opening::begin(config, io, applied)?;
+    let mut opening = Opening::begin(config, io, stored.applied)?;
     repair::check_identity(data_dir, opening.identity())?;
-    if applied.index == 0 {
+    if stored.applied.index == 0 {
         opening = opening.verify().map_err(|error| name_both(error, data_dir))?;
     }
     let mut file = engine::OsFile::open(&path).with_context(cannot_open)?;
@@ -158,7 +178,7 @@ fn open_both(
     data_dir.sync_entries()?;
     info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
     let store = engine::Store::open(Arc::new(file), engine::Options::default()).with_context(cannot_open)?;
-    is_whole(store.revision())?;
+    check_restored(&path, store.revision(), stored.restored)?;
     Ok((store, opening))
 }
 
