@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::Tls;
+use front::tls::{Tls, check_pair};
 use tracing::{info, warn};
 
 use super::self_signed;
@@ -22,6 +22,9 @@ impl Secrets {
         let (clients, peers) = (&config.client_tls, &config.peer_tls);
         warn_of_unused("client", clients, &config.clients.all_listeners());
         warn_of_unused("peer", peers, &config.cluster.listeners);
+        if let Some((certificate, key)) = &peers.dials_with {
+            check_pair(certificate, key).context("--peer-client-cert-file and --peer-client-key-file")?;
+        }
         let open = |kind, tls: &config::Tls, listeners: &[Listener]| match tls.made {
             None if is_needed(listeners) => open(kind, tls).map(Some),
             _ => Ok(None),
@@ -70,9 +73,11 @@ fn open(kind: &str, tls: &config::Tls) -> Result<Arc<Tls>> {
     let callers = settings.callers.as_ref();
     info!(
         tls_info = format!(
-            "cert = {}, key = {}, client-cert=, client-key=, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
+            "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, client-cert-auth = {}, crl-file = {}",
             settings.certificate.display(),
             settings.key.display(),
+            path(tls.dials_with.as_ref().map(|(certificate, _)| certificate)),
+            path(tls.dials_with.as_ref().map(|(_, key)| key)),
             path(callers.and_then(|callers| callers.authorities.as_ref())),
             callers.is_some_and(|callers| callers.tell_name),
             path(callers.and_then(|callers| callers.revoked.as_ref())),

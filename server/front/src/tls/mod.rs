@@ -24,7 +24,7 @@ mod rejections;
 mod revoked;
 mod suites;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ::tls::Wrong;
@@ -168,6 +168,11 @@ impl Tls {
         }
         Arc::clone(if serves.grpc { &config.all } else { &config.http })
     }
+}
+
+/// Whether a certificate and a key can be read, and belong together.
+pub fn check_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
+    certified(&[certificate.to_owned(), key.to_owned()]).map(drop)
 }
 
 /// A certificate with its chain, and its key: the first file and the second.

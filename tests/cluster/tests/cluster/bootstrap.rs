@@ -191,6 +191,29 @@ async fn members_find_each_other_in_the_dns_and_make_their_own_certificates() ->
 }
 
 #[tokio::test]
+async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
+    let mut cluster = Plan::of(2).peer_tls().flags(&["--peer-cert-allowed-cn=dialer"]).prepare()?;
+    let (authority, dir) = (Authority::new(), cluster.dir().display().to_string());
+    std::fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
+    for name in ["peer", "dialer"] {
+        authority.identity(name).write(cluster.dir(), name);
+    }
+    let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
+    let key = format!("--peer-client-key-file={dir}/dialer.key");
+    for name in ["missing", "peer"] {
+        let why = "--peer-client-cert-file and --peer-client-key-file";
+        is_refused(&mut cluster[0], &[&certificate(name), &key], why).await?;
+        assert!(!cluster[0].data_dir().exists());
+    }
+    for member in cluster.iter_mut() {
+        member.set_flag(&certificate("dialer"));
+        member.set_flag(&key);
+    }
+    cluster.start().await?;
+    is_one(&cluster).await
+}
+
+#[tokio::test]
 async fn members_meet_at_a_discovery_service() -> Result<()> {
     meet(tests::program(), Plan::of(3)).await
 }
