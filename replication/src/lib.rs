@@ -87,6 +87,7 @@ pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use driver::{Driver, start, start_with};
 pub use error::Error;
 pub use inspect::Dropped;
+pub use marks::Mark;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use node::{Node, NodeConfig, Placed, Restored};
 pub use peers::{Delivery, Peers};

@@ -9,8 +9,9 @@ use crate::Error;
 use crate::config::Config;
 use crate::state_machine::Position;
 
+/// An empty file in the log's directory that tells the next start something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub enum Mark {
     /// `installing-INDEX-TERM`: a state at this place may be ahead of the log, and no entry was lost.
     Installing(Position),
     /// `recovering`: the log lacks something that this member has promised; see `recovery.rs`.
@@ -20,7 +21,8 @@ pub(crate) enum Mark {
 }
 
 impl Mark {
-    fn name(self) -> String {
+    /// The name of its file.
+    pub fn name(self) -> String {
         match self {
             Mark::Installing(at) => format!("installing-{}-{}", at.index, at.term),
             Mark::Recovering => "recovering".to_owned(),
@@ -28,7 +30,8 @@ impl Mark {
         }
     }
 
-    fn of(name: &str) -> Option<Mark> {
+    /// The mark that a file of this name is, if any.
+    pub fn of(name: &str) -> Option<Mark> {
         let installing = || {
             let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
             Some(Mark::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))

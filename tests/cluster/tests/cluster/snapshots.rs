@@ -152,6 +152,43 @@ async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> 
     cluster.converged().await.map(drop)
 }
 
+/// The exit code of a command of gravenutl on a data directory, and its report.
+fn examined(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
+    let output = Command::new(tests::utl()).args([command, "--write-out=json"]).arg(data_dir).output()?;
+    Ok((output.status.code(), serde_json::from_slice(&output.stdout)?))
+}
+
+#[tokio::test]
+async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
+    let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
+    let (data, old) = (cluster[2].data_dir(), cluster.dir().join("old-log"));
+    let log = data.join("member/wal");
+    cluster[2].terminate().await?;
+    ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
+    fill(&cluster, 120, 1024).await?;
+    cluster.start().await?;
+    cluster.converged().await?;
+    cluster[2].says("installed snapshot").await?;
+    cluster[2].terminate().await?;
+
+    // The new database beside the old log, as a crash in the middle leaves them.
+    fs::remove_dir_all(&log)?;
+    fs::rename(&old, &log)?;
+    let (_, report) = examined("inspect", &data)?;
+    let metas = report["database"]["metas"].as_array().context("no meta pages")?;
+    let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
+    let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
+    for (mark, expected) in [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1)]
+    {
+        fs::write(log.join(mark), "")?;
+        let (code, report) = examined("check", &data)?;
+        assert_eq!(code, Some(expected), "{mark}: {report}");
+        assert!(report["findings"].to_string().contains(mark), "{mark}: {report}");
+    }
+    Ok(())
+}
+
 /// Its log has many requests in one entry, of which etcd would die.
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD, and zstd"]

@@ -86,6 +86,7 @@ pub(crate) mod remedy {
     pub(crate) const REBUILD: &str = "the log still begins with the first entry: move the file away, and the member makes it anew from the log";
     pub(crate) const TOGETHER: &str =
         "put the database and the log of one member together again, or restore it from a backup";
+    pub(crate) const CATCH_UP: &str = "start it while the other members run";
     pub(crate) const COPY: &str = "copy it again from where it came, with enough room";
     pub(crate) const PUT_BACK: &str = "put the missing file back, or restore the member from a backup";
     pub(crate) const NEWER: &str = "use a release that reads this format";

@@ -2,13 +2,14 @@
 
 mod database;
 mod log;
+mod marks;
 
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
 use engine::SystemBucket;
-use replication::LogRange;
+use replication::{LogRange, Mark};
 use wal::Summary;
 
 use super::data_dir::{DataDir, said};
@@ -77,8 +78,9 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
         return Ok(());
     }
     let (mut log, summary) = log::examine(&dir.wal, findings);
+    let marks = marks::examine(&dir.wal, findings);
     if let Some(summary) = &summary {
-        belongs_together(&dir, &mut log, summary, has_database, opened.as_ref(), findings);
+        belongs_together(&dir, &mut log, summary, &marks, has_database, opened.as_ref(), findings);
         let log_is_sound = findings[before..].iter().all(|finding| finding.severity == Severity::Note);
         if log_is_sound && summary.start.index == 0 && matches!(files::restored(&dir.wal), Ok(None)) {
             let of_database =
@@ -95,6 +97,7 @@ fn belongs_together(
     dir: &DataDir,
     log: &mut Log,
     summary: &Summary,
+    marks: &[Mark],
     has_database: bool,
     opened: Option<&Opened>,
     findings: &mut Vec<Finding>,
@@ -119,7 +122,9 @@ fn belongs_together(
         commit: summary.hard_state.map_or(0, |state| state.commit),
     };
     let at = replication::Position { index: applied.index, term: applied.term };
-    if let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
+    // A start begins the log anew behind a snapshot that was installed.
+    let begins_anew = marks.contains(&Mark::Installing(at)) && summary.term_at(at.index) != Some(at.term);
+    if !begins_anew && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
         findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::TOGETHER));
     } else if let Some(reason) = lacks_what_was_restored(dir, opened) {
         findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::COPY));
@@ -130,6 +135,7 @@ fn belongs_together(
     }
     if let Some(opened) = opened
         && applied.index > 0
+        && !marks.contains(&Mark::Recovering)
     {
         knows_member(dir, opened, identity.member_id, findings);
     }
@@ -150,11 +156,13 @@ fn lacks_what_was_restored(dir: &DataDir, opened: Option<&Opened>) -> Option<Str
     (revision < restored).then_some(reason)
 }
 
-/// After the first applied entry the state knows whose it is.
+/// After the first applied entry the state knows whose it is, or was.
 fn knows_member(dir: &DataDir, opened: &Opened, member_id: u64, findings: &mut Vec<Finding>) {
     let file = Arc::clone(&opened.file) as Arc<dyn engine::File>;
-    let known = engine::Store::open(file, engine::Options::default())
-        .and_then(|store| Ok(store.system_get(SystemBucket::Members, &member_id.to_be_bytes())?.is_some()));
+    let known = engine::Store::open(file, engine::Options::default()).and_then(|store| {
+        let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
+        Ok(has(SystemBucket::Members)? || has(SystemBucket::MembersRemoved)?)
+    });
     match known {
         Ok(true) => {}
         Ok(false) => {
