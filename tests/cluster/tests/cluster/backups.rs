@@ -60,3 +60,27 @@ async fn leaders_hand_one_history_on_and_a_restored_cluster_begins_another() -> 
     assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("just before the pause"));
     backed_up(&cluster, &url, "anew", 2).await.map(drop)
 }
+
+#[tokio::test]
+async fn a_restart_keeps_the_history_and_a_forced_cluster_begins_another() -> Result<()> {
+    let (folder, _) = (tempfile::tempdir()?, tests::utl());
+    let url = format!("--backup-url={}", folder.path().display());
+    let mut cluster = Plan::of(1).flags(&[&url, "--backup-max-lag=1s"]).prepare()?;
+    let mut before = 0;
+    for value in ["first", "restarted"] {
+        cluster.start().await?;
+        before = backed_up(&cluster, &url, value, 1).await?;
+        cluster[0].terminate().await?;
+    }
+    cluster[0].set_flag("--force-new-cluster=true");
+    cluster.start().await?;
+    let after = cluster.put("key", "forced").await?;
+    eventually("only a new history has the write", async || {
+        let mut rows: Vec<Value> = serde_json::from_slice(&restore(&[&url, "--list", "-w=json"])?)?;
+        rows.sort_by_key(|row| row["to"]["revision"].as_i64());
+        let ends: Vec<_> = rows.iter().filter_map(|row| row["to"]["revision"].as_i64()).collect();
+        ensure!(ends == [before, after] && rows[0]["history"] != rows[1]["history"], "{rows:?}");
+        Ok(())
+    })
+    .await
+}

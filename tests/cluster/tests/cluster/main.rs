@@ -3,6 +3,7 @@
 mod backups;
 mod bootstrap;
 mod corruption;
+mod counters;
 mod hand_over;
 mod lease_time;
 mod manual;
