@@ -217,6 +217,20 @@ mod tests {
     }
 
     #[test]
+    fn a_gate_has_peers_dialed_from_the_first_routable_address() {
+        let local = |urls: &str, gate: bool| {
+            let line =
+                format!("--initial-advertise-peer-urls {urls} --feature-gates SetMemberLocalAddr={gate}");
+            config(&line).unwrap().cluster.local_address.map(|address| address.to_string())
+        };
+        let unfit = "http://0.0.0.0:1,http://127.0.0.1:1,http://localhost:1";
+        let all = format!("{unfit},http://192.0.2.1:1,http://192.0.2.2:1");
+        assert_eq!(local(&all, true).as_deref(), Some("192.0.2.1"));
+        assert_eq!(local(&all, false), None);
+        assert_eq!(local(unfit, true), None);
+    }
+
+    #[test]
     fn defaults_are_etcds() {
         let c = config("").unwrap();
         assert_eq!(c.storage.data_dir, PathBuf::from("default.graven"));

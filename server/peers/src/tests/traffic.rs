@@ -91,3 +91,13 @@ fn connections_are_limited_and_a_silent_one_loses_its_place() {
     assert_eq!(head_on(silent).0, "");
     until(|| ask().is_ok());
 }
+
+#[test]
+fn connections_come_from_the_local_address() {
+    let local = std::net::IpAddr::from([127, 0, 0, 2]);
+    let ((socket, url), (other, other_url)) = (listen("http"), listen("http"));
+    let bound = Dialing { local_address: Some(local), ..dialing() };
+    let one = Member::on((socket.into(), url), Security::Plain, bound, options(1));
+    one.knows(2, &other_url);
+    assert_eq!(other.accept().unwrap().1.ip(), local);
+}

@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use api::etcdserverpb::*;
 use cluster_tests::{Client, Plan, Port, Role, eventually};
 
+use crate::snapshots::etcd;
 use crate::verdicts::{refused, until, verdict};
 
 #[tokio::test]
@@ -86,6 +87,22 @@ async fn a_learner_promotes_itself_if_told_to() -> Result<()> {
     let mut cluster = Plan::of(1).flags(&["--learner-auto-promote=true"]).start().await?;
     let new = cluster.join(tests::program(), Role::Learner).await?;
     until("it votes", async || Ok(!cluster[new].client().status().await?.is_learner)).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_a_learner_promotes_itself() -> Result<()> {
+    let mut cluster = Plan::mix(&[&etcd()?]).start().await?;
+    let new = cluster.add(tests::program(), Role::Learner).await?;
+    cluster[new].set_flag("--learner-auto-promote=true");
+    cluster.start().await?;
+    until("etcd lists two voters", async || {
+        Ok(cluster[0].client().members().await?.iter().filter(|it| !it.is_learner).count() == 2)
+    })
+    .await?;
+    cluster.move_leader(new).await?;
+    cluster.put("key", "value").await?;
+    cluster.converged().await.map(drop)
 }
 
 async fn enable_auth(client: &Client) -> Result<()> {
