@@ -241,6 +241,8 @@ async fn meet(service: &Path, plan: Plan) -> Result<()> {
     service.start().await?;
     service.put("/_etcd/registry/three/_config/size", "3").await?;
     service.put("/_etcd/registry/bad/_config/size", "many").await?;
+    service.put("/_etcd/registry/garbled/_config/size", "2").await?;
+    service.put("/_etcd/registry/garbled/members/1", "other=nonsense").await?;
     for words in ["user add root:secret", "auth enable"] {
         let mut ctl = std::process::Command::new(tests::ctl());
         ctl.args(["--command-timeout=60s", "--endpoints", &service[0].endpoint()]).args(words.split(' '));
@@ -266,6 +268,7 @@ async fn meet(service: &Path, plan: Plan) -> Result<()> {
     is_refused(late, &[], "failed to join discovery cluster (discovery: cluster is full)").await?;
     is_refused(late, &["--discovery-token=none"], "discovery: size key not found").await?;
     is_refused(late, &["--discovery-token=bad"], "discovery: size key is bad").await?;
+    is_refused(late, &["--discovery-token=garbled"], "discovery: invalid peer URL").await?;
     is_refused(late, &["--discovery-password=wrong"], "authentication failed").await?;
     is_refused(late, &[&format!("--discovery-cacert={dir}/none")], "--discovery-cacert").await
 }

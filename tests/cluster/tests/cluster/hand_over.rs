@@ -72,6 +72,8 @@ async fn only_streams_that_require_a_leader_end_without_one() -> Result<()> {
     cluster[1].pause()?;
     let end = tokio::time::timeout(PATIENCE, demanding.message()).await?;
     assert_eq!(end.unwrap_err().message(), "etcdserver: no leader");
+    let refusal = watch("true").await.map(drop).unwrap_err().downcast::<tonic::Status>()?;
+    assert_eq!(refusal.message(), "etcdserver: no leader");
     cluster[1].resume()?;
     cluster.put("key", "value").await?;
     assert!(patient.message().await?.is_some_and(|response| !response.events.is_empty()));
