@@ -30,6 +30,8 @@ pub struct HashWalk {
     revision: i64,
     compact: i64,
     any_kept: bool,
+    /// Until it is in the hash; see `bump.rs`.
+    bump: Option<Revision>,
     hash: u32,
     /// The first revision that was not looked at.
     next: Revision,
@@ -53,7 +55,7 @@ impl Contents<'_> {
     pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
         let revision = if at <= 0 { self.revision() } else { at };
         let any_kept = self.count(&KeyRange::all(), revision)? > 0;
-        Ok(self.walk(revision, any_kept))
+        self.walk(revision, any_kept)
     }
 
     /// Begins what [`Contents::hash_at_compaction`] does in one go, on a view from before that compaction. Later views
@@ -61,13 +63,15 @@ impl Contents<'_> {
     pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
         // Here etcd's set of kept revisions has a tombstone exactly at the revision in it.
         let any_kept = self.count(&KeyRange::all(), at)? > 0 || self.has_tombstone_at(at)?;
-        Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept) })
+        Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
     }
 
-    fn walk(&self, revision: i64, any_kept: bool) -> HashWalk {
+    fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
         let (compact, next) = (self.compact_revision(), Revision::new(0, 0));
         let hash = crc32c::crc32c(b"key");
-        HashWalk { revision, compact, any_kept, hash, next, nothing_dropped: false }
+        let bump = self.bump()?;
+        let any_kept = any_kept || bump.is_some();
+        Ok(HashWalk { revision, compact, any_kept, bump, hash, next, nothing_dropped: false })
     }
 
     /// Looks at up to `max_records` records of this view, which is the one the walk began with or a newer one.
@@ -77,7 +81,14 @@ impl Contents<'_> {
         }
         let mut records = self.records(walk.next);
         for _ in 0..max_records.max(1) {
-            match records.try_next()? {
+            let next = records.try_next()?;
+            if let Some(bump) =
+                walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
+            {
+                let (key, length) = bump.to_etcd_key(false);
+                walk.hash = crc32c::crc32c_append(walk.hash, &key[..length]);
+            }
+            match next {
                 Some(record) if record.revision.main <= walk.revision => self.add_to_hash(walk, &record)?,
                 _ => {
                     let HashWalk { hash, revision, compact: compact_revision, .. } = *walk;
@@ -103,9 +114,7 @@ impl Contents<'_> {
 
     /// etcd's hash of the history up to `at` (see [`Contents::check`]).
     pub fn hash_kv(&self, at: i64) -> Result<HashKv, Error> {
-        let revision = if at <= 0 { self.revision() } else { at };
-        let any_alive = self.count(&KeyRange::all(), revision)? > 0;
-        self.hash_history(self.walk(revision, any_alive))
+        self.hash_history(self.hash_begin(at)?)
     }
 
     /// The hash that etcd computes, and keeps for `HashKV` to return, while it compacts at `at`. To be asked

@@ -67,6 +67,7 @@
 
 mod append;
 mod audit;
+mod bump;
 #[cfg(test)]
 pub(crate) mod canaries;
 mod changes;

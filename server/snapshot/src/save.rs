@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use api::authpb;
 use bolt::{Layout, Sizes, Writer};
-use engine::{Applied, Revision, SystemBucket, View};
+use engine::{Applied, EtcdRecord, Revision, SystemBucket, View};
 use prost::Message as _;
 
 use crate::leases::{LeaseTimes, renewed};
@@ -132,11 +132,7 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket("key")?;
-    let mut records = view.etcd_records();
-    while let Some(record) = records.try_next()? {
-        let (key, length) = record.revision.to_etcd_key(record.tombstone);
-        pass.record(&key[..length], record.stored)?;
-    }
+    bring_history(view, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
         let renewed = renewed(stored).filter(|_| claims.leases == LeaseTimes::Whole);
@@ -154,6 +150,23 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
     }
     pass.bucket("meta")?;
     bring_meta(view, claims, pass)
+}
+
+fn bring_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
+    let mut bring = |record: EtcdRecord<'_>| {
+        let (key, length) = record.revision.to_etcd_key(record.tombstone);
+        pass.record(&key[..length], record.stored)
+    };
+    let mut bump =
+        view.contents().bump()?.map(|revision| EtcdRecord { revision, tombstone: false, stored: &[] });
+    let mut records = view.etcd_records();
+    while let Some(record) = records.try_next()? {
+        if let Some(bump) = bump.take_if(|bump| bump.revision < record.revision) {
+            bring(bump)?;
+        }
+        bring(record)?;
+    }
+    Ok(bump.map_or(Ok(()), bring)?)
 }
 
 fn bring_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {

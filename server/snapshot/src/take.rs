@@ -66,9 +66,11 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
         Compacted::AsSaved => compact_revision,
         Compacted::AfterRaisingBy(revisions) => {
             let newest = store.revision().max(compact_revision).checked_add(revisions);
-            newest.ok_or_else(|| {
+            let newest = newest.ok_or_else(|| {
                 Error::Target(format!("there are no {revisions} revisions after its last one"))
-            })?
+            })?;
+            store.bump_revision(newest)?;
+            newest
         }
     };
     if compact_revision > store.compact_revision() {
@@ -125,8 +127,7 @@ pub(crate) fn take_history<T>(
         before = Some(revision);
         // What `--bump-revision` leaves there: a revision, and nothing that happened in it.
         if stored.is_empty() && !tombstone {
-            store.raise_revision(revision.main);
-            return Ok(());
+            return Ok(store.bump_revision(revision.main)?);
         }
         store.take_record(EtcdRecord { revision, tombstone, stored })?;
         spill.keep_up(store)

@@ -11,6 +11,7 @@ mod outages;
 mod peer_pages;
 mod reconfiguration;
 mod repair;
+mod restored;
 mod snapshots;
 mod verdicts;
 mod versions;

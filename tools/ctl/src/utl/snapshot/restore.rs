@@ -2,12 +2,15 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::io::BufWriter;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread;
 
 use bolt::Reader;
-use snapshot::{Beginning, Compacted, NewMember};
+use engine::{OsFile, Store};
+use snapshot::{Beginning, Compacted, NewMember, Saving};
 
 use super::destination::{self, Destination};
 use super::{hash_offset, wrong_hash};
@@ -75,6 +78,8 @@ fn restore(
     if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
         return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
     }
+    let converted = if skip_hash_check { of_database(snapshot, data_dir) } else { Ok(None) };
+    let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
     // Both at once: nothing in the file is trusted anyway, and no member starts on the directory before it is complete.
     thread::scope(|scope| {
         let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
@@ -87,6 +92,25 @@ fn restore(
         taken.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
     })?;
     new.complete(beginning).map_err(|error| error.to_string())
+}
+
+/// Where `path` is a member's `member/db`, a snapshot of it in a file without a name.
+fn of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Error> {
+    let database = OsFile::open_read_only(path)?;
+    if !engine::applied(&database).is_ok_and(|applied| applied.index > 0) {
+        return Ok(None);
+    }
+    write_err(&format!(
+        "{} is a member's database, which ends at its last checkpoint. Later writes are only in that member's log: to keep \
+         them, start the member with --force-new-cluster instead\n",
+        path.display()
+    ));
+    let (store, name) =
+        (Store::open(Arc::new(database), engine::Options::default())?, scratch.join("snapshot"));
+    let file = File::create_new(&name)?;
+    std::fs::remove_file(name)?;
+    Saving::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;
+    Ok(Some(file))
 }
 
 fn check_hash(snapshot: &Path, file: &File) -> Result<(), String> {

@@ -1,0 +1,84 @@
+//! Clusters that begin with a restore.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+
+use crate::snapshots::etcd;
+
+/// Member `n` of the first `tools.len()` is restored with `tools[n]`. Returns what the last tool said.
+async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&str]) -> Result<String> {
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    let (initial, mut said) = (cluster.initial_cluster(0..tools.len()), String::new());
+    for (member, tool) in cluster.iter_mut().zip(tools) {
+        member.wipe()?;
+        let mut command = Command::new(tool);
+        command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir()).args(flags);
+        command.args(["--name", &member.name(), "--initial-cluster", &initial]);
+        let output = command.args(["--initial-advertise-peer-urls", &member.peer_url()]).output()?;
+        said = String::from_utf8(output.stderr)?;
+        ensure!(output.status.success(), "{said}");
+    }
+    cluster.start().await.map(|()| said)
+}
+
+#[tokio::test]
+async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
+    let tool = tests::utl();
+    let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
+    let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
+    eventually("a copy has the key", async || {
+        std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
+        let output = Command::new(tool).args(["hashkv", &format!("--rev={revision}")]).arg(&copy).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    })
+    .await?;
+    let said = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
+    assert!(said.contains("last checkpoint"), "{said}");
+    assert!(cluster.converged().await? >= revision);
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+    Ok(())
+}
+
+/// The restore that Kubernetes needs leaves a record in etcd's history that only hashes show.
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD, and etcdutl beside it"]
+async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
+    let (etcd, graven, ctl) = (etcd()?, tests::program(), tests::ctl());
+    let tools = [&etcd.with_file_name("etcdutl"), tests::utl()];
+    let mut cluster = Plan::mix(&[&etcd, graven]).flags(&["--strict-reconfig-check=false"]).start().await?;
+    // From the second time on, the snapshot has such a record itself.
+    for from in [0, 1, 0] {
+        cluster.put("key", "saved").await?;
+        cluster.converged().await?;
+        let file = cluster.dir().join("saved");
+        let saved = Command::new(ctl)
+            .args(["--endpoints", &cluster[from].endpoint(), "snapshot", "save"])
+            .arg(&file)
+            .output()?;
+        ensure!(saved.status.success(), "{saved:?}");
+        restore(&mut cluster, &tools, &file, &["--bump-revision=1000", "--mark-compacted"]).await?;
+        // Without a living key, etcd would hash in another way.
+        let delete = DeleteRangeRequest { key: "key".into(), ..Default::default() };
+        eventually("a deletion", async || Ok(cluster[0].client().kv().delete_range(delete.clone()).await?))
+            .await?;
+        cluster.converged().await?;
+    }
+    eventually("a compaction", async || {
+        let revision = cluster.put("key", "compacted").await?;
+        Ok(cluster[0].client().kv().compact(CompactionRequest { revision, physical: true }).await?)
+    })
+    .await?;
+    for (leader, program) in [(0, graven), (1, &etcd)] {
+        cluster.move_leader(leader).await?;
+        let new = cluster.join(program, Role::Learner).await?;
+        cluster.promote(new).await?;
+        cluster.put("key", "joined").await?;
+        cluster.converged().await?;
+    }
+    Ok(())
+}
