@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use front::Wire;
-use front::tls::{Connector, Suite, Version};
+use front::tls::{Allowed, Connector, Suite, Version};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, UnixStream, lookup_host};
@@ -32,6 +32,8 @@ pub struct Dialing {
     pub verify: bool,
     /// What they must be good for, if not for the host of the URL.
     pub server_name: Option<String>,
+    /// What else that certificate must say.
+    pub allowed: Allowed,
     /// Suites of TLS 1.2 to offer; all if empty.
     pub suites: Vec<Suite>,
     /// The lowest version of TLS and the highest.
@@ -49,6 +51,7 @@ impl Default for Dialing {
             authorities: None,
             verify: true,
             server_name: None,
+            allowed: Allowed::Anyone,
             suites: Vec::new(),
             versions: (Version::Tls12, Version::Tls13),
             local_address: None,
@@ -99,7 +102,9 @@ impl Dialer {
             return Ok(wire);
         }
         let host = self.dialing.server_name.as_deref().unwrap_or(url.host());
-        timeout(HANDSHAKE, Arc::clone(&self.tls).connect(wire, host)).await?.map_err(io::Error::other)
+        timeout(HANDSHAKE, Arc::clone(&self.tls).connect(wire, host, &self.dialing.allowed))
+            .await?
+            .map_err(io::Error::other)
     }
 
     async fn any_address(&self, name: &str) -> io::Result<Wire> {

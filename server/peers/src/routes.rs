@@ -56,15 +56,26 @@ impl Server {
                 Err(refusal) => Err(refusal),
             },
             (path, _) if path.starts_with(STREAMS) => Ok(HttpAnswer::method_not_allowed()),
+            _ if self.is_of_another_cluster(&head) => Err(Refusal::Cluster),
             _ => return Outcome::Answer(self.page(caller, &head, body).await),
         };
         let mut answer = answered.unwrap_or_else(|refusal| {
-            self.shared.refuse(headers::id(&head.headers, headers::FROM).unwrap_or_default(), &refusal);
+            self.note(&head, &refusal);
             refusal.answer()
         });
         answer.headers.push((headers::CLUSTER, headers::hex(self.shared.options.cluster_id)));
         answer.headers.push((headers::VERSION, self.shared.options.version.clone()));
         Outcome::Answer(answer)
+    }
+
+    fn note(&self, head: &Parts, refusal: &Refusal) {
+        self.shared.refuse(headers::id(&head.headers, headers::FROM).unwrap_or_default(), refusal);
+    }
+
+    /// Pages are open to callers that name no cluster.
+    fn is_of_another_cluster(&self, head: &Parts) -> bool {
+        head.headers.get(headers::CLUSTER).is_some_and(|named| !named.is_empty())
+            && headers::id(&head.headers, headers::CLUSTER) != Some(self.shared.options.cluster_id)
     }
 
     fn stream(&self, caller: &Caller, head: &Parts) -> Result<Stream, Refusal> {
@@ -100,8 +111,14 @@ impl Server {
     async fn page(&self, caller: &Caller, head: &Parts, body: Incoming) -> HttpAnswer {
         let body = match body::whole(body, PAGE_BYTES_MAX, HEAD_TIMEOUT).await {
             Ok(body) => body,
-            Err(Error::Malformed(_)) => return HttpAnswer::text(413, "request body too large\n"),
-            Err(_) => return HttpAnswer::text(400, "error reading body\n"),
+            Err(error) => {
+                let answer = match error {
+                    Error::Malformed(_) => HttpAnswer::text(413, "request body too large\n"),
+                    _ => HttpAnswer::text(400, "error reading body\n"),
+                };
+                self.note(head, &Refusal::Unread(error));
+                return answer;
+            }
         };
         let headers = head
             .headers

@@ -36,6 +36,12 @@ pub(super) fn client(config: &Config) -> Result<Client> {
         authorities,
         verify,
         server_name,
+        allowed: settings
+            .callers
+            .as_ref()
+            .filter(|_| verify)
+            .map(|callers| callers.allowed.clone())
+            .unwrap_or_default(),
         suites: settings.suites.clone(),
         versions: settings.versions,
         local_address: config.cluster.local_address,

@@ -22,7 +22,9 @@ impl Secrets {
         let (clients, peers) = (&config.client_tls, &config.peer_tls);
         warn_of_unused("client", clients, &config.clients.all_listeners());
         warn_of_unused("peer", peers, &config.cluster.listeners);
-        if let Some((certificate, key)) = &peers.dials_with {
+        if let Some((certificate, key)) = &peers.dials_with
+            && is_needed(&config.cluster.listeners)
+        {
             check_pair(certificate, key).context("--peer-client-cert-file and --peer-client-key-file")?;
         }
         let open = |kind, tls: &config::Tls, listeners: &[Listener]| match tls.made {

@@ -42,12 +42,7 @@ impl peers::Pages for PeerPages {
 
 async fn answer(member: Arc<Member>, request: HttpRequest) -> HttpAnswer {
     let cluster = format!("{:x}", member.cluster_id);
-    let (Ok(mut answer) | Err(mut answer)) = match request.header("x-etcd-cluster-id") {
-        Some(given) if !given.is_empty() && given != cluster.as_bytes() => {
-            Err(plain_error(412, "cluster ID mismatch"))
-        }
-        _ => route(&member, &request).await,
-    };
+    let (Ok(mut answer) | Err(mut answer)) = route(&member, &request).await;
     answer.headers.push(("X-Etcd-Cluster-ID", cluster));
     answer
 }

@@ -89,13 +89,19 @@ impl Verifier {
             Err(error) => Err(error),
         }
     }
+}
 
-    fn is_allowed(&self, certificate: &CertificateDer<'_>, parsed: &Certificate<'_>) -> bool {
-        match &self.allowed {
+impl Allowed {
+    /// In etcd's words, whichever end has shown it.
+    pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
+        let is_allowed = match self {
             Allowed::Anyone => true,
-            Allowed::CommonNames(names) => names.contains(&parsed.common_name),
+            Allowed::CommonNames(names) => {
+                parse(certificate).is_ok_and(|parsed| names.contains(&parsed.common_name))
+            }
             Allowed::Hostnames(names) => names.iter().any(|name| is_good_for(certificate, name)),
-        }
+        };
+        if is_allowed { Ok(()) } else { Err(TlsError("client certificate authentication failed".to_owned())) }
     }
 }
 
@@ -111,10 +117,8 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.verify_chain(end_entity, intermediates, now)?;
-        let parsed = parse(end_entity)?;
-        if !self.is_allowed(end_entity, &parsed) {
-            return Err(refusal("client certificate authentication failed".to_owned()));
-        }
+        parse(end_entity)?;
+        self.allowed.check(end_entity).map_err(|error| refusal(error.0))?;
         if let Some(revoked) = &self.revoked {
             for certificate in std::iter::once(end_entity).chain(intermediates) {
                 if let Some(reason) = revoked.refusal(&parse(certificate)?) {

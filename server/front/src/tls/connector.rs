@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
-use super::{Suite, TlsError, Version, rejections, suites};
+use super::{Allowed, Suite, TlsError, Version, rejections, suites};
 use crate::wire::Wire;
 
 /// Whom to trust and what to show. The files are read for each connection, which is rare between members; while they are
@@ -24,15 +24,22 @@ impl Connector {
         Connector { files, suites, versions, last_good: Mutex::default() }
     }
 
-    /// Shakes hands with a server that has to be `host`. HTTP/1.1 is offered.
-    pub async fn connect(self: Arc<Self>, wire: Wire, host: &str) -> Result<Wire, TlsError> {
+    /// Shakes hands with a server that has to be `host`, and to have a name that is allowed. HTTP/1.1 is offered.
+    pub async fn connect(
+        self: Arc<Self>,
+        wire: Wire,
+        host: &str,
+        allowed: &Allowed,
+    ) -> Result<Wire, TlsError> {
         // The files may lie on a disk that stalls.
         let read = tokio::task::spawn_blocking(move || self.config()).await;
         let config = read.map_err(|error| TlsError(error.to_string()))??;
-        match TlsConnector::from(config).connect(::tls::server_name(host), wire).await {
-            Ok(stream) => Ok(Wire::Tls(Box::new(stream.into()))),
-            Err(error) => Err(TlsError(rejections::reason(&error))),
-        }
+        let shaken = TlsConnector::from(config).connect(::tls::server_name(host), wire).await;
+        let stream = shaken.map_err(|error| TlsError(rejections::reason(&error)))?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        allowed
+            .check(shown.ok_or_else(|| TlsError("tls: the server has shown no certificate".to_owned()))?)?;
+        Ok(Wire::Tls(Box::new(stream.into())))
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {

@@ -134,3 +134,14 @@ fn only_its_own_cluster_can_tell_a_member_that_it_was_removed() {
     one.knows(3, &three.url);
     told.recv_timeout(LOST).unwrap();
 }
+
+#[test]
+fn refusals_of_pages_are_counted_too() {
+    let one = Member::start(1);
+    one.knows_of(2);
+    for (header, status) in [("X-Etcd-Cluster-ID: c2", 412), ("Content-Length: 100000", 413)] {
+        let (head, _) = one.asked_by_hand("POST /leases", &format!("{header}\r\n"));
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{header}: {head}");
+    }
+    assert_eq!(one.refusals("2"), 2);
+}

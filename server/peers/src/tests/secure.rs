@@ -111,6 +111,21 @@ fn a_peer_that_is_dialed_must_be_who_the_url_says() {
 }
 
 #[test]
+fn a_peer_that_is_dialed_must_have_an_allowed_name() {
+    let files = Files::new();
+    let one = files.member(options(1));
+    for (allowed, is_taken) in [
+        (Allowed::CommonNames(vec!["peer".to_owned()]), true),
+        (Allowed::CommonNames(vec!["other".to_owned()]), false),
+        (Allowed::Hostnames(vec!["127.0.0.1".to_owned()]), true),
+        (Allowed::Hostnames(vec!["other".to_owned()]), false),
+    ] {
+        let outcome = vote(&Client::start(Dialing { allowed, ..files.dialing("good") }).unwrap(), &one);
+        assert_eq!(outcome.is_ok(), is_taken, "{outcome:?}");
+    }
+}
+
+#[test]
 fn a_rotated_certificate_counts_from_the_next_connection_and_a_broken_one_does_not() {
     let files = Files::new();
     let (one, client) = (files.member(options(1)), Client::start(files.dialing("revoked")).unwrap());

@@ -192,12 +192,15 @@ async fn members_find_each_other_in_the_dns_and_make_their_own_certificates() ->
 
 #[tokio::test]
 async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
-    let mut cluster = Plan::of(2).peer_tls().flags(&["--peer-cert-allowed-cn=dialer"]).prepare()?;
+    let mut cluster = Plan::of(2).peer_tls().prepare()?;
     let (authority, dir) = (Authority::new(), cluster.dir().display().to_string());
     std::fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
-    for name in ["peer", "dialer"] {
-        authority.identity(name).write(cluster.dir(), name);
-    }
+    // Nobody is let in with the certificate that members listen with.
+    authority
+        .identity_with("peer", |params| params.serial_number = Some(7.into()))
+        .write(cluster.dir(), "peer");
+    std::fs::write(cluster.dir().join("revoked"), authority.revocations(&[7]))?;
+    authority.identity("dialer").write(cluster.dir(), "dialer");
     let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
     let key = format!("--peer-client-key-file={dir}/dialer.key");
     for name in ["missing", "peer"] {
@@ -208,6 +211,7 @@ async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start()
     for member in cluster.iter_mut() {
         member.set_flag(&certificate("dialer"));
         member.set_flag(&key);
+        member.set_flag(&format!("--peer-crl-file={dir}/revoked"));
     }
     cluster.start().await?;
     is_one(&cluster).await
