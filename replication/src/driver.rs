@@ -231,11 +231,19 @@ mod tests {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let status = Status::default();
+        let follower = |id| crate::PeerProgress {
+            id,
+            matched: 0,
+            is_learner: false,
+            is_active: true,
+            gets_snapshot: false,
+        };
+        status.peers_cell().extend([2, 3].map(follower));
         let mut ticks = Ticks { interval: Duration::from_millis(100), due: at(100) };
         let passed: Vec<bool> =
             [99, 100, 101, 205, 1000, 1050, 1100].map(|millis| ticks.passed(at(millis), &status)).to_vec();
         assert_eq!(passed, [false, true, false, true, true, false, true]);
-        assert_eq!(status.late_ticks(), 1);
+        assert_eq!(status.late_heartbeats(), 2);
         assert_eq!(ticks.until_next(at(1150)), Duration::from_millis(50));
         assert!(ticks.until_next(at(9999)) > Duration::ZERO);
     }

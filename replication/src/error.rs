@@ -83,7 +83,7 @@ pub enum Error {
     },
     /// A new cluster is to be forced on a member that was removed, or has never received a state.
     #[error(
-        "member {member:x} is no member according to its own data: force a new cluster on another member"
+        "member {member:x} is no member according to its own data (removed, never caught up, or under repair): force a new cluster on another member"
     )]
     NotMember {
         /// This member.

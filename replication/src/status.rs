@@ -39,7 +39,7 @@ pub(crate) struct Cells {
     pub(crate) proposals_pending: AtomicU64,
     pub(crate) proposals_failed: AtomicU64,
     pub(crate) turns_by_callers: AtomicU64,
-    pub(crate) late_ticks: AtomicU64,
+    pub(crate) late_heartbeats: AtomicU64,
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,
     pub(crate) last_index: AtomicU64,
@@ -63,7 +63,7 @@ impl Status {
     }
 
     pub(crate) fn note_late_tick(&self) {
-        self.cells.late_ticks.fetch_add(1, Ordering::Relaxed);
+        self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
     }
 
     /// Counters of the write-ahead log, as of the last tick.
@@ -170,9 +170,9 @@ impl Status {
         self.cells.turns_by_callers.load(Ordering::Relaxed)
     }
 
-    /// Ticks that came more than a tick late: the disk or the machine is too slow for the heartbeat interval.
-    pub fn late_ticks(&self) -> u64 {
-        self.cells.late_ticks.load(Ordering::Relaxed)
+    /// Heartbeats to followers that left more than a tick late: the disk or the machine is too slow for the heartbeat interval.
+    pub fn late_heartbeats(&self) -> u64 {
+        self.cells.late_heartbeats.load(Ordering::Relaxed)
     }
 
     /// Messages of peers that did not stand up to inspection.

@@ -87,6 +87,47 @@ fn proposals_made_together_travel_together() {
     }
 }
 
+#[test]
+fn a_leader_sends_entries_while_it_writes_them_and_a_follower_answers_after_its_write() {
+    let mut cluster = settled(3);
+    let leader = cluster.leader().unwrap();
+    let node = cluster.members[leader].node.as_mut().unwrap();
+    node.stage(vec![7].into());
+    node.propose().unwrap();
+    let mut output = node.ready().unwrap();
+    assert_eq!((output.persist.entries.len(), output.send_after.len()), (1, 0));
+    let append = output.send.pop().unwrap();
+    let follower = cluster.members.iter_mut().find(|member| member.id == append.to).unwrap();
+    let node = follower.node.as_mut().unwrap();
+    node.step(append).unwrap();
+    let output = node.ready().unwrap();
+    assert_eq!((output.persist.entries.len(), output.send.len(), output.send_after.len()), (1, 0, 1));
+}
+
+#[test]
+fn reads_that_wait_together_share_one_round() {
+    let mut cluster = settled(3);
+    let (leader, done) = (cluster.leader().unwrap(), cluster.checks.rounds_done);
+    cluster.network.clear();
+    (0..20).for_each(|_| cluster.read(leader));
+    cluster.take_output(leader);
+    cluster.carry_out(leader).unwrap();
+    assert_eq!(cluster.network.len(), 2, "a heartbeat to each follower");
+    cluster.calm(30).unwrap();
+    assert_eq!(cluster.checks.rounds_done, done + 20);
+}
+
+#[test]
+fn a_member_that_hears_nobody_asks_before_it_raises_its_term() {
+    let mut cluster = settled(3);
+    let follower = (cluster.leader().unwrap() + 1) % 3;
+    let node = cluster.members[follower].node.as_mut().unwrap();
+    let term = node.term();
+    (0..100).for_each(|_| node.tick());
+    assert!(node.ready().unwrap().send_after.iter().any(|message| message.kind == MessageKind::PreVote));
+    assert_eq!(node.term(), term);
+}
+
 /// A member alone whose log begins as the first format had it.
 fn with_former_log() -> Cluster {
     let mut cluster = Cluster::new(1, 1);

@@ -1,6 +1,6 @@
 //! Gauges and counters that are looked up when somebody asks for the metrics.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Member;
@@ -29,7 +29,6 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
-        let late_seen = AtomicU64::new(0);
         let syncs_seen = Mutex::new(Vec::new());
         metrics.on_scrape(move |families| {
             let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -41,11 +40,7 @@ impl Member {
             families.server_proposals_pending.set(signed(status.proposals_pending()));
             raise(&families.server_proposals_failed_total, status.proposals_failed());
             raise(&families.server_leader_changes_seen_total, status.leader_changes());
-            // A late tick is a late heartbeat to each peer of a leader.
-            let late = status.late_ticks();
-            let late = late.saturating_sub(late_seen.fetch_max(late, Ordering::Relaxed));
-            let followers = status.peers().iter().filter(|peer| peer.id != status.member_id()).count();
-            families.server_heartbeat_send_failures_total.inc_by(late * followers as u64);
+            raise(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
             raise(&families.loop_turns_total, status.turns_by_callers());
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
