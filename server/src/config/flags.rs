@@ -382,7 +382,6 @@ mod tests {
             ("--pre-vote false", "\"false\" is not a valid flag"),
             ("-- x", "\"x\" is not a valid flag"),
             ("--unsafe-no-fsync", "--unsafe-no-fsync is not supported yet; leave it at its default"),
-            ("--enable-pprof", "--enable-pprof is not supported yet; leave it at its default"),
         ];
         for (line, text) in cases {
             assert_eq!(parse(line, &[]).unwrap_err().to_string(), text, "{line}");

@@ -229,7 +229,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     flag("auth-token-ttl", Uint, "300", Used, "Seconds a simple token holds that is not used."),
     // Profiling, monitoring, tracing
-    flag("enable-pprof", Bool, "false", Absent, "Serve profiles over HTTP."),
+    flag("enable-pprof", Bool, "false", Inert, "Serve profiles of Go's runtime over HTTP."),
     flag(
         "metrics",
         OneOf(&["basic", "extensive"]),
