@@ -188,7 +188,7 @@ impl DataDir {
 
     /// Where a new member of several keeps who they are.
     pub fn first_peers_file(&self) -> PathBuf {
-        self.path.join("member/first-peers")
+        files::first_peers(&self.path)
     }
 
     /// The log's directory.

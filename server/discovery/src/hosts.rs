@@ -53,7 +53,8 @@ pub fn check_advertised(
         |urls: &[String]| urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
     let unadvertised = named(&only_in(listed, advertised));
     let unlisted = only_in(advertised, listed).join(",");
-    let (advertised, listed) = (advertised.join(","), named(listed));
+    // etcd quotes the advertised URLs for both flags.
+    let (advertised, listed) = (advertised.join(","), named(advertised));
     Err(Error::OtherUrls(if !unadvertised.is_empty() {
         format!(
             "--initial-cluster has {unadvertised} but missing from --initial-advertise-peer-urls={advertised} ({why})"

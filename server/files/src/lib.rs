@@ -28,6 +28,11 @@ pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join("member/db")
 }
 
+/// What a member knows of its cluster until its database does.
+pub fn first_peers(data_dir: &Path) -> PathBuf {
+    data_dir.join("member/first-peers")
+}
+
 /// The log's directory, unless `--wal-dir` names another.
 pub fn wal(data_dir: &Path) -> PathBuf {
     data_dir.join("member/wal")

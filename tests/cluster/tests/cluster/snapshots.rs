@@ -186,6 +186,14 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
         assert_eq!(code, Some(expected), "{mark}: {report}");
         assert!(report["findings"].to_string().contains(mark), "{mark}: {report}");
     }
+    let mut export = Command::new(tests::utl());
+    let refused = export
+        .args(["export", "--data-dir"])
+        .arg(&data)
+        .arg("--to")
+        .arg(cluster.dir().join("out"))
+        .output()?;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has lost data"), "{refused:?}");
     Ok(())
 }
 

@@ -16,6 +16,8 @@ use crate::cli::os_error;
 pub(crate) struct DataDir {
     pub(crate) database: PathBuf,
     pub(crate) wal: PathBuf,
+    /// Its database may not have come to the entry that adds the member.
+    pub(crate) is_joining: bool,
     _locks: Vec<File>,
 }
 
@@ -33,7 +35,12 @@ impl DataDir {
             findings.push(Finding::new(Severity::Note, path, reason, remedy::MODE));
         }
         let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
-        let mut dir = DataDir { database: files::database(path), wal, _locks: Vec::new() };
+        let mut dir = DataDir {
+            database: files::database(path),
+            wal,
+            is_joining: files::first_peers(path).exists(),
+            _locks: Vec::new(),
+        };
         let marker = path.join(MARKER);
         match regular(&marker) {
             Ok(file) => {

@@ -83,6 +83,7 @@ pub(crate) mod remedy {
     pub(crate) const NOTHING: &str = "nothing to do";
     pub(crate) const REPLACE: &str = "do not start the member on it: with other members running, remove this one and add it again \
          with an empty directory; alone, restore it from a backup";
+    pub(crate) const REPAIR: &str = "where the other members are a quorum, start it: it repairs itself; otherwise restore it from a backup";
     pub(crate) const REBUILD: &str = "the log still begins with the first entry: move the file away, and the member makes it anew from the log";
     pub(crate) const TOGETHER: &str =
         "put the database and the log of one member together again, or restore it from a backup";

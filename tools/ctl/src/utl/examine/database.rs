@@ -36,7 +36,7 @@ pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Datab
     let tree = match &found.verdict {
         Ok(report) => {
             findings.extend(report.findings.iter().map(|finding| {
-                Finding::new(Severity::Damage, path, &finding.reason, remedy::REPLACE).at_page(finding.page)
+                Finding::new(Severity::Damage, path, &finding.reason, remedy::REPAIR).at_page(finding.page)
             }));
             if findings.len() == before {
                 audit(path, &file, findings);
@@ -84,7 +84,7 @@ fn notes(path: &Path, found: &engine::Inspection, report: &engine::Report, findi
 pub(super) fn of_error(path: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged { page, reason, .. } => {
-            Finding::new(Severity::Damage, path, reason, remedy::REPLACE).at_page(*page)
+            Finding::new(Severity::Damage, path, reason, remedy::REPAIR).at_page(*page)
         }
         Error::Foreign(_) => Finding::new(Severity::Damage, path, error, remedy::REPLACE).at_page(0),
         Error::NewerFormat { .. } | Error::OlderFormat { .. } => {

@@ -124,7 +124,7 @@ fn of_error(dir: &Path, error: &Error) -> Finding {
         Error::Damaged(damage) => {
             let reason =
                 format_args!("expected {}, found {} ({})", damage.expected, damage.found, damage.evidence);
-            Finding::new(Severity::Damage, &damage.path, reason, remedy::REPLACE).at_offset(damage.offset)
+            Finding::new(Severity::Damage, &damage.path, reason, remedy::REPAIR).at_offset(damage.offset)
         }
         Error::MissingSegment { path, .. } => {
             Finding::new(Severity::Damage, path, error, remedy::PUT_BACK).at_offset(0)

@@ -83,8 +83,9 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
         belongs_together(&dir, &mut log, summary, &marks, has_database, opened.as_ref(), findings);
         let log_is_sound = findings[before..].iter().all(|finding| finding.severity == Severity::Note);
         if log_is_sound && summary.start.index == 0 && matches!(files::restored(&dir.wal), Ok(None)) {
-            let of_database =
-                |finding: &&mut Finding| finding.file == dir.database && finding.remedy == remedy::REPLACE;
+            let of_database = |finding: &&mut Finding| {
+                finding.file == dir.database && [remedy::REPAIR, remedy::REPLACE].contains(&finding.remedy)
+            };
             findings.iter_mut().filter(of_database).for_each(|finding| finding.remedy = remedy::REBUILD);
         }
     }
@@ -136,6 +137,7 @@ fn belongs_together(
     if let Some(opened) = opened
         && applied.index > 0
         && !marks.contains(&Mark::Recovering)
+        && !dir.is_joining
     {
         knows_member(dir, opened, identity.member_id, findings);
     }

@@ -7,7 +7,7 @@ use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::Applied;
 use etcd::{Cluster, Member, NewLog, Position};
-use replication::{EntryKind, Identity};
+use replication::{EntryKind, Identity, Mark};
 use wal::{Entry, SegmentContent, Walk};
 
 /// A sound log, of which the entries stay where they are.
@@ -24,6 +24,7 @@ const MEMBERSHIP: u8 = EntryKind::Membership as u8;
 impl Log {
     /// Reads all of it, and compares it with the place of the database.
     pub(super) fn read(dir: &Path, applied: Applied) -> Result<Log, String> {
+        refuse_marked(dir)?;
         let mut changes: Vec<(Applied, Bytes)> = Vec::new();
         let mut strange = None;
         let walk = walk(dir, &mut |entry| {
@@ -86,6 +87,15 @@ impl Log {
             }
         })?;
         copied
+    }
+}
+
+/// Such a member may lack what it has acknowledged, and etcd would not know.
+fn refuse_marked(dir: &Path) -> Result<(), String> {
+    match [Mark::Recovering, Mark::Wiped].map(|mark| dir.join(mark.name())).iter().find(|file| file.exists())
+    {
+        Some(file) => Err(format!("{}: this member has lost data; export another one", file.display())),
+        None => Ok(()),
     }
 }
 

@@ -102,7 +102,7 @@ mod tests {
                 "m",
                 "m=http://a:1",
                 "http://a:1,http://c:1",
-                "--initial-advertise-peer-urls has http://c:1 but missing from --initial-cluster=m=http://a:1",
+                "--initial-advertise-peer-urls has http://c:1 but missing from --initial-cluster=m=http://a:1,m=http://c:1",
             ),
         ] {
             assert_eq!(
