@@ -102,11 +102,12 @@ impl Write<'_> {
     fn take_deletion(&mut self, revision: Revision, key: &[u8]) -> Result<(), Error> {
         let entry = self.entry(key)?;
         let (stored, descent) = self.stored(&entry)?;
+        if mutated(Mutant::FirstTombstoneLost) && stored.is_none() {
+            return Ok(());
+        }
         self.begin_change()?;
         if let Some(prev) = existing(&stored) {
             self.detach(key, &prev)?;
-        } else if mutated(Mutant::FirstTombstoneLost) {
-            return Ok(());
         }
         let head = Head { modified: revision.main, sub: revision.sub, ..Head::default() };
         self.append(key, descent, stored, head, None)

@@ -7,6 +7,7 @@ use api::etcdserverpb::CompactionResponse;
 use bytes::Bytes;
 use prost::Message as _;
 use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
 use replication::{ReadGate, Refused};
 
 use super::observed::{Applied, Seen};
@@ -139,12 +140,12 @@ impl World {
         self.wake(member);
     }
 
-    /// At everybody who takes itself for the leader.
+    /// At somebody who takes itself for the leader.
     fn renew(&mut self, lease: i64) {
-        for member in self.running() {
-            if self.process(member).shared.lessor.is_primary() {
-                self.question(member, Question::Renew { lease, asked: self.oracle.now });
-            }
+        let mut members = self.running();
+        members.retain(|member| self.process(*member).shared.lessor.is_primary());
+        if let Some(member) = members.choose(&mut self.rng) {
+            self.question(*member, Question::Renew { lease, asked: self.oracle.now });
         }
     }
 
