@@ -214,6 +214,8 @@ pub(super) struct Out<'a> {
     taken: Vec<(u32, u32)>,
     placed: Vec<Placed>,
     pace: Pace<'a>,
+    /// Each piece is read back while the next ones are written.
+    pub(super) overlaps: bool,
 }
 
 impl<'a> Out<'a> {
@@ -227,7 +229,19 @@ impl<'a> Out<'a> {
     ) -> Result<Out<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         let (taken, placed) = (Vec::new(), Vec::new());
-        Ok(Out { file, shared, space, generation, grow_pages, buffer, buffer_at: 0, taken, placed, pace })
+        Ok(Out {
+            file,
+            shared,
+            space,
+            generation,
+            grow_pages,
+            buffer,
+            buffer_at: 0,
+            taken,
+            placed,
+            pace,
+            overlaps: false,
+        })
     }
 
     /// Sees to it that so many pages are free, growing the file where they are not.
@@ -486,6 +500,9 @@ impl<'a> Out<'a> {
         // A file system that never overwrites in place, or that could not set space aside, may find out only now that there is none.
         let refused = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
         self.file.write_at(at, bytes).map_err(refused)?;
+        if self.overlaps {
+            self.shared.prefetch_written(at, bytes.len());
+        }
         (self.pace)(bytes.len() as u64);
         self.buffer.clear();
         Ok(())

@@ -80,6 +80,7 @@ pub(crate) struct Early {
     dirty_pages: u64,
     generation: u64,
     grow_pages: u64,
+    pub(crate) overlaps: bool,
 }
 
 /// What [`Tree::end_early`] needs to know.
@@ -100,8 +101,9 @@ impl Early {
     }
 
     fn write(self, pace: Pace<'_>) -> Result<EarlyDone, Error> {
-        let Early { shared, file, mut lent, runs, dirty_pages, generation, grow_pages } = self;
+        let Early { shared, file, mut lent, runs, dirty_pages, generation, grow_pages, overlaps } = self;
         let mut out = Out::new(&*file, &shared, lent.space(), generation, grow_pages, pace)?;
+        out.overlaps = overlaps;
         // On a full disk the free pages of the file are what a checkpoint needs before anything becomes free.
         out.keep_free(dirty_pages + ROOM_PAGES.min(shared.file_pages() / 4))?;
         let sync_first = !file.writes_directly();
@@ -167,6 +169,7 @@ impl Tree {
             // Of the last checkpoint: no view from before it refers to them, and more is not asked of a generation.
             generation: self.durable.generation,
             grow_pages: self.grow_pages(),
+            overlaps: false,
         })
     }
 

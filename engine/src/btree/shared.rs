@@ -141,6 +141,11 @@ impl Shared {
         self.map.populate(u64::from(first) * PAGE_BYTES as u64, pages as usize * PAGE_BYTES);
     }
 
+    /// Has the system begin to read bytes that were just written.
+    pub(crate) fn prefetch_written(&self, offset: u64, bytes: usize) {
+        self.map.prefetch(offset, bytes);
+    }
+
     /// Verifies what was just written: a page, or a run of so many.
     pub(crate) fn read_back(&self, number: u32, pages: u32, checksum: u32) -> Result<(), Error> {
         let bytes = self.in_file(number, pages)?;

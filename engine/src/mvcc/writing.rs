@@ -56,6 +56,12 @@ pub struct Extents(Box<btree::Early>);
 pub struct ExtentsDone(Box<btree::EarlyDone>);
 
 impl Extents {
+    /// For a store that nobody else uses yet: the device reads them back while it still writes, which would hold up a log.
+    pub fn hurried(mut self) -> Extents {
+        self.0.overlaps = true;
+        self
+    }
+
     /// Writes them and reads them back; the next checkpoint makes them durable. Errors are those of [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<ExtentsDone, Error> {
         self.0.run(pace).map(|done| ExtentsDone(Box::new(done)))

@@ -34,7 +34,7 @@ impl Spill {
         keep_if_many(store)?;
         store.publish();
         if let Some(extents) = store.begin_extents(due.whole_bytes) {
-            self.0.begin(Writing::Extents(extents));
+            self.0.begin(Writing::Extents(extents.hurried()));
         }
         Ok(())
     }

@@ -18,8 +18,8 @@ use crate::{Answer, Error, Request, SnapshotHead, headers, lock};
 
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Without entropy coding, which would make one core slower than the network between members.
-const LEVEL: i32 = -1;
+/// Without entropy coding or a close search for matches, which would make one core slower than the network between members.
+const LEVEL: i32 = -7;
 
 /// For the receiver to store what it got. No view is held by then.
 const STORING: Duration = Duration::from_secs(30 * 60);

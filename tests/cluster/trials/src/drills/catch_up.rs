@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
-use cluster_tests::{PATIENCE, within};
+use anyhow::{Context, ensure};
+use cluster_tests::{Cluster, PATIENCE, eventually, within};
 use tests::Dice;
 
 use crate::program::{Members, Program, conclude};
@@ -17,7 +17,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 1024)]
     mib: usize,
     /// Of each value
-    #[arg(long, default_value_t = 16_000, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     value_bytes: u32,
 }
 
@@ -38,6 +38,7 @@ async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyho
     cluster[follower].terminate().await?;
     super::fill(&cluster, dice, options.mib, options.value_bytes as usize).await?;
     cluster.put("last", "").await?;
+    rest(&cluster).await?;
     let began = Instant::now();
     cluster[follower].start()?;
     let client = cluster[follower].client();
@@ -49,4 +50,26 @@ async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyho
     let took = began.elapsed();
     cluster.converged().await?;
     conclude(cluster).map(|()| took)
+}
+
+/// Until the members have stored what they took: here they share the follower's disk.
+async fn rest(cluster: &Cluster) -> anyhow::Result<()> {
+    let written =
+        || cluster.iter().filter_map(|member| member.pid()).map(bytes_written).sum::<anyhow::Result<u64>>();
+    eventually("two seconds with little written", async || {
+        let before = written()?;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        ensure!(written()? - before < super::MIB as u64, "the members still write");
+        Ok(())
+    })
+    .await
+}
+
+fn bytes_written(pid: u32) -> anyhow::Result<u64> {
+    let counts = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+    Ok(counts
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "))
+        .context("no count of bytes")?
+        .parse()?)
 }

@@ -5,7 +5,8 @@ pub(crate) mod damage;
 pub(crate) mod failover;
 pub(crate) mod pause;
 
-use api::etcdserverpb::PutRequest;
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
 use cluster_tests::{Cluster, eventually};
 use futures_util::future::try_join_all;
@@ -13,21 +14,28 @@ use tests::Dice;
 
 const WRITERS: usize = 32;
 const MIB: usize = 1 << 20;
+/// A GiB is then more entries than any leader keeps.
+const TXN_BYTES: usize = 64 << 10;
+const TXN_PUTS: usize = 128;
 
 /// Puts so many MiB under new keys, in values that do not compress.
 async fn fill(cluster: &Cluster, dice: &mut Dice, mib: usize, value_bytes: usize) -> anyhow::Result<()> {
     // More than a compressor looks back.
     let noise = Bytes::from(dice.bytes(mib.clamp(2, 64) * MIB));
     let client = cluster[cluster.leader().await?].client();
+    let put = |n: usize| {
+        let at = n * value_bytes % (noise.len() - value_bytes);
+        let (key, value) = (format!("/fill/{n:09}").into(), noise.slice(at..at + value_bytes));
+        RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, ..Default::default() })) }
+    };
+    let (keys, each) = (mib * MIB / value_bytes, (TXN_BYTES / value_bytes).clamp(1, TXN_PUTS));
     let writers = (0..WRITERS).map(async |writer| {
-        for n in (writer..mib * MIB / value_bytes).step_by(WRITERS) {
-            let at = n * value_bytes % (noise.len() - value_bytes);
-            let put = PutRequest {
-                key: format!("/fill/{n:09}").into(),
-                value: noise.slice(at..at + value_bytes),
+        for first in (writer * each..keys).step_by(WRITERS * each) {
+            let txn = TxnRequest {
+                success: (first..keys.min(first + each)).map(put).collect(),
                 ..Default::default()
             };
-            eventually("a put", async || Ok(client.kv().put(put.clone()).await?)).await?;
+            eventually("a write", async || Ok(client.kv().txn(txn.clone()).await?)).await?;
         }
         anyhow::Ok(())
     });
