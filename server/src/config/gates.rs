@@ -52,7 +52,7 @@ const KNOWN: [Known; 11] = [
     used("InitialCorruptCheck"),
     used("LeaseCheckpoint"),
     known("LeaseCheckpointPersist", false, Stage::Alpha, "remaining times to live are always stored"),
-    known("PriorityRequest", false, Stage::Alpha, "what frees room is always let in before what takes some"),
+    known("PriorityRequest", false, Stage::Alpha, "revocations of leases always have priority"),
     used("SetMemberLocalAddr"),
     known("StopGRPCServiceOnDefrag", false, Stage::Alpha, "requests are served during a defragmentation"),
     known("TxnModeWriteWithSharedBuffer", true, Stage::Beta, "transactions never copy a buffer of reads"),

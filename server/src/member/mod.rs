@@ -221,7 +221,7 @@ impl Member {
     /// On the loop of whoever waits.
     fn submit(&self, waiter: Waiter, alone: bool, caller: &Caller, wish: Wish<'_>) -> Result<(), Status> {
         let Wish { operation, request, room, span } = wish;
-        if self.status.commit() > self.status.applied() + MOST_UNAPPLIED_ENTRIES {
+        if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
         // What was applied waits in memory to be written to the engine's file. etcd says the same when its members apply
@@ -272,5 +272,22 @@ fn demand(room: Room) -> Demand {
     match room {
         Room::Needs => Demand::Takes,
         Room::Frees => Demand::Frees,
+    }
+}
+
+/// Revocations are let in for twice as long, as with etcd's gate `PriorityRequest`: they release locks.
+fn is_too_far_behind(unapplied: u64, operation: Operation) -> bool {
+    unapplied > MOST_UNAPPLIED_ENTRIES * if operation == Operation::LeaseRevoke { 2 } else { 1 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_falls_behind_refuses_revocations_last() {
+        let first_refusal =
+            |operation| (0..20_000).find(|unapplied| is_too_far_behind(*unapplied, operation));
+        assert_eq!([Operation::Put, Operation::LeaseRevoke].map(first_refusal), [Some(5001), Some(10_001)]);
     }
 }
