@@ -174,7 +174,7 @@ impl Member {
     }
 
     /// The answer of the first of a peer's URLs that gives one.
-    fn ask(
+    pub(super) fn ask(
         &self,
         peer: &MemberRecord,
         request: &Request,

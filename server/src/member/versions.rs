@@ -50,12 +50,26 @@ impl Member {
         loop {
             if !leadership.borrow_and_update().is_leader {
                 self.reported_versions(census).await;
+                self.learn_version().await;
             } else if let Err(status) = self.settle_version(census).await {
                 tracing::warn!(error = %status.message, "failed to update cluster version");
             }
             let is_decided = self.members.get().version() > Some(Version::PROVISIONAL);
             _ = timeout(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
         }
+    }
+
+    /// etcdutl's restore keeps the cluster version and gravenutl's does not, so an etcd may lead with one that is in no entry.
+    async fn learn_version(&self) -> Option<()> {
+        let is_missing = || self.members.get().version().is_none().then_some(());
+        is_missing()?;
+        let leader = self.members.get().member(self.status.leader())?.clone();
+        let answer = self.ask(&leader, &Request::get("/version"), INTERVAL).await?;
+        let page: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
+        let ver = Version::parse(page["etcdcluster"].as_str()?)?.in_full();
+        self.in_time(self.catch_up()).await.ok()?;
+        is_missing()?;
+        self.agree(Operation::ClusterVersionSet, &ClusterVersionSetRequest { ver }, None).await.ok()
     }
 
     async fn settle_version(&self, census: &Census) -> Result<(), Status> {

@@ -30,13 +30,16 @@ async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
     let tool = tests::utl();
     let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
     let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
-    eventually("a copy has the key", async || {
-        std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
-        let output = Command::new(tool).args(["hashkv", &format!("--rev={revision}")]).arg(&copy).output()?;
-        ensure!(output.status.success(), "{output:?}");
+    let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
+    eventually("a checkpoint has the key", async || {
+        let log = cluster[0].log();
+        let line = log.lines().rfind(|line| line.contains("saved snapshot")).unwrap_or_default();
+        ensure!(serde_json::from_str::<serde_json::Value>(line)?["index"].as_u64() >= Some(index), "{line}");
         Ok(())
     })
     .await?;
+    cluster[0].kill()?;
+    std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
     let said = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
     assert!(said.contains("last checkpoint"), "{said}");
     assert!(cluster.converged().await? >= revision);
@@ -51,6 +54,9 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
     let (etcd, graven, ctl) = (etcd()?, tests::program(), tests::ctl());
     let tools = [&etcd.with_file_name("etcdutl"), tests::utl()];
     let mut cluster = Plan::mix(&[&etcd, graven]).flags(&["--strict-reconfig-check=false"]).start().await?;
+    // After each restore etcd leads, with a cluster version that only it knows.
+    cluster[1].set_flag("--election-timeout=20000");
+    cluster[1].set_flag("--initial-election-tick-advance=false");
     // From the second time on, the snapshot has such a record itself.
     for from in [0, 1, 0] {
         cluster.put("key", "saved").await?;
@@ -61,7 +67,15 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
             .arg(&file)
             .output()?;
         ensure!(saved.status.success(), "{saved:?}");
-        restore(&mut cluster, &tools, &file, &["--bump-revision=1000", "--mark-compacted"]).await?;
+        let [theirs, ours] = tools.map(|tool| Command::new(tool).arg("hashkv").arg(&file).output());
+        assert_eq!(String::from_utf8(ours?.stdout)?, String::from_utf8(theirs?.stdout)?);
+        restore(
+            &mut cluster,
+            &tools,
+            &file,
+            &["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"],
+        )
+        .await?;
         // Without a living key, etcd would hash in another way.
         let delete = DeleteRangeRequest { key: "key".into(), ..Default::default() };
         eventually("a deletion", async || Ok(cluster[0].client().kv().delete_range(delete.clone()).await?))

@@ -166,7 +166,7 @@ struct Newest {
 impl Newest {
     fn note(&mut self, revision: Stored<'_>, value: &[u8], at: i64) -> Result<(), String> {
         self.revision = self.revision.max(revision.main);
-        if (at <= 0 || revision.main <= at) && !value.is_empty() {
+        if at <= 0 || revision.main <= at {
             self.of_keys.insert(self.key(value)?, Place::of(revision));
         }
         Ok(())
