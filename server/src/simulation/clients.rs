@@ -19,7 +19,7 @@ use crate::lease::{Checkpoints, Renewal};
 
 /// Seconds of the leases that nobody renews.
 const LONG_TTL: i64 = 25;
-/// The disks are looked at for one answer in so many.
+/// The disks are looked at for one answer in so many, and for each that comes from a disk in trouble.
 const AUDIT_EVERY: u64 = 16;
 
 /// What is answered after a read index.
@@ -186,7 +186,7 @@ impl World {
                 let header =
                     answer.ok().and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
                 let at = self.oracle.answered(id, header.map(|header| header.revision));
-                if id % AUDIT_EVERY == 0 {
+                if id % AUDIT_EVERY == 0 || self.host(member).has_excuse() {
                     self.audit(at);
                 }
                 self.end_call(member, id);

@@ -24,7 +24,8 @@ pub(super) fn receive(
     // A sender gives up on a receiver that pauses for long, as one with a slow disk does for a checkpoint.
     let history = if stage.was_cut_off.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
     let stored = take_arriving(database, history.clone(), stage.nameless_file()?, &mut state.store);
-    stage.was_cut_off.store(stored.is_err() && !history.is_empty(), Ordering::Relaxed);
+    let has_ended = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
+    stage.was_cut_off.store(has_ended && !history.is_empty(), Ordering::Relaxed);
     complete(state, stored?, head, own)
 }
 

@@ -18,7 +18,7 @@ pub(super) struct Stage {
     lock_memory: bool,
     /// One state may wait for the driver while the next arrives.
     files: AtomicU64,
-    /// The last snapshot came to nothing while its history went straight into a store.
+    /// The last snapshot broke off while its history went straight into a store.
     pub(super) was_cut_off: AtomicBool,
 }
 

@@ -128,9 +128,8 @@ fn history_that_is_cut_short_or_elsewhere_than_told_is_refused() {
     let own = store(&folder.path().join("db"), 5);
     let stage = Stage::clear(folder.path().join("db"), false);
     let (head, file) = sent(&store(&folder.path().join("leader"), 300));
-    let (whole, start, end) = (&file, head.history.start, head.history.end);
+    let (start, end) = (head.history.start, head.history.end);
     for (history, mut file, why) in [
-        (start..end, &file[..start as usize + 5000], "read at byte"),
         (start..end, &file[..end as usize], "the file ends"),
         (start..start + 4096, &file, "its history is not at"),
         (start..end - 4096, &file, "not one tree"),
@@ -138,12 +137,13 @@ fn history_that_is_cut_short_or_elsewhere_than_told_is_refused() {
         (start..end + 4096, &file, "a bucket among its records"),
         (0..end, &file, "neither a branch nor a leaf"),
         (start..u64::MAX, &file, "not whole pages"),
+        (start..end, &file[..start as usize + 5000], "read at byte"),
     ] {
         let head = SnapshotHead { history, ..head.clone() };
         let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
         assert!(said.contains(why), "{said}");
         assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
-        // The next try does not rely on it.
-        receive(&stage, &head, &mut &whole[..], &own.reader()).unwrap();
     }
+    // After one that broke off, the next waits in a file, whatever it is told.
+    receive(&stage, &SnapshotHead { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
 }

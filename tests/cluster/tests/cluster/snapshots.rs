@@ -167,6 +167,9 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
     cluster[2].terminate().await?;
     ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
     fill(&cluster, 120, 1024).await?;
+    // A start keeps no entries for a member that has just left.
+    cluster[0].terminate().await?;
+    cluster[1].terminate().await?;
     cluster.start().await?;
     cluster.converged().await?;
     cluster[2].says("installed snapshot").await?;

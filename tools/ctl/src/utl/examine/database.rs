@@ -86,7 +86,7 @@ pub(super) fn of_error(path: &Path, error: &Error) -> Finding {
         Error::Damaged { page, reason, .. } => {
             Finding::new(Severity::Damage, path, reason, remedy::REPAIR).at_page(*page)
         }
-        Error::Foreign(_) => Finding::new(Severity::Damage, path, error, remedy::REPLACE).at_page(0),
+        Error::Foreign(_) => Finding::new(Severity::Damage, path, error, remedy::REPAIR).at_page(0),
         Error::NewerFormat { .. } | Error::OlderFormat { .. } => {
             Finding::new(Severity::Unknown, path, error, remedy::NEWER)
         }

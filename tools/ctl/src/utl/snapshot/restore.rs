@@ -97,16 +97,24 @@ fn restore(
 /// Where `path` is a member's `member/db`, a snapshot of it in a file without a name.
 fn of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Error> {
     let database = OsFile::open_read_only(path)?;
-    if !engine::applied(&database).is_ok_and(|applied| applied.index > 0) {
-        return Ok(None);
+    let applied = match engine::applied(&database) {
+        Err(engine::Error::Foreign(_) | engine::Error::Io { .. }) => return Ok(None),
+        applied => applied?,
+    };
+    let store = match Store::open(Arc::new(database), engine::Options::default()) {
+        // An empty file, in which the engine would like to make a database.
+        Err(engine::Error::Io { .. }) if applied.index == 0 => return Ok(None),
+        store => store?,
+    };
+    if store.opened().generation == 0 {
+        return Err(snapshot::Error::Foreign("a member's database before its first checkpoint".into()));
     }
     write_err(&format!(
         "{} is a member's database, which ends at its last checkpoint. Later writes are only in that member's log: to keep \
          them, start the member with --force-new-cluster instead\n",
         path.display()
     ));
-    let (store, name) =
-        (Store::open(Arc::new(database), engine::Options::default())?, scratch.join("snapshot"));
+    let name = scratch.join("snapshot");
     let file = File::create_new(&name)?;
     std::fs::remove_file(name)?;
     Saving::for_client(store.reader().view(), || true)?.write(BufWriter::new(&file))?;
