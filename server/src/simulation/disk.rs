@@ -35,6 +35,8 @@ pub(super) struct Medium {
     pub(super) is_full: bool,
     /// Writes of the log go on by themselves, as with io_uring.
     pub(super) overlaps: bool,
+    /// Such a write is under way.
+    pub(super) is_writing: bool,
     pub(super) syncs: u64,
 }
 
@@ -126,6 +128,7 @@ impl Disk {
                 }
             }
         }
+        medium.is_writing = false;
         (medium.fuse, medium.io_fuse, medium.has_failed, medium.has_lied) = (None, None, false, false);
     }
 
@@ -267,6 +270,7 @@ impl wal::File for File {
         if !self.disk.medium().overlaps {
             return Err(buffer);
         }
+        self.disk.medium().is_writing = true;
         Ok(Box::new(Begun { file: self.clone(), offset, buffer, bytes, looks: 0 }))
     }
 
@@ -304,6 +308,7 @@ impl UnderWay for Begun {
     fn finish(self: Box<Self>) -> (AlignedBuffer, io::Result<usize>) {
         let Begun { mut file, offset, buffer, bytes, .. } = *self;
         let written = wal::File::write_durable(&mut file, offset, &buffer.as_ref()[..bytes]);
+        file.disk.medium().is_writing = false;
         (buffer, written)
     }
 }

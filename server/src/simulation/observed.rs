@@ -11,6 +11,7 @@ use replication::{
     StateMachine,
 };
 
+use super::disk::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
 use crate::apply::{Machine, Received, Waiter};
@@ -41,14 +42,17 @@ pub(super) struct Observed {
     pub(super) distrusts_log: bool,
     rights: Arc<Rights>,
     port: Port,
+    disk: Disk,
+    leads: bool,
     /// What is applied during its write counts only once it is shown.
     unpublished: Vec<Seen>,
 }
 
 impl Observed {
-    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port) -> Observed {
+    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
-        let mut observed = Observed { machine, seen, distrusts_log: false, rights, port, unpublished };
+        let mut observed =
+            Observed { machine, seen, distrusts_log: false, rights, port, disk, leads: false, unpublished };
         observed.show();
         observed
     }
@@ -167,6 +171,7 @@ impl StateMachine for Observed {
     }
 
     fn leadership(&mut self, leadership: Leadership) {
+        self.leads = leadership.is_leader;
         if leadership.is_leader {
             self.unpublished.push(Seen::Leads(leadership.term));
         }
@@ -179,6 +184,10 @@ impl StateMachine for Observed {
             return;
         }
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
+        if self.leads && self.disk.medium().is_writing {
+            let voters = Membership::decode(&self.conf_state()).unwrap().voters;
+            assert!(voters.len() > 1, "a sole voter answers while its log is being written");
+        }
         if !self.unpublished.is_empty() {
             self.seen.append(&mut self.unpublished);
             self.show();

@@ -175,6 +175,6 @@ impl Shared {
             upkeep: self.upkeep(host, settings)?,
             fail_stop: Arc::new(move |error| port.leaving().stopped = Some(error.to_string())),
         };
-        Ok(Observed::new(Machine::new(store, parts)?, rights, self.port.clone()))
+        Ok(Observed::new(Machine::new(store, parts)?, rights, self.port.clone(), host.disk.clone()))
     }
 }
