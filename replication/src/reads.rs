@@ -78,16 +78,16 @@ impl<T: Send + 'static> ReadCalls for Queue<T> {
     }
 }
 
-/// Whether reads need nobody else's word. Holds while this member leads, is the only voter, and has applied the
-/// first entry of its term: then whatever was acknowledged is in the published state, because publishing comes
-/// before acknowledging and nobody else can acknowledge anything.
+/// Whether reads need nobody else's word. Holds while this member leads, is the only one, and has applied the first
+/// entry of its term: then whatever was acknowledged is in the published state, because publishing comes before
+/// acknowledging and nobody else can acknowledge anything. Even a learner could: it may apply an entry first.
 ///
-/// The driver withdraws it before it lets a second voter in and before it stops leading.
+/// The driver withdraws it before it lets a second member in and before it stops leading.
 #[derive(Debug, Default)]
 pub(crate) struct LocalReads(AtomicBool);
 
 impl LocalReads {
-    fn permitted(&self) -> bool {
+    pub(crate) fn permitted(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 

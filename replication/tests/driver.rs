@@ -152,6 +152,23 @@ fn where_there_are_peers_no_caller_works_in_the_drivers_stead() {
     driver.stop().unwrap();
 }
 
+/// A learner may apply an entry, and show it, before the only voter has.
+#[test]
+fn beside_a_learner_reads_wait_for_what_is_committed() {
+    let dir = tempfile::tempdir().unwrap();
+    let driver = start(config(dir.path(), 62), Recorder::new().0).unwrap();
+    let (answer, answers) = channel();
+    for (kind, at_once) in [(MembershipKind::AddLearner, false), (MembershipKind::Remove, true)] {
+        let change = MembershipChange { id: 0, kind, member_id: 9, context: Bytes::from_static(b"x") };
+        driver.proposer().propose_membership(change, Ticket { caller: 0, answer: answer.clone() }).unwrap();
+        applied(&answers);
+        propose(&driver, 1, &answer);
+        applied(&answers);
+        assert_eq!(matches!(driver.reads().read_index(), ReadGate::Now), at_once, "after {kind:?}");
+    }
+    driver.stop().unwrap();
+}
+
 /// Runs a member that gets `count` proposals, and returns its state.
 fn fill(config: replication::Config, state: Recorder, count: u64) -> Recorder {
     let driver = start(config, state).unwrap();

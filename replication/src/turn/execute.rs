@@ -112,9 +112,9 @@ impl<S: StateMachine> Turns<S> {
     /// Whether these entries are applied while they are written: they are committed as soon as they are durable here, whatever
     /// comes, and there is enough in them to be worth it.
     fn goes_ahead(&self, entries: &[Entry]) -> bool {
-        let bytes: usize = entries.iter().map(|entry| entry.data.len()).sum();
-        (bytes >= AHEAD_BYTES || mutated(Mutant::AnsweredBeforeDurable))
-            && self.node.is_sole_voter()
+        let bytes = || entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        self.node.is_sole_voter()
+            && (bytes() >= AHEAD_BYTES || mutated(Mutant::AnsweredBeforeDurable))
             && self.node.applied_in_term()
             && entries.first().is_some_and(|first| first.index == self.applied.index + 1)
             && entries.iter().all(|entry| entry.kind == EntryKind::Proposal && !entry.data.is_empty())
@@ -229,7 +229,9 @@ impl<S: StateMachine> Turns<S> {
             cells.commit.store(progress.commit, Ordering::Release);
             cells.is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
             self.state.end_batch(progress);
-            self.local_reads.permit(self.node.is_sole_voter() && self.node.applied_in_term());
+            // The last other member may have shown all that was committed before it left.
+            let is_newest = self.local_reads.permitted() || progress.applied >= progress.commit;
+            self.local_reads.permit(self.node.is_alone() && self.node.applied_in_term() && is_newest);
             cells.applied.store(self.applied.index, Ordering::Release);
             self.published = true;
         }
