@@ -106,13 +106,19 @@ async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
 
 #[tokio::test]
 async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
-    let cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
     cluster.move_leader(0).await?;
     cluster.put("key", "old").await?;
     cluster.converged().await?;
     cluster.network().isolate(&[2]);
     cluster.put("key", "new").await?;
     fill(&cluster, 30, 32 << 10).await?;
+    // A leader keeps entries for a follower that has just fallen silent, but not over a restart.
+    for n in 0..2 {
+        cluster[n].kill()?;
+        cluster[n].start()?;
+    }
+    cluster.put("after", "the restarts").await?;
     cluster.network().reset();
     cluster.network().heal();
     let client = cluster[2].client();
