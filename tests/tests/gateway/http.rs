@@ -48,8 +48,8 @@ pub(crate) fn begin(
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\nContent-Length: {length}\r\n{more}\r\n"
     );
-    stream.write_all(head.as_bytes()).unwrap();
-    stream.write_all(body.as_bytes()).unwrap();
+    // In one piece: etcd refuses some requests by their head, and resets the connection if their body comes after that.
+    stream.write_all((head + body).as_bytes()).unwrap();
     BufReader::new(stream)
 }
 
