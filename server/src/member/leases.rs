@@ -67,8 +67,17 @@ impl Member {
         self.at_leader(here, post("/leases", &LeaseKeepAliveRequest { id }), read).await
     }
 
+    /// As `renew_here`, but a follower is not kept waiting for a revocation: it asks again. It passes on only a few renewals
+    /// at a time, and when thousands of leases expire together, theirs would keep out those of the living.
+    pub(crate) async fn renew_for_peer(&self, id: i64) -> Option<i64> {
+        match self.lessor.renew(id) {
+            Renewal::Expiring => None,
+            _ => self.renew_here(id).await,
+        }
+    }
+
     /// `None`: this member does not lead, or can't answer for it now.
-    pub(crate) async fn renew_here(&self, id: i64) -> Option<i64> {
+    async fn renew_here(&self, id: i64) -> Option<i64> {
         // At once, so that it does not expire while the quorum is asked. A longer life breaks no promise.
         if self.lessor.renew(id) == Renewal::NotCounting {
             return None;

@@ -88,7 +88,7 @@ async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
 
 async fn renew(member: &Member, request: &HttpRequest) -> Page {
     let LeaseKeepAliveRequest { id } = Message::decode(&request.body[..]).map_err(|_| garbled())?;
-    let renewal = async { member.renew_here(id).await.ok_or(grpc::NOT_LEADER) };
+    let renewal = async { member.renew_for_peer(id).await.ok_or(grpc::NOT_LEADER) };
     match member.in_time(renewal).await.map_err(unavailable)? {
         0 => Err(no_such_lease()),
         ttl => Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl })),

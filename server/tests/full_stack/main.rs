@@ -6,6 +6,7 @@ mod alone;
 mod compaction;
 #[path = "../../../engine/tests/support/failing.rs"]
 mod failing;
+mod forwarded;
 mod gateway;
 #[path = "../../../wal/tests/support/hooked.rs"]
 mod hooked;

@@ -19,7 +19,7 @@ use server::kv::{Hashes, Quota, RequestIds, StoreSizes};
 use server::lease::{Clock, Lessor};
 use server::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
 use server::metrics::Metrics;
-use server::services::Router;
+use server::services::{PeerPages, Router};
 use server::upkeep::{
     CheckpointPolicy, Defragments, Events, Gauge, LONG_VIEW, ScrubParts, Upkeep, UpkeepParts,
 };
@@ -87,6 +87,7 @@ pub(crate) struct Running {
     pub(crate) reader: engine::Reader,
     pub(crate) address: SocketAddr,
     pub(crate) services: Arc<Router>,
+    pub(crate) peer_pages: PeerPages,
 }
 
 impl Running {
@@ -214,10 +215,11 @@ impl Running {
         let listeners =
             vec![Listener { socket: socket.into(), serves: Serves::EVERYTHING, security: Security::Plain }];
         member.connect_metrics(&[]);
+        let peer_pages = PeerPages::new(&member);
         let services =
             Arc::new(Router::new(member, server::Browsers { gateway: true, ..server::Browsers::default() }));
         let loops = prepared.start(Options::default(), listeners, services.clone(), metrics.front()).unwrap();
-        Running { loops, errands, driver, defragments, metrics, reader, address, services }
+        Running { loops, errands, driver, defragments, metrics, reader, address, services, peer_pages }
     }
 
     pub(crate) async fn channel(&self) -> Channel {
