@@ -19,7 +19,7 @@ impl Store {
 
 impl Contents<'_> {
     /// Where etcd has the empty record of the last [`Store::bump_revision`].
-    pub fn bump(&self) -> Result<Option<Revision>, Error> {
+    pub(super) fn bump(&self) -> Result<Option<Revision>, Error> {
         let Some(stored) = self.system_get(SystemBucket::Meta, KEY)? else { return Ok(None) };
         let main =
             stored.try_into().map_err(|_| inconsistent(format_args!("the bumped revision is garbled")))?;

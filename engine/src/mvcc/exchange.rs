@@ -21,12 +21,19 @@ pub struct EtcdRecord<'v> {
 }
 
 /// All records of a view, ascending.
-pub struct EtcdRecords<'v>(Records<'v>);
+pub struct EtcdRecords<'v> {
+    records: Records<'v>,
+    /// Until it was given out; see `bump.rs`.
+    bump: Option<Revision>,
+    /// The record that it went before.
+    after_bump: Option<EtcdRecord<'v>>,
+}
 
 impl View {
     /// The history that is there: what the last compaction made useless is missing as far as that has come.
-    pub fn etcd_records(&self) -> EtcdRecords<'_> {
-        EtcdRecords(self.contents().records(Revision::default()))
+    pub fn etcd_records(&self) -> Result<EtcdRecords<'_>, Error> {
+        let records = self.contents().records(Revision::default());
+        Ok(EtcdRecords { records, bump: self.contents().bump()?, after_bump: None })
     }
 
     /// Calls `each` with every entry of a system bucket, in the order of their keys.
@@ -48,7 +55,19 @@ impl View {
 impl<'v> EtcdRecords<'v> {
     /// The next record.
     pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'v>>, Error> {
-        let Some(record) = self.0.try_next()? else { return Ok(None) };
+        if self.after_bump.is_some() {
+            return Ok(self.after_bump.take());
+        }
+        let next = self.next_stored()?;
+        let Some(revision) = self.bump.take_if(|bump| next.is_none_or(|next| *bump < next.revision)) else {
+            return Ok(next);
+        };
+        self.after_bump = next;
+        Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }))
+    }
+
+    fn next_stored(&mut self) -> Result<Option<EtcdRecord<'v>>, Error> {
+        let Some(record) = self.records.try_next()? else { return Ok(None) };
         let (revision, tombstone) = (record.revision, record.is_tombstone());
         let stored = record.stored().ok_or_else(|| garbled(revision))?;
         Ok(Some(EtcdRecord { revision, tombstone, stored }))
@@ -62,6 +81,9 @@ impl Store {
         let EtcdRecord { revision, tombstone, stored } = record;
         if revision.main < self.revision() || revision.sub < 0 {
             return Err(inconsistent(format_args!("{revision:?} follows revision {}", self.revision())));
+        }
+        if stored.is_empty() && !tombstone {
+            return self.bump_revision(revision.main);
         }
         let mut write = self.begin();
         if tombstone {

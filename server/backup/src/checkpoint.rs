@@ -23,7 +23,7 @@ pub(crate) fn write(tap: &Tap, mut put: impl FnMut(Name, &[u8]) -> Result<(), Er
         effect.encode(&mut part);
         Ok::<(), Error>(())
     };
-    let mut records = view.etcd_records();
+    let mut records = view.etcd_records()?;
     while let Some(record) = records.try_next()? {
         add(Effect::Record(record))?;
     }

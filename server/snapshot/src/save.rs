@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use api::authpb;
 use bolt::{Layout, Sizes, Writer};
-use engine::{Applied, EtcdRecord, Revision, SystemBucket, View};
+use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
 
 use crate::leases::{LeaseTimes, renewed};
@@ -153,20 +153,12 @@ fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error
 }
 
 fn bring_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
-    let mut bring = |record: EtcdRecord<'_>| {
-        let (key, length) = record.revision.to_etcd_key(record.tombstone);
-        pass.record(&key[..length], record.stored)
-    };
-    let mut bump =
-        view.contents().bump()?.map(|revision| EtcdRecord { revision, tombstone: false, stored: &[] });
-    let mut records = view.etcd_records();
+    let mut records = view.etcd_records()?;
     while let Some(record) = records.try_next()? {
-        if let Some(bump) = bump.take_if(|bump| bump.revision < record.revision) {
-            bring(bump)?;
-        }
-        bring(record)?;
+        let (key, length) = record.revision.to_etcd_key(record.tombstone);
+        pass.record(&key[..length], record.stored)?;
     }
-    Ok(bump.map_or(Ok(()), bring)?)
+    Ok(())
 }
 
 fn bring_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {

@@ -125,10 +125,6 @@ pub(crate) fn take_history<T>(
             .filter(|(revision, _)| Some(*revision) > before)
             .ok_or_else(|| garbled("key", key))?;
         before = Some(revision);
-        // What `--bump-revision` leaves there: a revision, and nothing that happened in it.
-        if stored.is_empty() && !tombstone {
-            return Ok(store.bump_revision(revision.main)?);
-        }
         store.take_record(EtcdRecord { revision, tombstone, stored })?;
         spill.keep_up(store)
     });

@@ -37,6 +37,20 @@ fn every_revision_and_time_comes_back_across_compactions_and_checkpoints() {
 }
 
 #[test]
+fn a_history_whose_revision_was_raised_comes_back_with_its_hash() {
+    for revisions_since in [0, 3] {
+        let (site, mut data) = (Site::new(), Data::new());
+        data.work(3);
+        data.entry(|store| snapshot::compact(store, -1, Compacted::AfterRaisingBy(100)).unwrap());
+        data.work(revisions_since);
+        let mut member = site.sole(data);
+        member.data.work(2);
+        member.rounds();
+        assert_eq!(site.picture(Target::Newest), member.data.picture());
+    }
+}
+
+#[test]
 fn revisions_that_a_crash_kept_out_are_recalled_but_not_their_times() {
     let site = Site::new();
     let mut member = site.sole(Data::new());
