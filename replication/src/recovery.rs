@@ -21,7 +21,8 @@ use crate::read_rounds::{ReadRounds, read_message};
 use crate::transport::{Message, MessageKind};
 
 /// Terms between the leader's and the fence. A candidate that still holds this member's forgotten vote is ahead of a
-/// working leader by one term for each election that a majority agreed to and then never heard of.
+/// working leader by one term for each election that a majority agreed to and then never heard of. Without pre-vote
+/// there would be no such bound.
 const MARGIN: u64 = 64;
 /// Questions whose answers are still recognized.
 const QUESTIONS: usize = 64;
