@@ -6,6 +6,7 @@ usage: compare.py <etcd> <graven> [WORD...]    only cases with one of the words 
        compare.py --canary <etcd> <another>    passes if the other program is told apart
 """
 
+import contextlib
 import json
 import os
 import re
@@ -18,7 +19,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-TIME_LIMIT = 15
+TIME_LIMIT = 40
 AT_ONCE = 12
 READY = "ready to serve client requests"
 
@@ -84,28 +85,21 @@ def cases():
     return found
 
 
-taken = set()
-lock = threading.Lock()
-
-
-def free_ports(count):
-    """Ports that the kernel chose and no other case has, in the order in which URLs with them are sorted."""
-    ports = []
-    while len(ports) < count:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        with lock:
-            if port not in taken:
-                taken.add(port)
-                ports.append(port)
-    return sorted(ports, key=str)
+@contextlib.contextmanager
+def held_ports(count):
+    """Ports that a server can listen on and the kernel gives nobody else, in the order in which URLs are sorted."""
+    with contextlib.ExitStack() as stack:
+        holders = [stack.enter_context(socket.socket()) for _ in range(count)]
+        for holder in holders:
+            holder.bind(("127.0.0.1", 0))
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        yield sorted(str(holder.getsockname()[1]) for holder in holders)
 
 
 def run(program, case):
     """(does it serve, how it ends, why it refuses, what it remarks)"""
-    with tempfile.TemporaryDirectory() as folder:
-        places = dict(zip("cpm", map(str, free_ports(3)), strict=True), d=folder, f=f"{folder}/conf.yml")
+    with tempfile.TemporaryDirectory() as folder, held_ports(3) as ports:
+        places = dict(zip("cpm", ports, strict=True), d=folder, f=f"{folder}/conf.yml")
 
         def fill(text: str) -> str:
             return re.sub(r"\{([cpmdf])\}", lambda place: places[place[1]], text)

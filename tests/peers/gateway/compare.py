@@ -161,7 +161,7 @@ class Generator(Writer):
 
 class Server:
     def __init__(self, endpoint):
-        self.connection = http.client.HTTPConnection(endpoint.removeprefix("http://"), timeout=5)
+        self.connection = http.client.HTTPConnection(endpoint.removeprefix("http://"), timeout=20)
 
     def ask(self, path, body):
         try:

@@ -10,12 +10,13 @@ mod turns;
 
 use std::fmt::Write as _;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tests::Server;
 
 use cases::CASES;
-use http::{Answer, ask};
+use http::{Answer, PATIENCE, ask};
 
 /// Members, their files and elections differ; what stands there does not matter, but that something does.
 const OWN: [&str; 15] = [
@@ -67,12 +68,31 @@ fn line(answer: &Answer) -> String {
     format!("{} {content_type} {shown}", answer.status)
 }
 
+/// A member serves a moment before its cluster has a version.
+fn await_version(server: &Server) {
+    let (begun, status) =
+        (Instant::now(), || ask(&server.endpoint(), "POST", "/v3/maintenance/status", &[], "{}"));
+    while !status().body.contains(r#""storageVersion":"3.7.0""#) {
+        assert!(begun.elapsed() < PATIENCE, "{:?}", status());
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+}
+
+/// What is left of a lease of 600 seconds, as in its first second. No more may be gone than has `passed`.
+fn turn_back(answer: &mut Answer, passed: Duration) {
+    for left in 599_u64.saturating_sub(passed.as_secs())..599 {
+        answer.body = answer.body.replace(&format!(r#""TTL":"{left}""#), r#""TTL":"599""#);
+    }
+}
+
 #[test]
 fn every_path_answers_as_etcd_s_does() {
     let server = Server::start().unwrap();
-    let mut told = String::new();
+    await_version(&server);
+    let (mut told, begun) = (String::new(), Instant::now());
     for (method, path, body) in CASES {
-        let answer = ask(&server.endpoint(), method, path, &[], body);
+        let mut answer = ask(&server.endpoint(), method, path, &[], body);
+        turn_back(&mut answer, begun.elapsed());
         writeln!(told, "{method} {path} {body:?}\n    {}", line(&answer)).unwrap();
     }
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/gateway/wire.txt");

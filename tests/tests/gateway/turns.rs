@@ -63,12 +63,18 @@ async fn a_lock_goes_from_one_to_the_next() {
     let third = timeout(PATIENCE, third).await.expect("its turn").unwrap().unwrap().into_inner();
     assert_eq!(third.key, "l/3");
 
-    // So does who waits no longer than so long.
-    let mut short = Request::new(lock(1));
-    short.set_timeout(Duration::from_millis(200));
-    let late = locks.lock(short).await.expect_err("it is taken");
-    assert!(matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
-    queue_up(&mut clients, "l", 1).await;
+    // So does who waits no longer than so long. A call that ends while its key is being written leaves that to the lease, in
+    // etcd too; the next call takes it over.
+    let mut waits = [200, 2000, 10_000].into_iter().map(Duration::from_millis);
+    loop {
+        let mut short = Request::new(lock(1));
+        short.set_timeout(waits.next().expect("it gives up the place"));
+        let late = locks.lock(short).await.expect_err("it is taken");
+        assert!(matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
+        if timeout(PATIENCE / 4, queue_up(&mut clients, "l", 1)).await.is_ok() {
+            break;
+        }
+    }
 
     let again = locks.lock(lock(3)).await.unwrap().into_inner();
     assert_eq!(again.key, third.key, "who holds it has it");

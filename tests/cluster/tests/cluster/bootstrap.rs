@@ -9,6 +9,8 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, PATIENCE, Plan, Port, Role, eventually};
 use tls::testing::Authority;
 
+use crate::verdicts::until;
+
 const READY: &str = "ready to serve client requests";
 const WIPED: &str = "has already been bootstrapped";
 
@@ -97,6 +99,10 @@ async fn a_list_that_contradicts_the_member_is_refused_and_leaves_nothing() -> R
 #[tokio::test]
 async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<()> {
     let mut cluster = Plan::of(1).start().await?;
+    until("the cluster has a version", async || {
+        Ok(cluster[0].client().status().await?.storage_version == "3.7.0")
+    })
+    .await?;
     cluster.add(tests::program(), Role::Learner).await?;
     let nobody = Port::reserve()?;
     let right = format!("--initial-cluster={}", cluster.initial_cluster([0, 1]));

@@ -51,11 +51,21 @@ async fn change_everything(cluster: &mut Cluster) -> Result<()> {
     fill(cluster, 120, 1024).await
 }
 
+/// A leader keeps entries for a follower that has just fallen silent, but not over a restart.
+async fn shorten_logs(cluster: &mut Cluster) -> Result<()> {
+    for n in 0..2 {
+        cluster[n].kill()?;
+        cluster[n].start()?;
+    }
+    cluster.put("after", "the restarts").await.map(drop)
+}
+
 /// Member 2 misses more than the log keeps, gets the state, keeps it over a crash, and leads with it.
 async fn catch_up(mut cluster: Cluster) -> Result<()> {
     cluster.move_leader(0).await?;
     cluster[2].kill()?;
     change_everything(&mut cluster).await?;
+    shorten_logs(&mut cluster).await?;
     for _ in 0..2 {
         cluster[2].kill()?;
         cluster[2].start()?;
@@ -113,12 +123,7 @@ async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
     cluster.network().isolate(&[2]);
     cluster.put("key", "new").await?;
     fill(&cluster, 30, 32 << 10).await?;
-    // A leader keeps entries for a follower that has just fallen silent, but not over a restart.
-    for n in 0..2 {
-        cluster[n].kill()?;
-        cluster[n].start()?;
-    }
-    cluster.put("after", "the restarts").await?;
+    shorten_logs(&mut cluster).await?;
     cluster.network().reset();
     cluster.network().heal();
     let client = cluster[2].client();
