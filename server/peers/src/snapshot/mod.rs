@@ -3,9 +3,10 @@
 //! The database is made and stored by threads that may block; a few pieces at a time lie between them and the connection.
 //! A body that breaks off is never ended properly, for nothing else tells the receiver that it is not whole.
 //!
-//! For a peer that offered it, the whole body is one frame of zstd with a checksum. Should it reach etcd all the same, that
+//! For a peer that offered it, each piece is one frame of zstd with a checksum. Should it reach etcd all the same, that
 //! reads an absurd length and refuses it.
 
+mod pack;
 mod receive;
 mod send;
 

@@ -4,10 +4,10 @@ use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
 
+use super::pack::Packer;
 use super::{PATH, PIECES_MAX, Patience};
 use crate::body::{Piece, Pieces};
 use crate::outlet::Compression;
@@ -18,14 +18,11 @@ use crate::{Answer, Error, Request, SnapshotHead, headers, lock};
 
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Without entropy coding or a close search for matches, which would make one core slower than the network between members.
-const LEVEL: i32 = -7;
-
 /// For the receiver to store what it got. No view is held by then.
 const STORING: Duration = Duration::from_secs(30 * 60);
 
-/// What compresses very well must not look like silence.
-const FLUSH: Duration = Duration::from_millis(500);
+/// Between two looks at whether it is still there meanwhile.
+const LOOK: Duration = Duration::from_millis(500);
 
 pub(crate) fn send(
     shared: &Arc<Shared>,
@@ -55,63 +52,40 @@ fn write(
     head: &SnapshotHead,
     database: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let body = |out: &mut dyn Write| {
-        let (head, mut out) = (head.encode(), Flushing { out, flushed: Instant::now() });
-        out.write_all(&(head.len() as u64).to_be_bytes())?;
-        out.write_all(&head)?;
-        database(&mut out)
-    };
-    let mut out = BufWriter::with_capacity(PIECE_BYTES, Handing(pieces));
-    match compression {
-        Compression::None => body(&mut out)?,
-        Compression::Zstd => {
-            let mut encoder = zstd::Encoder::new(&mut out, LEVEL)?;
-            encoder.include_checksum(true)?;
-            body(&mut encoder)?;
-            encoder.finish()?;
-        }
-    }
+    let packer = (compression == Compression::Zstd).then(Packer::new).transpose()?;
+    let mut out = BufWriter::with_capacity(PIECE_BYTES, Handing { pieces, packer });
+    let head = head.encode();
+    out.write_all(&(head.len() as u64).to_be_bytes())?;
+    out.write_all(&head)?;
+    database(&mut out)?;
     out.flush()?;
-    Handing(pieces).hand(Piece::End)
+    out.get_ref().hand(Piece::End)
 }
 
 /// Hands what is written to the connection, and waits while that has enough.
-struct Handing<'a>(&'a mpsc::Sender<Piece>);
+struct Handing<'a> {
+    pieces: &'a mpsc::Sender<Piece>,
+    packer: Option<Packer>,
+}
 
 impl Handing<'_> {
     fn hand(&self, piece: Piece) -> io::Result<()> {
-        self.0.blocking_send(piece).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.pieces.blocking_send(piece).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
 impl Write for Handing<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
-        self.hand(Piece::Data(Bytes::copy_from_slice(piece))).map(|()| piece.len())
+        let data = match &mut self.packer {
+            Some(packer) => packer.pack(piece)?,
+            None => piece.to_vec(),
+        };
+        self.hand(Piece::Data(data.into())).map(|()| piece.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// Lets nothing lie in buffers for long.
-struct Flushing<'a> {
-    out: &'a mut dyn Write,
-    flushed: Instant,
-}
-
-impl Write for Flushing<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.flushed.elapsed() > FLUSH {
-            self.flush()?;
-        }
-        self.out.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.flushed = Instant::now();
-        self.out.flush()
     }
 }
 
@@ -168,7 +142,7 @@ async fn pass_on(
     let (sent, heard) = (Instant::now(), peer.active_since());
     // A receiver whose stream broke has gone, or was cut off; raft sends it nothing until this has ended.
     while sent.elapsed() < STORING && (heard.is_none() || peer.active_since() == heard) {
-        tokio::time::sleep(FLUSH).await;
+        tokio::time::sleep(LOOK).await;
     }
     Error::Timeout
 }
