@@ -25,25 +25,55 @@ async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&
     cluster.start().await.map(|()| said)
 }
 
+/// Waits until a member with `--snapshot-count=1` has an entry in its database.
+pub(crate) async fn checkpoint_has(member: &Member, index: u64) -> Result<()> {
+    eventually("a checkpoint has the entry", async || {
+        let log = member.log();
+        let line = log.lines().rfind(|line| line.contains("saved snapshot")).unwrap_or_default();
+        ensure!(serde_json::from_str::<serde_json::Value>(line)?["index"].as_u64() >= Some(index), "{line}");
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test]
 async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
     let tool = tests::utl();
     let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
     let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
     let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
-    eventually("a checkpoint has the key", async || {
-        let log = cluster[0].log();
-        let line = log.lines().rfind(|line| line.contains("saved snapshot")).unwrap_or_default();
-        ensure!(serde_json::from_str::<serde_json::Value>(line)?["index"].as_u64() >= Some(index), "{line}");
-        Ok(())
-    })
-    .await?;
+    checkpoint_has(&cluster[0], index).await?;
     cluster[0].kill()?;
     std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
     let said = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
     assert!(said.contains("last checkpoint"), "{said}");
     assert!(cluster.converged().await? >= revision);
     assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_database_of_a_running_member_is_refused() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
+    checkpoint_has(&cluster[0], 1).await?;
+    let (folder, target) = (cluster[0].data_dir().join("member"), cluster.dir().join("restored"));
+    let (database, link) = (folder.join("db"), cluster.dir().join("link"));
+    std::os::unix::fs::symlink(&database, &link)?;
+    let restore_from = |file: &Path| {
+        let mut command = Command::new(tests::utl());
+        command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
+        command.arg("--data-dir").arg(&target).current_dir(&folder).output()
+    };
+    for file in [database.as_path(), link.as_path(), Path::new("db")] {
+        let output = restore_from(file)?;
+        let said = String::from_utf8(output.stderr)?;
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains("is in use by") && said.contains("stop the member first"), "{said}");
+        assert!(!target.exists());
+    }
+    cluster[0].kill()?;
+    let output = restore_from(&database)?;
+    assert!(output.status.success(), "{output:?}");
     Ok(())
 }
 

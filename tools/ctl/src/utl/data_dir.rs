@@ -88,6 +88,22 @@ impl OwnDataDir {
     }
 }
 
+/// Where `path` leads to the database of a data directory, a lock that keeps members off that directory until it is
+/// dropped. What the marker says does not matter: a damaged directory is a reason to read its database.
+pub(crate) fn lock_database(path: &Path, patience: Patience) -> Result<Option<File>, String> {
+    // As it is written, too: `member` may be a link to another disk.
+    for database in [std::path::absolute(path), fs::canonicalize(path)].into_iter().flatten() {
+        let Some(dir) = database.ancestors().nth(2) else { continue };
+        let marker = dir.join(MARKER);
+        if files::database(dir) == database && marker.is_file() {
+            let file = regular(&marker).map_err(|error| said(&marker, &error))?;
+            patience.lock(dir, &file, &marker, SHARED)?;
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
+}
+
 /// Opens a file to read it. Anything else, a pipe above all, is refused before it is opened.
 pub(crate) fn regular(path: &Path) -> io::Result<File> {
     match fs::metadata(path)?.is_file() {

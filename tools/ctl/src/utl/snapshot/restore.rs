@@ -18,7 +18,8 @@ use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{opened, said};
+use crate::utl::data_dir::{lock_database, opened, said};
+use crate::utl::lock::Patience;
 
 pub(in crate::utl) const ETCDS_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 
@@ -52,6 +53,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
+    // A member that runs writes over the pages of its older checkpoints.
+    let _lock =
+        lock_database(&snapshot, Patience::of(&invocation)).map_err(|error| Exit::new(Code::Error, error))?;
     let skip_hash_check = flags.bool("skip-hash-check");
     let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
     let revision = restored.map_err(|error| Exit::new(Code::Error, error))?;
