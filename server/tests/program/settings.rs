@@ -56,3 +56,12 @@ fn the_database_stays_in_memory_or_the_member_does_not_start() {
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).unwrap();
     assert_ne!(locked.trim(), "0 kB");
 }
+
+/// There is no Go runtime to look into, but a command line that was written for etcd has to work.
+#[test]
+fn a_member_starts_with_enable_pprof() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = graven(dir.path());
+    command.arg("--enable-pprof");
+    Member::start(command).line("ready to serve client requests");
+}

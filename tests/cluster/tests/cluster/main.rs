@@ -2,12 +2,14 @@
 
 mod backups;
 mod bootstrap;
+mod checked;
 mod corruption;
 mod counters;
 mod hand_over;
 mod lease_time;
 mod manual;
 mod outages;
+mod peer_names;
 mod peer_pages;
 mod reconfiguration;
 mod repair;

@@ -1,11 +1,14 @@
 //! The cluster version follows the oldest member up, and a downgrade down.
 
-use anyhow::Result;
+use std::path::Path;
+
+use anyhow::{Context, Result};
 use api::etcdserverpb::DowngradeRequest;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};
-use cluster_tests::{Cluster, Plan};
+use cluster_tests::{Cluster, Plan, eventually};
 use tonic::Status;
 
+use crate::snapshots::etcd;
 use crate::verdicts::{refused, until, verdict};
 
 async fn downgrade(cluster: &Cluster, action: DowngradeAction, version: &str) -> Result<String, Status> {
@@ -66,4 +69,51 @@ async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> R
     arrives_at(&cluster, "3.6.0", "").await?;
     assert!(restart(&mut cluster, 1, "3.5").await.is_err());
     cluster[1].says("server version is lower than determined cluster version").await
+}
+
+/// The follower is asked, so that one program proposes the downgrade and the other moves the cluster version.
+async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
+    let cluster = Plan::mix(&programs).start().await?;
+    let mut oldest = u32::MAX;
+    for member in cluster.iter() {
+        let version = verdict(async || member.client().status().await).await??.version;
+        oldest = oldest.min(version.split('.').nth(1).context("no minor version")?.parse()?);
+    }
+    // No downgrade leads below 3.5.
+    if oldest <= 5 {
+        return Ok(());
+    }
+    let (current, target) = (format!("3.{oldest}.0"), format!("3.{}.0", oldest - 1));
+    arrives_at(&cluster, &current, "").await?;
+    cluster.move_leader(1).await?;
+    // A storage version does not show that the cluster has decided on its own.
+    let validated =
+        eventually("a valid target", async || Ok(downgrade(&cluster, Validate, &target).await?)).await?;
+    assert_eq!(validated, format!("3.{oldest}"));
+    refused("invalid downgrade target version", async || downgrade(&cluster, Validate, &current).await)
+        .await?;
+    for (action, version, pending) in [(Enable, &target, target.as_str()), (Cancel, &current, "")] {
+        cluster.move_leader(1).await?;
+        // The answer tells little: an election may lose a call, and a repeated one may be refused.
+        until(&format!("{action:?} takes effect"), async || {
+            _ = downgrade(&cluster, action, pending).await;
+            let status = cluster[0].client().status().await?;
+            Ok(status.downgrade_info.unwrap_or_default().target_version == pending)
+        })
+        .await?;
+        arrives_at(&cluster, version, pending).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_its_lead() -> Result<()> {
+    downgrade_beside_etcd([tests::program(), etcd()?.as_path()]).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_gravens_lead() -> Result<()> {
+    downgrade_beside_etcd([etcd()?.as_path(), tests::program()]).await
 }
