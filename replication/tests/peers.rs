@@ -18,8 +18,8 @@ use replication::MessageKind::{
     Vote, VoteResponse,
 };
 use replication::{
-    Bootstrap, Config, Entry, EntryKind, InitialMember, Membership, Message, MessageKind, Opening, Position,
-    Snapshot, Stepper, Transport,
+    Bootstrap, Config, Entry, EntryKind, InitialMember, Membership, MembershipChange, MembershipKind,
+    Message, MessageKind, Opening, Position, ReadGate, Snapshot, Stepper, Transport,
 };
 use support::{Recorder, State};
 
@@ -251,5 +251,36 @@ fn a_forced_cluster_keeps_entries_not_known_to_be_committed() {
         let state = member.stepper.state();
         assert_eq!(Membership::decode(&state.conf_state).unwrap().members(), [1]);
         assert_eq!(state.journal.lock().unwrap().applied.len(), 6);
+    }
+}
+
+/// The last other member may have shown entries that come after its removal.
+#[test]
+fn a_member_left_alone_reads_at_once_only_when_it_has_applied_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config(dir.path());
+    // One entry a turn.
+    config.limits.committed_bytes_per_turn = 1;
+    let mut leader = Member::leader(&config);
+    let (answer, _answers) = channel();
+    let ticket = || support::Ticket { caller: 0, answer: answer.clone() };
+    let removal = |member_id| MembershipChange {
+        id: 0,
+        kind: MembershipKind::Remove,
+        member_id,
+        context: Bytes::new(),
+    };
+    leader.stepper.proposer.propose_membership(removal(3), ticket()).unwrap();
+    leader.hears([]);
+    leader.hears([Message { index: 5, ..message(AppendResponse) }]);
+    leader.stepper.proposer.propose_membership(removal(2), ticket()).unwrap();
+    leader.hears([]);
+    leader.stepper.proposer.propose(Bytes::from("put"), ticket(), replication::Room::Needs).unwrap();
+    leader.hears([]);
+    assert_eq!(leader.stepper.peers.deliver(vec![Message { index: 7, ..message(AppendResponse) }]), 0);
+    for expected in [(6, false), (7, true)] {
+        leader.stepper.turn().unwrap();
+        let at_once = matches!(leader.stepper.reads.read_index(), ReadGate::Now);
+        assert_eq!((leader.stepper.status.applied(), at_once), expected);
     }
 }

@@ -79,10 +79,7 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
         let version = verdict(async || member.client().status().await).await??.version;
         oldest = oldest.min(version.split('.').nth(1).context("no minor version")?.parse()?);
     }
-    // No downgrade leads below 3.5.
-    if oldest <= 5 {
-        return Ok(());
-    }
+    assert!(oldest > 5, "no downgrade leads below 3.5");
     let (current, target) = (format!("3.{oldest}.0"), format!("3.{}.0", oldest - 1));
     arrives_at(&cluster, &current, "").await?;
     cluster.move_leader(1).await?;
@@ -107,13 +104,13 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs etcd in GRAVEN_ETCD"]
+#[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
 async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_its_lead() -> Result<()> {
     downgrade_beside_etcd([tests::program(), etcd()?.as_path()]).await
 }
 
 #[tokio::test]
-#[ignore = "needs etcd in GRAVEN_ETCD"]
+#[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
 async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_gravens_lead() -> Result<()> {
     downgrade_beside_etcd([etcd()?.as_path(), tests::program()]).await
 }
