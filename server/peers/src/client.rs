@@ -149,9 +149,18 @@ impl Client {
 
     /// Asks once, from any runtime. `patience` is for all of it, dialing included.
     pub async fn ask(&self, url: &str, request: Request, patience: Duration) -> Result<Answer, Error> {
+        self.ask_at(Url::parse(url)?, request, patience).await
+    }
+
+    pub(crate) async fn ask_at(
+        &self,
+        url: Url,
+        request: Request,
+        patience: Duration,
+    ) -> Result<Answer, Error> {
         // In a set, so that it ends when its caller gives up.
         let mut asking = JoinSet::new();
-        asking.spawn_on(self.clone().in_turn(Url::parse(url)?, request, patience), self.runtime());
+        asking.spawn_on(self.clone().in_turn(url, request, patience), self.runtime());
         asking.join_next().await.and_then(Result::ok).ok_or(Error::Stopped)?
     }
 

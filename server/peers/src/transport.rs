@@ -13,7 +13,7 @@ use crate::headers::hex;
 use crate::refusals::Refusals;
 use crate::roster::Roster;
 use crate::server::Server;
-use crate::{Answer, Client, Error, Meters, Pages, Raft, SnapshotHead, lock, snapshot};
+use crate::{Answer, Client, Error, Meters, Pages, Raft, Request, SnapshotHead, lock, snapshot};
 
 /// What a message may have beyond one request of the largest size. Peers may have been given a larger one.
 const MESSAGE_BYTES: usize = 64 << 20;
@@ -123,7 +123,19 @@ impl Peers {
         self.0.options.member_id
     }
 
-    /// For other requests to peers.
+    /// Asks a member at the URL that worked last, and then at its others. `patience` is for each.
+    pub async fn ask(&self, id: u64, request: &Request, patience: Duration) -> Result<Answer, Error> {
+        let peer = lock(&self.0.roster).member(id).ok_or(Error::Stopped)?;
+        let attempt = || peer.at_url(|url| self.0.client.ask_at(url, request.clone(), patience));
+        for _ in 1..peer.urls().len() {
+            if let Ok(answer) = attempt().await {
+                return Ok(answer);
+            }
+        }
+        attempt().await
+    }
+
+    /// For requests to whoever is not known as a member.
     pub fn client(&self) -> &Client {
         &self.0.client
     }

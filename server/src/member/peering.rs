@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use api::graven::MemberRecord;
 use bytes::BytesMut;
 use front::grpc::{self, CallId, Frame, Outcome, Patience, Status};
 use peers::{Answer, Peers, Request};
@@ -173,25 +172,22 @@ impl Member {
         verdict.await.unwrap_or(Err(grpc::STOPPED))
     }
 
-    /// The answer of the first of a peer's URLs that gives one.
+    /// A peer's answer, if it gives one.
     pub(super) fn ask(
         &self,
-        peer: &MemberRecord,
-        request: &Request,
+        id: u64,
+        request: Request,
         limit: Duration,
     ) -> impl Future<Output = Option<Answer>> + use<> {
-        let (peers, id, urls) = (self.peering.peers.get().cloned(), peer.id, peer.peer_urls.clone());
-        let request = request.clone().header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
+        let peers = self.peering.peers.get().cloned();
+        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
         async move {
-            for url in urls {
-                match peers.as_ref()?.client().ask(&url, request.clone(), limit).await {
-                    Ok(answer) => return Some(answer),
-                    Err(error) => {
-                        tracing::debug!(peer = format!("{id:x}"), %error, "failed to reach the peer URL")
-                    }
-                }
-            }
-            None
+            let answer = peers?.ask(id, &request, limit).await;
+            answer
+                .inspect_err(
+                    |error| tracing::debug!(peer = format!("{id:x}"), %error, "failed to reach peer"),
+                )
+                .ok()
         }
     }
 
@@ -199,7 +195,7 @@ impl Member {
     pub(super) async fn ask_all(&self, request: &Request, limit: Duration) -> Vec<(u64, Option<Answer>)> {
         let mut questions = JoinSet::new();
         for peer in self.members.get().others(self.member_id) {
-            let (id, answer) = (peer.id, self.ask(peer, request, limit));
+            let (id, answer) = (peer.id, self.ask(peer.id, request.clone(), limit));
             questions.spawn(async move { (id, answer.await) });
         }
         questions.join_all().await
@@ -237,9 +233,8 @@ impl Member {
     }
 
     async fn forward(&self, leader: u64, request: &Request) -> Option<Answer> {
-        let membership = self.members.get();
         let _turn = self.peering.forwarded.acquire().await;
-        self.ask(membership.member(leader)?, request, self.limits.request_timeout).await
+        self.ask(leader, request.clone(), self.limits.request_timeout).await
     }
 
     /// Waits for the next round of a leader's periodic duty: for ever if `interval` is zero.

@@ -63,8 +63,7 @@ impl Member {
     async fn learn_version(&self) -> Option<()> {
         let is_missing = || self.members.get().version().is_none().then_some(());
         is_missing()?;
-        let leader = self.members.get().member(self.status.leader())?.clone();
-        let answer = self.ask(&leader, &Request::get("/version"), INTERVAL).await?;
+        let answer = self.ask(self.status.leader(), Request::get("/version"), INTERVAL).await?;
         let page: serde_json::Value = serde_json::from_slice(&answer.body).ok()?;
         let ver = Version::parse(page["etcdcluster"].as_str()?)?.in_full();
         self.in_time(self.catch_up()).await.ok()?;

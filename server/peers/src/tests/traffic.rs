@@ -93,6 +93,21 @@ fn connections_are_limited_and_a_silent_one_loses_its_place() {
 }
 
 #[test]
+fn a_member_is_asked_at_the_url_that_worked_last() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    let (_deaf, dead) = listen("http");
+    two.knows_of(1);
+    one.peers.set_members(vec![(2, vec![dead, two.url.clone()])], &[]);
+    let ask = |patience| {
+        let (peers, request) = (one.peers.clone(), Request::get("/version"));
+        let asking = async move { tokio::time::timeout(LOST, peers.ask(2, &request, patience)).await };
+        one.peers.client().wait_for(asking).unwrap().expect("it does not wait at the dead one")
+    };
+    until(|| ask(Duration::from_millis(200)).is_ok());
+    assert_eq!(ask(2 * LOST).unwrap().status, 200);
+}
+
+#[test]
 fn connections_come_from_the_local_address() {
     let local = std::net::IpAddr::from([127, 0, 0, 2]);
     let ((socket, url), (other, other_url)) = (listen("http"), listen("http"));
