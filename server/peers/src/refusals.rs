@@ -40,6 +40,8 @@ pub(crate) enum Refusal {
     Certificate,
     #[error("too much is being received")]
     Busy,
+    #[error("too many connections")]
+    Crowded,
     #[error("error unmarshalling raft message ({0})")]
     Malformed(#[from] Malformed),
     #[error("error reading raft message ({0})")]
@@ -58,9 +60,13 @@ impl Refusal {
             Refusal::Gone => 410,
             Refusal::Version | Refusal::Cluster | Refusal::Receiver | Refusal::Certificate => 412,
             Refusal::Snapshot(_) => 500,
-            Refusal::Busy => 503,
+            Refusal::Busy | Refusal::Crowded => 503,
         };
-        HttpAnswer::text(status, format!("{self}\n"))
+        let mut answer = HttpAnswer::text(status, format!("{self}\n"));
+        if matches!(self, Refusal::Crowded) {
+            answer.headers.push(("Connection", "close".to_owned()));
+        }
+        answer
     }
 }
 

@@ -57,6 +57,7 @@ impl Server {
             },
             (path, _) if path.starts_with(STREAMS) => Ok(HttpAnswer::method_not_allowed()),
             _ if self.is_of_another_cluster(&head) => Err(Refusal::Cluster),
+            _ if self.is_crowded() => Err(Refusal::Crowded),
             _ => return Outcome::Answer(self.page(caller, &head, body).await),
         };
         let mut answer = answered.unwrap_or_else(|refusal| {

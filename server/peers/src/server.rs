@@ -17,6 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::outlet::Outlet;
+use crate::refusals::Refusal;
 use crate::routes::{Caller, Outcome, Stream};
 use crate::transport::Shared;
 use crate::{Pages, Raft};
@@ -57,10 +58,17 @@ impl Server {
         let Some(door) = Door::open(listener) else { return };
         loop {
             let arrival = door.next().await;
-            if let Ok(place) = Arc::clone(&self.connections).try_acquire_owned() {
-                self.shared.spawn(Arc::clone(&self).serve(arrival, place));
+            match Arc::clone(&self.connections).try_acquire_owned() {
+                Ok(place) => _ = self.shared.spawn(Arc::clone(&self).serve(arrival, place)),
+                Err(_) => self.shared.refuse(0, &Refusal::Crowded),
             }
         }
+    }
+
+    /// The last quarter of the connections is for raft: an etcd follower opens one for each renewal that it passes on.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections.available_permits()
+            < self.shared.options.max_connections.min(Semaphore::MAX_PERMITS) / 4
     }
 
     async fn serve(self: Arc<Self>, arrival: Arrival, _place: OwnedSemaphorePermit) {

@@ -88,6 +88,7 @@ fn connections_are_limited_and_a_silent_one_loses_its_place() {
     let silent = TcpStream::connect(one.url.trim_start_matches("http://")).unwrap();
     let ask = || one.peers.client().ask_blocking(&one.url, Request::get("/version"), LOST);
     assert!(matches!(ask(), Err(Error::Broken(_))));
+    assert_eq!(one.refusals("0"), 1);
     assert_eq!(head_on(silent).0, "");
     until(|| ask().is_ok());
 }
@@ -105,6 +106,17 @@ fn a_member_is_asked_at_the_url_that_worked_last() {
     };
     until(|| ask(Duration::from_millis(200)).is_ok());
     assert_eq!(ask(2 * LOST).unwrap().status, 200);
+}
+
+#[test]
+fn pages_leave_connections_for_raft() {
+    let one = Member::with(Options { max_connections: 8, ..options(1) });
+    one.knows_of(2);
+    let kept = [(); 6].map(|()| one.asked_by_hand("POST /leases", ""));
+    assert!(kept.iter().all(|(head, _)| head.starts_with("HTTP/1.1 200")));
+    let (head, _) = one.asked_by_hand("POST /leases", "");
+    assert!(head.starts_with("HTTP/1.1 503") && head.contains("Connection: close"), "{head}");
+    assert!(one.asked_by_hand("GET /raft/stream/message/2", "").0.starts_with("HTTP/1.1 200"));
 }
 
 #[test]
