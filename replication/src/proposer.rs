@@ -79,7 +79,7 @@ impl<T> Proposer<T> {
         self.queue.propose_membership(change, ticket).map_err(|(ticket, why)| Rejected { ticket, why })
     }
 
-    /// Asks the leader to hand over to this member. Whether it did shows in `Status`.
+    /// Hands over to that member, if this one still leads. Whether it did shows in `Status`.
     pub fn transfer_leader(&self, to: u64) {
         self.queue.transfer_leader(to);
     }

@@ -119,6 +119,15 @@ fn what_comes_together_is_written_and_answered_together() {
 }
 
 #[test]
+fn a_hand_over_that_comes_too_late_leaves_the_new_leader_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut former = Member::leader(&config(dir.path()));
+    former.stepper.proposer.transfer_leader(3);
+    let sent = former.hears([Message { term: 3, ..message(Heartbeat) }]);
+    assert_eq!(gist(&sent), [(HeartbeatResponse, 0)]);
+}
+
+#[test]
 fn the_inbox_is_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let member = Member::start(&config(dir.path()));

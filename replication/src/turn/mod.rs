@@ -192,7 +192,8 @@ impl<S: StateMachine> Turns<S> {
 
     fn carry(&mut self, gathered: &mut Gathered<S::Ticket>) -> Result<(), Error> {
         self.receive(&mut gathered.inbox)?;
-        if let Some(to) = gathered.transfer_to.take() {
+        // It may have lost the lead while its disk hung, and raft would pass the wish on to its successor.
+        if let Some(to) = gathered.transfer_to.take().filter(|_| self.node.is_leader()) {
             self.node.transfer_leader(to);
         }
         self.reads.add(gathered.reads.drain(..), self.tick, self.limits.pending);
