@@ -113,7 +113,11 @@ impl Member {
             hashes.unwrap_or(Err(grpc::STOPPED)).map_err(|status| Unfit::NoHash(self.member_id, status))?;
         if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
             tracing::warn!(?own, ?peer, "found different hash values from remote peer");
-            return Err(Unfit::Inconsistent(self.member_id));
+            // When all start together, the odd member must not take the others with it.
+            let agrees =
+                |peer: &&Hashed| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
+            let has_majority = 2 * (1 + peers.iter().flatten().filter(agrees).count()) > 1 + peers.len();
+            return if has_majority { Ok(()) } else { Err(Unfit::Inconsistent(self.member_id)) };
         }
         tracing::info!("initial corruption checking passed; no corruption");
         Ok(())

@@ -76,7 +76,9 @@ impl Links {
         let removal = Removal::default();
         let told = removal.clone();
         peers.on_removed(move || told.announce());
-        let may_speak = Arc::new(AtomicBool::new(first.standing != Standing::Unconfirmed));
+        let may_speak = Arc::new(AtomicBool::new(
+            first.standing != Standing::Unconfirmed && !cluster.initial_corrupt_check,
+        ));
         Links { peers, removal, first, may_speak }
     }
 
@@ -107,9 +109,10 @@ impl Links {
         {
             // On disk first: as soon as it has spoken, the peers say that it has run.
             self.first.confirm(file)?;
-            self.may_speak.store(true, Ordering::Release);
         }
-        Ok(self.first.standing != Standing::Unconfirmed)
+        let may_speak = self.first.standing != Standing::Unconfirmed;
+        self.may_speak.store(may_speak, Ordering::Release);
+        Ok(may_speak)
     }
 }
 
@@ -119,7 +122,7 @@ impl Drop for Links {
     }
 }
 
-/// Loses all votes and acknowledgments of a member that might have been wiped.
+/// Loses all votes and acknowledgments of a member that might have been wiped, or has yet to compare its hash.
 pub(super) struct Guarded<T> {
     transport: T,
     may_speak: Arc<AtomicBool>,

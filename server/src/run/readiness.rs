@@ -35,6 +35,10 @@ pub(super) fn wait(
     links: &mut Links,
     first_peers: &Path,
 ) -> Result<()> {
+    // While raft is silent: a member with other data must neither vote nor lead.
+    if config.cluster.initial_corrupt_check {
+        member.check_initial_hashes()?;
+    }
     let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
     let mut warned = begun;
     loop {
@@ -52,9 +56,6 @@ pub(super) fn wait(
         std::thread::sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     }
     member.check_version()?;
-    if config.cluster.initial_corrupt_check {
-        member.check_initial_hashes()?;
-    }
     info!("published local member to cluster through raft");
     Ok(())
 }

@@ -72,7 +72,16 @@ async fn at_the_start() -> Result<()> {
     let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
     cluster[ODD].start()?;
     assert!(!cluster[ODD].ended().await?.success());
-    cluster[ODD].says("found data inconsistency with peers").await
+    cluster[ODD].says("found data inconsistency with peers").await?;
+    let members = verdict(async || cluster[0].client().members().await).await??;
+    assert_eq!(members.iter().filter(|member| member.client_urls.is_empty()).count(), 1, "it never spoke");
+
+    // Beside it, a member starts that a majority agrees with.
+    cluster[ODD].unset_flag("--feature-gates");
+    cluster.start().await?;
+    cluster[0].kill()?;
+    cluster.start().await?;
+    cluster[0].says("found different hash values from remote peer").await
 }
 
 #[tokio::test]
