@@ -12,7 +12,7 @@ use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::Status;
 use peers::{Answer, Request};
 use prost::Message;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Member;
 use super::peering::RETRY;
@@ -25,6 +25,17 @@ const MOST_CHECKPOINTS: usize = 1000;
 
 /// More than one of them takes there.
 const CHECKPOINT_BYTES: usize = 32;
+
+/// How a follower is told [`Life::Expiring`], with status 503. etcd's followers ask again.
+pub(crate) const EXPIRING: &str = "lease is being revoked";
+
+/// What a lease has before it after a renewal.
+pub(crate) enum Life {
+    /// 0 if there is no such lease.
+    Seconds(i64),
+    /// Its time is up, which its client may hear only when its keys are gone.
+    Expiring,
+}
 
 /// What is known of a lease; `None` if there is no such lease.
 type TimeToLive = Result<Option<LeaseTimeToLiveResponse>, Status>;
@@ -52,32 +63,37 @@ impl Member {
 
     /// As `renew_now`, by whoever leads.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, Status> {
-        // Without a time limit, as in etcd: an expired lease may have to queue for its revocation.
-        if let Some(ttl) = self.renew_here(id).await {
-            return Ok(ttl);
-        }
         let read = |answer: Answer| match answer.status {
             200 => {
-                LeaseKeepAliveResponse::decode(answer.body).ok().filter(|it| it.id == id).map(|it| Ok(it.ttl))
+                let renewed = LeaseKeepAliveResponse::decode(answer.body).ok()?;
+                (renewed.id == id).then_some(Ok(Life::Seconds(renewed.ttl)))
             }
-            404 => Some(Ok(0)),
+            404 => Some(Ok(Life::Seconds(0))),
+            503 if answer.body.trim_ascii() == EXPIRING.as_bytes() => Some(Ok(Life::Expiring)),
             _ => None,
         };
         let here = || async { self.renew_here(id).await.map(Ok) };
-        self.at_leader(here, post("/leases", &LeaseKeepAliveRequest { id }), read).await
+        // Without a time limit, as in etcd: an expired lease may have to queue for its revocation.
+        loop {
+            let term = self.status.term();
+            match self.at_leader(here, || post("/leases", &LeaseKeepAliveRequest { id }), read).await? {
+                Life::Seconds(ttl) => return Ok(ttl),
+                Life::Expiring => _ = timeout(self.limits.request_timeout, self.revocation(id, term)).await,
+            }
+        }
     }
 
-    /// As `renew_here`, but a follower is not kept waiting for a revocation: it asks again. It passes on only a few renewals
-    /// at a time, and when thousands of leases expire together, theirs would keep out those of the living.
-    pub(crate) async fn renew_for_peer(&self, id: i64) -> Option<i64> {
-        match self.lessor.renew(id) {
-            Renewal::Expiring => None,
-            _ => self.renew_here(id).await,
+    /// Waits until the lease is gone or the term is over, without asking the leader: when thousands of leases expire together,
+    /// their renewals would take the few connections to it from those of the living.
+    async fn revocation(&self, id: i64, term: u64) {
+        sleep(RETRY).await;
+        while self.lessor.remaining(id).is_some() && self.status.term() == term {
+            sleep(RETRY).await;
         }
     }
 
     /// `None`: this member does not lead, or can't answer for it now.
-    async fn renew_here(&self, id: i64) -> Option<i64> {
+    pub(crate) async fn renew_here(&self, id: i64) -> Option<Life> {
         // At once, so that it does not expire while the quorum is asked. A longer life breaks no promise.
         if self.lessor.renew(id) == Renewal::NotCounting {
             return None;
@@ -85,11 +101,11 @@ impl Member {
         self.catch_up().await.ok()?;
         loop {
             match self.lessor.renew(id) {
-                Renewal::Expiring => sleep(RETRY).await,
+                Renewal::Expiring => return Some(Life::Expiring),
                 Renewal::Checkpointed { term } => {
                     self.checkpoint(vec![LeaseCheckpoint { id, remaining_ttl: 0 }], term).await.ok()?
                 }
-                renewal => return self.acknowledge(renewal),
+                renewal => return self.acknowledge(renewal).map(Life::Seconds),
             }
         }
     }
@@ -105,7 +121,7 @@ impl Member {
             _ => None,
         };
         let forwarded =
-            post("/leases/internal", &LeaseInternalRequest { lease_time_to_live_request: Some(request) });
+            || post("/leases/internal", &LeaseInternalRequest { lease_time_to_live_request: Some(request) });
         self.at_leader(|| self.time_to_live_here(request), forwarded, read).await
     }
 

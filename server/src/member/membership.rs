@@ -106,7 +106,7 @@ impl Member {
                 PROMOTION_REFUSALS.into_iter().find(|(_, code, text)| (*code, text.as_bytes()) == said);
             known.map(|(status, ..)| Err(status))
         };
-        self.at_leader(|| self.promote_here(id), request, read).await
+        self.at_leader(|| self.promote_here(id), || request.clone(), read).await
     }
 
     /// The members after the promotion. `None`: this member does not lead.

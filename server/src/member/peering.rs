@@ -206,7 +206,7 @@ impl Member {
     pub(super) async fn at_leader<T, F: Future<Output = Option<Result<T, Status>>>>(
         &self,
         here: impl Fn() -> F,
-        request: Request,
+        request: impl Fn() -> Request,
         read: impl Fn(Answer) -> Option<Result<T, Status>>,
     ) -> Result<T, Status> {
         let mut leadership = self.peering.notices.leadership();
@@ -218,7 +218,7 @@ impl Member {
                 } else {
                     // A leader that hangs must not keep the request from its successor.
                     tokio::select! {
-                        answer = self.forward(leader, &request) => answer.and_then(&read),
+                        answer = self.forward(leader, request()) => answer.and_then(&read),
                         _ = leadership.changed() => continue,
                     }
                 };
@@ -232,9 +232,9 @@ impl Member {
         timeout(self.limits.request_timeout, attempts).await.unwrap_or_else(late)
     }
 
-    async fn forward(&self, leader: u64, request: &Request) -> Option<Answer> {
+    async fn forward(&self, leader: u64, request: Request) -> Option<Answer> {
         let _turn = self.peering.forwarded.acquire().await;
-        self.ask(leader, request.clone(), self.limits.request_timeout).await
+        self.ask(leader, request, self.limits.request_timeout).await
     }
 
     /// Waits for the next round of a leader's periodic duty: for ever if `interval` is zero.

@@ -12,7 +12,7 @@ use prost::Message;
 use super::pages::plain_error;
 use crate::auth::{Access, Sender};
 use crate::cluster::members_page;
-use crate::member::{AtRevision, GRAVEN_HEADER, Member, PROMOTION_REFUSALS};
+use crate::member::{AtRevision, EXPIRING, GRAVEN_HEADER, Life, Member, PROMOTION_REFUSALS};
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -88,10 +88,11 @@ async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
 
 async fn renew(member: &Member, request: &HttpRequest) -> Page {
     let LeaseKeepAliveRequest { id } = Message::decode(&request.body[..]).map_err(|_| garbled())?;
-    let renewal = async { member.renew_for_peer(id).await.ok_or(grpc::NOT_LEADER) };
+    let renewal = async { member.renew_here(id).await.ok_or(grpc::NOT_LEADER) };
     match member.in_time(renewal).await.map_err(unavailable)? {
-        0 => Err(no_such_lease()),
-        ttl => Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl })),
+        Life::Expiring => Err(plain_error(503, EXPIRING)),
+        Life::Seconds(0) => Err(no_such_lease()),
+        Life::Seconds(ttl) => Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl })),
     }
 }
 
