@@ -23,7 +23,7 @@ use crate::{Error, headers, lock};
 pub(crate) const IDLE: Duration = Duration::from_secs(4);
 
 /// Requests under way to one URL; further ones wait.
-const REQUESTS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 1024;
 
 /// The largest answer is the list of a lease's keys.
 const ANSWER_BYTES_MAX: usize = 256 << 20;

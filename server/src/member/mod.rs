@@ -5,6 +5,7 @@ mod corruption;
 mod duties;
 mod errands;
 mod events;
+mod forwarding;
 #[cfg(test)]
 mod installing;
 mod later;

@@ -13,20 +13,18 @@ use front::grpc::{self, CallId, Frame, Outcome, Patience, Status};
 use peers::{Answer, Peers, Request};
 use prost::Message;
 use replication::{ReadGate, Rejected};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::forwarding::Forwarding;
 use super::{Member, read_refusal};
 use crate::apply::{Errand, Notices, Ticket, Waiter, refusal};
 use crate::kv::{Operation, Proposal};
-use crate::metrics;
+use crate::{descriptors, metrics};
 
 /// The pause before something is asked again that could not be answered yet.
 pub(super) const RETRY: Duration = Duration::from_millis(20);
-
-/// Requests on their way to the leader at once: each takes a connection.
-const MOST_FORWARDED: usize = 32;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -37,7 +35,7 @@ pub struct Peering {
     /// When it last gave up the lead because of its disk.
     pub(super) stall_hand_over: Mutex<Option<Instant>>,
     pub(crate) outages: super::Outages,
-    forwarded: Semaphore,
+    forwarding: Forwarding,
     tasks: mpsc::UnboundedSender<Task>,
     queued: Mutex<Option<mpsc::UnboundedReceiver<Task>>>,
 }
@@ -51,7 +49,8 @@ impl Peering {
             peers: OnceLock::new(),
             stall_hand_over: Mutex::default(),
             outages: super::Outages::default(),
-            forwarded: Semaphore::new(MOST_FORWARDED),
+            // Nobody forwards to a follower, so it has these descriptors to spare.
+            forwarding: Forwarding::new(descriptors::for_peers() / 2),
             tasks,
             queued: Mutex::new(Some(queued)),
         }
@@ -233,8 +232,7 @@ impl Member {
     }
 
     async fn forward(&self, leader: u64, request: Request) -> Option<Answer> {
-        let _turn = self.peering.forwarded.acquire().await;
-        self.ask(leader, request, self.limits.request_timeout).await
+        self.peering.forwarding.pass(self.ask(leader, request, self.limits.request_timeout)).await
     }
 
     /// Waits for the next round of a leader's periodic duty: for ever if `interval` is zero.
