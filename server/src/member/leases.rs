@@ -26,7 +26,10 @@ const MOST_CHECKPOINTS: usize = 1000;
 /// More than one of them takes there.
 const CHECKPOINT_BYTES: usize = 32;
 
-/// How a follower is told [`Life::Expiring`], with status 503. etcd's followers ask again.
+/// By this header a follower offers to wait for a revocation itself. etcd's would ask again and again.
+pub(crate) const WAITS_HEADER: &str = "x-graven-waits";
+
+/// How such a follower is told [`Life::Expiring`], with status 503.
 pub(crate) const EXPIRING: &str = "lease is being revoked";
 
 /// What a lease has before it after a renewal.
@@ -73,10 +76,17 @@ impl Member {
             _ => None,
         };
         let here = || async { self.renew_here(id).await.map(Ok) };
-        // Without a time limit, as in etcd: an expired lease may have to queue for its revocation.
+        // As often as it takes: an expired lease may have to queue for its revocation.
         loop {
             let term = self.status.term();
-            match self.at_leader(here, || post("/leases", &LeaseKeepAliveRequest { id }), read).await? {
+            match self
+                .at_leader(
+                    here,
+                    || post("/leases", &LeaseKeepAliveRequest { id }).header(WAITS_HEADER, "true"),
+                    read,
+                )
+                .await?
+            {
                 Life::Seconds(ttl) => return Ok(ttl),
                 Life::Expiring => _ = timeout(self.limits.request_timeout, self.revocation(id, term)).await,
             }
@@ -85,7 +95,7 @@ impl Member {
 
     /// Waits until the lease is gone or the term is over, without asking the leader: when thousands of leases expire together,
     /// their renewals would take the few connections to it from those of the living.
-    async fn revocation(&self, id: i64, term: u64) {
+    pub(crate) async fn revocation(&self, id: i64, term: u64) {
         sleep(RETRY).await;
         while self.lessor.remaining(id).is_some() && self.status.term() == term {
             sleep(RETRY).await;

@@ -47,7 +47,7 @@ pub use errands::Errands;
 pub use events::HubSink;
 pub(crate) use later::Later;
 use leadership::Outages;
-pub(crate) use leases::{EXPIRING, Life};
+pub(crate) use leases::{EXPIRING, Life, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_REFUSALS;
 pub use peering::Peering;

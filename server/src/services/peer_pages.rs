@@ -12,7 +12,7 @@ use prost::Message;
 use super::pages::plain_error;
 use crate::auth::{Access, Sender};
 use crate::cluster::members_page;
-use crate::member::{AtRevision, EXPIRING, GRAVEN_HEADER, Life, Member, PROMOTION_REFUSALS};
+use crate::member::{AtRevision, EXPIRING, GRAVEN_HEADER, Life, Member, PROMOTION_REFUSALS, WAITS_HEADER};
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -88,7 +88,17 @@ async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
 
 async fn renew(member: &Member, request: &HttpRequest) -> Page {
     let LeaseKeepAliveRequest { id } = Message::decode(&request.body[..]).map_err(|_| garbled())?;
-    let renewal = async { member.renew_here(id).await.ok_or(grpc::NOT_LEADER) };
+    let renewal = async {
+        loop {
+            let term = member.status.term();
+            match member.renew_here(id).await {
+                Some(Life::Expiring) if request.header(WAITS_HEADER).is_none() => {
+                    member.revocation(id, term).await
+                }
+                life => return life.ok_or(grpc::NOT_LEADER),
+            }
+        }
+    };
     match member.in_time(renewal).await.map_err(unavailable)? {
         Life::Expiring => Err(plain_error(503, EXPIRING)),
         Life::Seconds(0) => Err(no_such_lease()),

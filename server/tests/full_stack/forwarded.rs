@@ -13,15 +13,19 @@ use prost::Message;
 use crate::hooked::{Hooked, Operation};
 use crate::member::{Running, Setup, run};
 
-async fn renew(member: &Running, id: i64) -> u16 {
-    let body = LeaseKeepAliveRequest { id }.encode_to_vec().into();
-    let request = HttpRequest { method: "POST".into(), path: "/leases".into(), body, ..Default::default() };
+const OF_GRAVEN: &[&str] = &["x-graven-waits"];
+const OF_ETCD: &[&str] = &[];
+
+async fn renew(member: &Running, headers: &[&str]) -> u16 {
+    let body = LeaseKeepAliveRequest { id: 7 }.encode_to_vec().into();
+    let headers = headers.iter().map(|name| ((*name).to_owned(), "true".into())).collect();
+    let request =
+        HttpRequest { method: "POST".into(), path: "/leases".into(), headers, body, ..Default::default() };
     member.peer_pages.page(request).await.status
 }
 
 #[test]
-#[expect(clippy::await_holding_lock, reason = "only the log's thread waits for it")]
-fn a_lease_that_awaits_its_revocation_keeps_no_follower_waiting() {
+fn a_lease_that_awaits_its_revocation_keeps_only_etcds_followers_waiting() {
     run(|folder| async move {
         let (disk, seconds) = (Arc::new(Mutex::new(())), Arc::new(AtomicU64::new(0)));
         let (needed, passed) = (Arc::clone(&disk), Arc::clone(&seconds));
@@ -40,14 +44,16 @@ fn a_lease_that_awaits_its_revocation_keeps_no_follower_waiting() {
             .lease_grant(LeaseGrantRequest { id: 7, ttl: 100 })
             .await
             .unwrap();
-        assert_eq!(renew(&member, 7).await, 200);
+        assert_eq!(renew(&member, OF_GRAVEN).await, 200);
 
         let hangs = disk.lock().unwrap();
         seconds.store(200, Ordering::SeqCst);
-        assert_eq!(renew(&member, 7).await, 503, "neither renewed nor gone");
-        drop(hangs);
-        while renew(&member, 7).await == 503 {}
-        assert_eq!(renew(&member, 7).await, 404);
+        let answers = tokio::join!(renew(&member, OF_ETCD), async {
+            let status = renew(&member, OF_GRAVEN).await;
+            drop(hangs);
+            status
+        });
+        assert_eq!(answers, (404, 503));
         member.stop();
     });
 }
