@@ -2,6 +2,7 @@
 //! compactions. `crate::cluster` says whom a difference accuses.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
@@ -83,10 +84,10 @@ impl Member {
         hashing.await.unwrap_or(Err(grpc::STOPPED))
     }
 
-    async fn hashes_of_peers(&self, revision: i64) -> Vec<Option<Hashed>> {
+    async fn hashes_of_peers(&self, revision: i64, limit: Duration) -> Vec<Option<Hashed>> {
         let body = serde_json::to_vec(&AtRevision { revision }).expect("a number has a JSON form");
         let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
-        let answers = self.ask_all(&request, self.limits.request_timeout).await;
+        let answers = self.ask_all(&request, limit).await;
         let hashes = answers.into_iter().map(|(id, answer)| {
             let body = answer.map_or("no response".into(), |answer| answer.body);
             let page = serde_json::from_slice::<HashPage>(&body).inspect_err(|_| {
@@ -98,29 +99,40 @@ impl Member {
         hashes.collect()
     }
 
-    /// Its own hash at its newest revision, and the peers' at that one.
-    async fn newest_hashes(self: &Arc<Self>) -> Result<(Hashed, Vec<Option<Hashed>>), Status> {
+    /// Its own hash at its newest revision, and the peers' at that one. They may take `patience` longer than it did.
+    async fn newest_hashes(
+        self: &Arc<Self>,
+        patience: Duration,
+    ) -> Result<(Hashed, Vec<Option<Hashed>>), Status> {
+        let begun = Instant::now();
         let own = self.hash_page(0).await?;
-        Ok((own.of(self.member_id), self.hashes_of_peers(own.hash_revision).await))
+        Ok((
+            own.of(self.member_id),
+            self.hashes_of_peers(own.hash_revision, begun.elapsed() + patience).await,
+        ))
     }
 
-    /// The feature gate `InitialCorruptCheck`. Blocks until all peers have answered or their time is up.
-    pub fn check_initial_hashes(self: &Arc<Self>) -> Result<(), Unfit> {
+    /// The feature gate `InitialCorruptCheck`. Blocks until all peers have answered or their time is up, and returns whether any
+    /// had a hash to compare with.
+    pub fn check_initial_hashes(self: &Arc<Self>, patience: Duration) -> Result<bool, Unfit> {
         tracing::info!("starting initial corruption check");
         let member = Arc::clone(self);
-        let hashes = self.peering.wait_for(async move { member.newest_hashes().await });
+        let hashes = self.peering.wait_for(async move { member.newest_hashes(patience).await });
         let (own, peers) =
             hashes.unwrap_or(Err(grpc::STOPPED)).map_err(|status| Unfit::NoHash(self.member_id, status))?;
+        let agrees = |peer: &&Hashed| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
+        let agreeing = peers.iter().flatten().filter(agrees).count();
         if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
             tracing::warn!(?own, ?peer, "found different hash values from remote peer");
-            // When all start together, the odd member must not take the others with it.
-            let agrees =
-                |peer: &&Hashed| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
-            let has_majority = 2 * (1 + peers.iter().flatten().filter(agrees).count()) > 1 + peers.len();
-            return if has_majority { Ok(()) } else { Err(Unfit::Inconsistent(self.member_id)) };
+            // With a majority on this side, the peer is the odd one.
+            let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
+            return if has_majority { Ok(true) } else { Err(Unfit::Inconsistent(self.member_id)) };
         }
-        tracing::info!("initial corruption checking passed; no corruption");
-        Ok(())
+        tracing::info!(
+            "number-of-peers-checked" = agreeing,
+            "initial corruption checking passed; no corruption"
+        );
+        Ok(agreeing > 0)
     }
 
     /// `--corrupt-check-time`
@@ -134,7 +146,7 @@ impl Member {
     }
 
     async fn check_hashes(self: &Arc<Self>) -> Result<(), Status> {
-        let (before, peers) = self.newest_hashes().await?;
+        let (before, peers) = self.newest_hashes(self.limits.request_timeout).await?;
         self.catch_up().await?;
         let after = self.hash_page(0).await?.of(self.member_id);
         if let Some(offender) = first_offender(&before, &peers, &after) {
@@ -157,7 +169,7 @@ impl Member {
             for engine::HashKv { hash, revision, compact_revision } in self.hashes.after(agreed) {
                 checked += 1;
                 let own = Hashed { member: self.member_id, hash, compact_revision, revision };
-                let peers = self.hashes_of_peers(revision).await;
+                let peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
                 match compare_compaction(&own, &peers) {
                     Comparison::Incomplete => continue,
                     Comparison::Equal => {

@@ -102,7 +102,8 @@ impl Links {
         Guarded { transport, may_speak: Arc::clone(&self.may_speak) }
     }
 
-    /// Whether raft may speak. If not yet, the peers are asked once more, and their word is kept in `file`.
+    /// Lets raft speak if the member is confirmed, and says whether it is. If not yet, the peers are asked once more, and their
+    /// word is kept in `file`.
     pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
         if self.first.standing == Standing::Unconfirmed
             && bootstrap::confirm(&self.first, self.peers.client(), WITNESS_LIMIT)?

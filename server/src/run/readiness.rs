@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use engine::KeyRange;
 use replication::ReadGate;
 use tracing::{info, warn};
 
@@ -35,10 +36,7 @@ pub(super) fn wait(
     links: &mut Links,
     first_peers: &Path,
 ) -> Result<()> {
-    // While raft is silent: a member with other data must neither vote nor lead.
-    if config.cluster.initial_corrupt_check {
-        member.check_initial_hashes()?;
-    }
+    let check_is_due = config.cluster.initial_corrupt_check && !check_in_silence(config, member)?;
     let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
     let mut warned = begun;
     loop {
@@ -56,8 +54,22 @@ pub(super) fn wait(
         std::thread::sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
     }
     member.check_version()?;
+    if check_is_due {
+        member.check_initial_hashes(patience)?;
+    }
     info!("published local member to cluster through raft");
     Ok(())
+}
+
+/// Compares hashes before raft speaks, so that a member with other data neither votes nor leads. Returns whether that was
+/// possible: peers may be down, or have compacted since. The quorum may be waiting, so they get little time.
+fn check_in_silence(config: &Config, member: &Arc<Member>) -> Result<bool> {
+    // Without a living key the hash differs from the one that a peer has kept of a compaction at this revision.
+    let has_keys = {
+        let view = member.reader.view();
+        view.count(&KeyRange::all(), view.revision())? > 0
+    };
+    Ok(has_keys && !is_alone(member) && member.check_initial_hashes(2 * config.cluster.election)?)
 }
 
 fn lack(config: &Config, member: &Member) -> Option<&'static str> {

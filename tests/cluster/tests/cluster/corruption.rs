@@ -85,6 +85,18 @@ async fn at_the_start() -> Result<()> {
 }
 
 #[tokio::test]
+async fn at_the_start_of_a_member_that_missed_a_compaction() -> Result<()> {
+    let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
+    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
+    _ = verdict(async || cluster[0].client().kv().compact(request).await).await?;
+    cluster.put("after", "the compaction").await?;
+    cluster.converged().await?;
+    cluster[ODD].start()?;
+    assert!(!cluster[ODD].ended().await?.success());
+    cluster[ODD].says("found data inconsistency with peers").await
+}
+
+#[tokio::test]
 async fn periodically() -> Result<()> {
     is_found(diverged(&["--corrupt-check-time=200ms"]).await?, "finished peer corruption check").await
 }
