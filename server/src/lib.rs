@@ -37,7 +37,7 @@ mod run;
 #[cfg(test)]
 mod simulation;
 mod systemd;
-mod transfer;
+mod transport;
 mod version;
 mod wal_method;
 mod wire;

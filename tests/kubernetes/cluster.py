@@ -20,7 +20,7 @@ import threading
 from typing import Any
 
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "peers", "ctl"))
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "compat", "ctl"))
 
 import certificates
 from programs import Programs, free_ports

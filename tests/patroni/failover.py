@@ -3,7 +3,7 @@
 
 usage: failover.py POSTGRESQL-BIN-FOLDER ETCD-HOST:PORT [CERTIFICATES]
 
-With certificates (see tests/peers/secure/serve.py) Patroni shows one to etcd and logs in.
+With certificates (see tests/compat/secure/serve.py) Patroni shows one to etcd and logs in.
 """
 
 import json

@@ -142,14 +142,14 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("engine", &["graven-mutants"] as &[_]),
         ("wal", &["graven-mutants"]),
         ("server/api", &[]),
-        ("server/bolt", &[]),
-        ("server/etcd", &["graven-bolt"]),
-        ("server/spans", &[]),
+        ("server/formats/bolt", &[]),
+        ("server/formats/etcd", &["graven-bolt"]),
+        ("server/support/spans", &[]),
         ("server/front", &["graven-spans", "graven-text", "graven-tls"]),
         ("replication", &["graven-mutants", "graven-wal"]),
-        ("server/files", &[]),
+        ("server/formats/files", &[]),
         ("server/backup", &["graven-api", "graven-engine", "graven-snapshot", "graven-text"]),
-        ("server/discovery", &["graven-api", "graven-tls"]),
+        ("server/support/discovery", &["graven-api", "graven-tls"]),
         ("server/peers", &["graven-front", "graven-replication", "graven-tls"]),
         (
             "server",
@@ -172,7 +172,7 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
             ],
         ),
         (
-            "server/snapshot",
+            "server/formats/snapshot",
             &[
                 "graven-api",
                 "graven-bolt",
@@ -185,9 +185,9 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ),
         ("bench/measure", &["graven-files", "graven-text", "graven-wal"]),
         ("bench", &["graven-api", "graven-engine", "graven-measure", "graven-tls", "graven-wal"]),
-        ("tools/mutants", &[]),
-        ("tools/text", &[]),
-        ("tools/tls", &[]),
+        ("tests/faults", &[]),
+        ("server/support/text", &[]),
+        ("server/support/tls", &[]),
         // The clients do not know the server.
         (
             "tools/ctl",
@@ -323,7 +323,7 @@ fn raft_stays_in_four_modules() {
 const SERVER: [&[&str]; 10] = [
     &["simulation"],
     &["run"],
-    &["services", "transfer"],
+    &["services", "transport"],
     &["gateway"],
     &["member"],
     &["apply"],

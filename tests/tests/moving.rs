@@ -1,5 +1,5 @@
 //! A member's data as etcd's files, and back: everything a client can see is the same. With etcd itself between the two that
-//! is `tests/peers/run import`.
+//! is `tests/compat/run import`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

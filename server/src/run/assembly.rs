@@ -27,7 +27,7 @@ use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::member::{Errands, HubSink, LogDisk, Member, Peering, RequestLimits, Snapshots};
 use crate::metrics::Metrics;
 use crate::services::PeerPages;
-use crate::transfer::Carrier;
+use crate::transport::Carrier;
 use crate::upkeep::{
     CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Stall, Upkeep, UpkeepParts,
     Watchdog, Watched, Writes,

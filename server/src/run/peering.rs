@@ -72,7 +72,7 @@ impl Links {
             max_connections: descriptors::for_peers(),
             bind_ids: cluster.bind_ids,
         };
-        let peers = Peers::new(client, options, crate::transfer::meters(metrics));
+        let peers = Peers::new(client, options, crate::transport::meters(metrics));
         let removal = Removal::default();
         let told = removal.clone();
         peers.on_removed(move || told.announce());

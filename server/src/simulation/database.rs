@@ -11,7 +11,7 @@ use wal::Io as _;
 
 use super::disk::{Disk, memory_file};
 use crate::apply::Received;
-use crate::transfer;
+use crate::transport;
 
 pub(super) const DATABASE: &str = "db";
 
@@ -37,7 +37,7 @@ pub(super) struct Sent {
 
 /// etcd does not tell where the history is.
 pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
-    let (head, saving) = transfer::prepare(snapshot).unwrap();
+    let (head, saving) = transport::prepare(snapshot).unwrap();
     let head = if as_etcd { SnapshotHead { history: 0..0, ..head } } else { head };
     Sent { head, database: saving.write(Vec::new()).unwrap() }
 }
@@ -53,5 +53,5 @@ pub(super) fn receive(disk: &Disk, sent: &Sent, own: &Reader, number: u64) -> Re
         disk.rename(Path::new(&name), Path::new(DATABASE))?;
         disk.sync_dir(Path::new("/"))
     });
-    Ok(transfer::complete(Received { store, keep }, members, &sent.head, own)?)
+    Ok(transport::complete(Received { store, keep }, members, &sent.head, own)?)
 }

@@ -22,7 +22,7 @@ import java.util.concurrent.TimeUnit;
 /**
  * The client tour through jetcd, the official Java client of etcd, with a certificate and a login.
  *
- * <p>usage: java -cp ... Tour.java HOST:PORT CERTIFICATES (see tests/peers/secure/serve.py)
+ * <p>usage: java -cp ... Tour.java HOST:PORT CERTIFICATES (see tests/compat/secure/serve.py)
  *
  * <p>The expected answers were taken from a real etcd 3.7.1, against which the same program passes.
  */

@@ -1,6 +1,6 @@
 // The client tour through etcd3, a Node client of etcd, with a certificate and a login.
 //
-// usage: node tour.js HOST:PORT CERTIFICATES        (see tests/peers/secure/serve.py)
+// usage: node tour.js HOST:PORT CERTIFICATES        (see tests/compat/secure/serve.py)
 //
 // The expected answers were taken from a real etcd 3.7.1, against which the same program passes.
 'use strict';

@@ -1,6 +1,6 @@
 //! What an etcd has left behind: a log and a snapshot whose checksums hold, whatever they say.
 //!
-//! The formats are written down at their code (`server/etcd/src`); this writes them by itself.
+//! The formats are written down at their code (`server/formats/etcd/src`); this writes them by itself.
 
 use std::fs;
 use std::path::PathBuf;

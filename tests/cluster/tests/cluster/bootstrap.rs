@@ -229,7 +229,7 @@ async fn members_meet_at_a_discovery_service() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs etcd: a step of tests/peers/run"]
+#[ignore = "needs etcd: a step of tests/compat/run"]
 async fn members_of_both_kinds_meet_at_a_service_of_either_kind() -> Result<()> {
     let (graven, etcd) = (tests::program(), &etcd()?);
     meet(etcd, Plan::mix(&[graven, graven, etcd])).await?;

@@ -19,7 +19,7 @@ async fn the_manual_forms_changes_and_rescues_a_cluster() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs etcd: a step of tests/peers/run"]
+#[ignore = "needs etcd: a step of tests/compat/run"]
 async fn the_manual_migrates_from_etcd_and_back() -> Result<()> {
     run(PAGE, Some(&crate::bootstrap::etcd()?)).await
 }

@@ -1,0 +1,357 @@
+#!/usr/bin/env python3
+"""Runs the command lines of the tables (TABLES) through etcdctl and through gravenctl, each time against a fresh etcd of the
+same configuration, and compares what they print to stdout and stderr and how they exit.
+
+gravenctl has two turns. Called as `etcdctl` it has to do what etcdctl does, faults included. By its own name it has to do
+the same but for the lines with a `~`, where etcdctl does what nobody wants: there it has to do something else.
+
+usage: GRAVEN_PEERS=<where tests/compat/install put them> compare.py <gravenctl>
+       ... compare.py --canary      etcdctl 3.5.1 in gravenctl's place has to be told apart
+"""
+
+import hashlib
+import os
+import re
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+
+import certificates
+import terminal
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+TIME_LIMIT = 20
+TABLES = os.environ.get("TABLES", "cases.txt users.txt cluster.txt").split()
+
+# Everything on stderr around a check but errors.
+CHECKING = re.compile(r"^(?:.*\r)?[ 0-9]+ / 10000 .*\n?|^.*(?:puts/s|; from when they were due: ).*\n|^check \w+\b.*\n", re.M)
+
+
+def in_order(text: str) -> str:
+    """Members are listed by id, and the id of an added one follows from the time. So does the padding before it."""
+    text = re.sub(r"Member +<", "Member <", text)
+    text = re.sub(r'(?<=INITIAL_CLUSTER=")[^"]*', lambda found: ",".join(sorted(found[0].split(","))), text)
+    return re.sub(r'(?<="members":\[{).*(?=}\])', lambda found: "},{".join(sorted(found[0].split("},{"))), text)
+
+
+class Case:
+    """One line of the table; see its head for the notation."""
+
+    def __init__(self, number, line):
+        self.number, self.line = number, line
+        self.capture, self.stop_after, self.stdin, self.typed, self.env = None, None, b"", None, {}
+        words = shlex.split(line, comments=False)
+        self.is_exception = words[0] == "~"
+        words = words[self.is_exception:]
+        self.only_exit = words[0] == "!"
+        words = words[self.only_exit:]
+        self.by_etcdctl = words[0] == "^"
+        words = words[self.by_etcdctl:]
+        if words[0] == "=":
+            self.capture, words = words[1], words[2:]
+        if words[0].startswith("@"):
+            self.stop_after, words = int(words[0][1:]), words[1:]
+        while re.match(r"[A-Z_]+=", words[0]):
+            name, value = words.pop(0).split("=", 1)
+            self.env[name] = value
+        if "<" in words[:-1] and words[-2] == "<":
+            text = words[-1].encode().decode("unicode_escape").encode("latin-1")
+            self.stdin = re.sub(rb"\{(\d+)\}", lambda count: b"x" * int(count[1]), text)
+            words = words[:-2]
+        self.at_once = words[-2:-1] == ["<keys"]
+        if self.at_once or words[-2:-1] == ["<tty"]:
+            self.typed = words[-1].encode().decode("unicode_escape").encode("latin-1").splitlines(True)
+            words = words[:-2]
+        self.words = [word.encode().decode("unicode_escape") if "\\x" in word else word for word in words]
+
+
+def cases(name):
+    with open(os.path.join(HERE, name), encoding="utf-8") as file:
+        for number, line in enumerate(file, 1):
+            line = line.strip()
+            if line and not line.startswith("#"):
+                yield Case(f"{name}:{number}", line)
+
+
+def free_ports():
+    sockets = [socket.socket() for _ in range(3)]
+    for s in sockets:
+        s.bind(("127.0.0.1", 0))
+    ports = [s.getsockname()[1] for s in sockets]
+    for s in sockets:
+        s.close()
+    return ports
+
+
+class Etcd:
+    """A member with nothing in it."""
+
+    def __init__(self, binary, directory, ports, pki):
+        self.binary, self.directory, self.ports, self.pki = binary, directory, ports, pki
+        client, peer, secure = (f"http://127.0.0.1:{port}" for port in ports)
+        self.endpoint, self.secure = client.removeprefix("http://"), secure.removeprefix("http://")
+        self.socket = os.path.join(directory, "localhost:1")
+        self.log = open(os.path.join(directory, "log"), "ab")
+        self.process = subprocess.Popen(
+            [binary, "--data-dir", os.path.join(directory, "data"),
+             "--listen-client-urls", f"{client},https://{self.secure},unixs://{self.socket}",
+             "--advertise-client-urls", client, "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
+             "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
+             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+             "--initial-cluster", f"default={peer}", "--watch-progress-notify-interval", "100ms"],
+            stdout=self.log, stderr=self.log)
+        deadline = time.monotonic() + 30
+        while not self.ready(directory):
+            if time.monotonic() > deadline or self.process.poll() is not None:
+                sys.exit(f"etcd does not start, see {directory}/log")
+            time.sleep(0.05)
+
+    @staticmethod
+    def ready(directory):
+        """Its versions are decided too: that is the last write of a start."""
+        with open(os.path.join(directory, "log"), encoding="utf-8", errors="replace") as log:
+            text = log.read()
+        first = not os.path.exists(os.path.join(directory, "started"))
+        if "ready to serve client requests" not in text or first and "cluster version is updated" not in text:
+            return False
+        open(os.path.join(directory, "started"), "w", encoding="utf-8").close()
+        return True
+
+    def restart(self):
+        self.stop()
+        os.remove(os.path.join(self.directory, "log"))
+        self.__init__(self.binary, self.directory, self.ports, self.pki)
+
+    def stop(self):
+        self.process.send_signal(signal.SIGKILL)
+        self.process.wait()
+        self.log.close()
+
+
+class Side:
+    """One program with its etcd and what it was given so far."""
+
+    def __init__(self, program, name, etcd_binary, directory, ports, places):
+        os.mkdir(directory)
+        self.etcdctl = os.path.join(os.path.dirname(etcd_binary), "etcdctl")
+        self.name = name
+        for link in {name, "etcdctl"}:
+            os.symlink(os.path.abspath(program), os.path.join(directory, link))
+        self.program = os.path.join(directory, name)
+        self.as_etcdctl = os.path.join(directory, "etcdctl")
+        self.etcd = Etcd(etcd_binary, directory, ports, places["PKI"])
+        self.places = {**places, "ENDPOINT": self.etcd.endpoint, "SECURE": self.etcd.secure, "SOCKET": self.etcd.socket}
+        self.places["PEER"] = f"http://127.0.0.1:{ports[1]}"
+        self.places["SELF"] = hashlib.sha1(f"{self.places['PEER']}etcd-cluster".encode()).hexdigest()[:16]
+        self.captured = {}
+
+    def run(self, case):
+        if case.words[0] == "POST":
+            return self.post(*case.words[1:])
+        result = self.run_program(self.program, case)
+        if case.is_exception and self.name != "etcdctl":
+            # The lines that follow expect what etcdctl leaves behind.
+            self.run_program(self.as_etcdctl, case)
+        return result
+
+    def post(self, path, body):
+        """Asks the etcd for what etcdctl has no command for."""
+        with urllib.request.urlopen(f"http://{self.etcd.endpoint}{path}", body.encode()) as answer:
+            return answer.status, "", None
+
+    def run_program(self, program, case):
+        words = [self.expand(word) for word in case.words]
+        env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
+        env["ETCDCTL_ENDPOINTS"] = self.etcd.endpoint
+        if any(word.startswith("--endpoints") for word in words):
+            del env["ETCDCTL_ENDPOINTS"]
+        env.update({name: self.expand(value) for name, value in case.env.items()})
+        program = self.etcdctl if case.by_etcdctl else program
+        words = [program] + [os.fsencode(w) if w.isascii() else w.encode("latin-1") for w in words]
+        if case.typed is not None:
+            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT, case.at_once, case.stop_after)
+            return self.normal(shown, b"") + (code,)
+        process = subprocess.Popen(words, env=env, stdin=subprocess.PIPE,
+                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        if case.stop_after is None:
+            try:
+                out, err = process.communicate(case.stdin, timeout=TIME_LIMIT)
+                code = process.returncode
+            except subprocess.TimeoutExpired:
+                process.kill()
+                out, err = process.communicate()
+                code = "does not end"
+        else:
+            out, err, code = self.run_until(process, case)
+        if case.capture:
+            self.capture(case.capture, out.decode())
+        texts = ("", "") if case.only_exit else self.normal(out, err)
+        return texts + (code,)
+
+    @staticmethod
+    def run_until(process, case):
+        """Ends the program once it has printed enough lines: by the end of its input when it was given one."""
+        errors = []
+        reader = threading.Thread(target=lambda: errors.append(process.stderr.read()))
+        reader.start()
+        timer = threading.Timer(TIME_LIMIT, process.kill)
+        timer.start()
+        if case.stdin:
+            process.stdin.write(case.stdin)
+            process.stdin.flush()
+        lines = [process.stdout.readline() for _ in range(case.stop_after)]
+        process.stdin.close()
+        if not case.stdin:
+            process.terminate()
+        process.stdout.read()
+        process.wait()
+        timer.cancel()
+        reader.join()
+        # What came after them, before the program ended, is chance.
+        return b"".join(lines), errors[0], process.returncode if case.stdin else None
+
+    def capture(self, name, text):
+        match = re.search(r'(?:lease |Member +|"member":{"ID":")([0-9a-f]{8,16})', text)
+        if not match:
+            sys.exit(f"no id to remember in {text!r}")
+        self.captured[name] = match.group(1)
+
+    def expand(self, word):
+        for name, value in {**self.captured, **self.places}.items():
+            word = word.replace(f"${name}", value)
+        return word
+
+    def normal(self, out, err):
+        """Without what differs from run to run: log lines, lease ids, durations, sizes."""
+        texts = []
+        for raw in (out, err):
+            text = raw.decode("latin-1").replace(self.etcd.directory, "<directory>").replace(self.name, "etcdctl")
+            # The progress of a check, which etcdctl draws and gravenctl tells.
+            text = CHECKING.sub("", text)
+            text = re.sub(r"used : -?[0-9.]+ MB", "used : <size> MB", text)
+            # Exceptions before it may have written more or less.
+            text = re.sub(r"(Compact(?:ing|ed) with revision) \d+", r"\1 <revision>", text)
+            text = "".join(line for line in text.splitlines(True) if not line.startswith(('{"level":', "stty: ")))
+            for name, value in self.captured.items():
+                text = re.sub(rf"{value}|\b{int(value, 16)}\b|\b{value.lstrip('0')}\b", f"<{name}>", text)
+            text = in_order(text)
+            text = re.sub(r"^([le]/)[0-9a-f]{15,16}$", r"\1<lease>", text, flags=re.M)
+            text = re.sub(r"\b[0-9.]+(ns|\xc2\xb5s|ms|s)\b", "<duration>", text)
+            text = re.sub(r'("?)(dbSize(InUse)?|DBSize(InUse)?)\1( ?): ?\d+', r"\2: <size>", text, flags=re.I)
+            text = re.sub(r"\d+(\.\d)? [kMG]?B, \d+(\.\d)? [kMG]?B, \d+%", "<sizes>", text)
+            # Go's text of a message has one or two spaces there, by the build.
+            text = re.sub(r"\b(memberID:\d+)  (alarm:)", r"\1 \2", text)
+            if "DB SIZE" in text:
+                # The width of a column follows the sizes; the other tables show the alignment.
+                text = re.sub(r"\b\d+(\.\d)? [kMG]?B\b|\b\d+%", "<size>", text)
+                text = re.sub(r" +|(?:\u00e2\u0094\u0080)+", " ", text)
+            texts.append(text)
+        return tuple(texts)
+
+
+def across_a_restart(side):
+    """A watch goes on where it was when its etcd is killed and started again. Gives the lines it printed."""
+    def put(value):
+        subprocess.run([side.etcdctl, "--endpoints", side.etcd.endpoint, "put", "restart", value],
+                       check=True, stdout=subprocess.DEVNULL)
+
+    put("0")
+    watch = subprocess.Popen([side.program, "--endpoints", side.etcd.endpoint, "watch", "restart", "--rev", "2"],
+                             stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    timer = threading.Timer(TIME_LIMIT, watch.kill)
+    timer.start()
+    lines = [watch.stdout.readline() for _ in range(3)]
+    side.etcd.restart()
+    put("1")
+    put("2")
+    lines += [watch.stdout.readline() for _ in range(6)]
+    timer.cancel()
+    watch.kill()
+    watch.wait()
+    return b"".join(lines).decode()
+
+
+def record(program, name, etcd_binary, directory, ports, places, tables):
+    """Answers to the lines of all tables, each against an etcd of its own, and to a restart."""
+    side = Side(program, name, etcd_binary, directory, ports, places)
+    try:
+        restart = across_a_restart(side), "", None
+        answers = []
+        for table in tables:
+            side.etcd.stop()
+            shutil.rmtree(directory)
+            side = Side(program, name, etcd_binary, directory, ports, places)
+            answers += [side.run(case) for case in table]
+        return answers + [restart]
+    finally:
+        side.etcd.stop()
+
+
+def main():
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    peers = os.environ.get("GRAVEN_PEERS") or sys.exit("GRAVEN_PEERS is not set: the folder with etcd and etcdctl")
+    folder = os.path.join(peers, "bin") if os.path.isdir(os.path.join(peers, "bin")) else peers
+    etcd, etcdctl = (os.path.join(folder, name) for name in ("etcd", "etcdctl"))
+    canary = sys.argv[1] == "--canary"
+    program = os.path.join(folder, "etcdctl-3.5.1") if canary else sys.argv[1]
+    for binary in (etcd, etcdctl, program):
+        if not os.access(binary, os.X_OK):
+            sys.exit(f"{binary} is missing")
+    tables = [list(cases(name)) for name in TABLES]
+    only = os.environ.get("ONLY")
+    directory = tempfile.mkdtemp(prefix="ctl-compare-")
+    names = ["etcdctl"] if canary else ["etcdctl", "gravenctl"]
+    try:
+        ports = free_ports()
+        pki = certificates.make(os.path.join(directory, "pki"))
+        # Bound, and never listening: whoever comes is refused, and nobody else can be there.
+        closed = socket.socket()
+        closed.bind(("127.0.0.1", 0))
+        places = {"PKI": pki, "NOBODY": f"127.0.0.1:{closed.getsockname()[1]}",
+                  "EXPIRED": certificates.impostor(pki, "expired"),
+                  "ELSEWHERE": certificates.impostor(pki, "elsewhere")}
+        expected = record(etcdctl, "etcdctl", etcd, os.path.join(directory, "expected"), ports, places, tables)
+        found = {name: record(program, name, etcd, os.path.join(directory, name), ports, places, tables)
+                 for name in names}
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+    table = sum(tables, []) + [Case("-", "watch across a restart of etcd")]
+    if only:
+        for case, want in zip(table, expected, strict=True):
+            if only in case.line:
+                print(f"{case.number}: {case.line}\n  {want}")
+    different = sum(differences(name, table, expected, answers, canary) for name, answers in found.items())
+    exceptions = sum(case.is_exception for case in table)
+    print(f"{len(table)} command lines, {exceptions} of them exceptions by our own name, {different} wrong")
+    sys.exit(bool(different) != canary)
+
+
+def differences(name, table, expected, found, silent):
+    """Shows where the program called so is not what it has to be, and counts."""
+    count = 0
+    for case, want, got in zip(table, expected, found, strict=True):
+        may_differ = case.is_exception and name != "etcdctl"
+        if (want == got) != may_differ:
+            continue
+        count += 1
+        if silent:
+            continue
+        print(f"{case.number}: {case.line}")
+        if may_differ:
+            print(f"  {name} does what etcdctl does, and is listed as an exception")
+        for what, a, b in zip(("stdout", "stderr", "exit"), want, got, strict=True):
+            if a != b:
+                print(f"  {what} of etcdctl: {a!r}\n  {what} called {name}: {b!r}")
+    return count
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+//! Planted faults: deliberate bugs that prove that the tests would find real ones.
+//!
+//! Production code marks each site with [`fault!`], on a line of its own. A test switches one fault on for its thread.
+//! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
+
+mod engine;
+mod historical;
+mod replay;
+mod wal;
+
+pub use engine::EngineFault;
+pub use historical::{MUTANTS, Mutant};
+#[cfg(feature = "planting")]
+pub use planting::{plant, plant_fault, planted_fault};
+pub use replay::ReplayFault;
+pub use wal::WalFault;
+
+/// Runs a wrong statement if the fault is planted in this thread. The second form replaces a variable's value.
+///
+/// ```text
+/// fault!(WalFault::IgnoresChecksum, return Ok(frame));
+/// fault!(Mutant::IndexStoredLate, let applied = self.durable);
+/// ```
+#[macro_export]
+macro_rules! fault {
+    ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::mutated($crate::$set::$name) { $wrong } else { $variable };
+    };
+    ($set:ident :: $name:ident, $wrong:expr) => {
+        if $crate::mutated($crate::$set::$name) {
+            $wrong;
+        }
+    };
+}
+
+macro_rules! fault_sets {
+    ($($set:ident($faults:ident)),*) => {
+        /// A fault of any set.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Fault {
+            $(#[doc = concat!("A [`", stringify!($faults), "`].")] $set($faults),)*
+        }
+
+        $(impl From<$faults> for Fault {
+            fn from(fault: $faults) -> Fault {
+                Fault::$set(fault)
+            }
+        })*
+    };
+}
+
+fault_sets!(Historical(Mutant), Engine(EngineFault), Replay(ReplayFault), Wal(WalFault));
+
+/// Whether the fault is planted in this thread. Production code uses [`fault!`] instead.
+#[inline(always)]
+pub fn mutated(fault: impl Into<Fault>) -> bool {
+    #[cfg(feature = "planting")]
+    let planted = planted_fault();
+    #[cfg(not(feature = "planting"))]
+    let planted = None;
+    planted == Some(fault.into())
+}
+
+#[cfg(feature = "planting")]
+mod planting {
+    use std::cell::Cell;
+
+    use super::{Fault, Mutant};
+
+    thread_local! {
+        static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
+    }
+
+    /// Plants a fault in this thread, replacing the previous one. `None` removes it.
+    pub fn plant_fault(fault: Option<Fault>) {
+        PLANTED.set(fault);
+    }
+
+    /// [`plant_fault`] for one of etcd's historical bugs.
+    pub fn plant(mutant: Option<Mutant>) {
+        plant_fault(mutant.map(Fault::from));
+    }
+
+    /// The fault planted in this thread, for a test to pass on to the threads that it starts.
+    #[inline]
+    pub fn planted_fault() -> Option<Fault> {
+        PLANTED.get()
+    }
+}
