@@ -1,1 +1,37 @@
-//! For tests: the harness that starts a member, and a raw HTTP client.
+//! Support for the tests of any crate: the harness that starts a member, and a raw HTTP/1.1 client.
+//!
+//! - [`binary`] finds a binary of the workspace.
+//! - [`Process`] runs a command, collects its log, and waits for log lines and for its exit.
+//! - [`Server`] is a single-member cluster in a [`Process`], with its own data directory and [`Port`]s.
+//! - [`http`] sends requests byte for byte over any blocking stream.
+//!
+//! Many threads and many test processes may use the harness at the same time.
+
+mod binary;
+pub mod http;
+mod port;
+mod process;
+mod server;
+
+use std::time::{Duration, Instant};
+
+pub use binary::{binary, is_graven, server_binary};
+pub use port::Port;
+pub use process::{Process, Signal};
+pub use server::Server;
+
+/// The upper bound of every wait. It is generous because the machine may be busy: only a failing test reaches it.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Calls `check` until it returns a value. Returns `None` after [`TIMEOUT`].
+pub fn poll<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
+    let start = Instant::now();
+    loop {
+        let elapsed = start.elapsed();
+        let result = check();
+        if result.is_some() || elapsed > TIMEOUT {
+            return result;
+        }
+        std::thread::sleep((elapsed / 8).clamp(Duration::from_millis(1), Duration::from_millis(50)));
+    }
+}
