@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::Error;
-use crate::packed::ENTRY_OVERHEAD;
+use crate::entry::ENTRY_OVERHEAD;
+use crate::error::Error;
 
 /// Called once when storage has failed, on the driver's thread, as the last thing that thread does.
 pub type FailStop = Arc<dyn Fn(&Error) + Send + Sync>;
@@ -90,7 +90,7 @@ impl Default for Limits {
 }
 
 /// Bytes around an entry in the log, more than there are.
-const FRAMING: usize = 4096;
+const MAX_FRAMING_BYTES: usize = 4096;
 
 /// Everything `start` needs to know.
 #[derive(Clone)]
@@ -155,9 +155,10 @@ impl Config {
         if limits.pending == 0 || limits.batch_bytes == 0 {
             return Err(Error::Config("no proposal could ever be taken".to_owned()));
         }
-        let largest = limits.proposal_bytes.max(limits.batch_bytes) + ENTRY_OVERHEAD + FRAMING;
-        if largest > self.append_bytes() {
-            let why = format!("entries of {largest} bytes need segments of at least twice that");
+        let max_entry_bytes =
+            limits.proposal_bytes.max(limits.batch_bytes) + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;
+        if max_entry_bytes > self.append_bytes() {
+            let why = format!("entries of {max_entry_bytes} bytes need segments of at least twice that");
             return Err(Error::Config(why));
         }
         Ok(())

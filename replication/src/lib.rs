@@ -38,63 +38,53 @@
 //! What this crate does not know: keys, requests, sockets, and of peers' protobuf more than a membership change. raft's own types appear in `node`,
 //! `ready`, `log` and `membership` (and `raft_logger`) only. The clock is read in `driver` only.
 
-mod agreement;
-mod boot;
 mod config;
+mod consistency;
+#[rustfmt::skip]
+mod deprecated;
 mod driver;
+mod entry;
 mod error;
-mod forced;
-mod former;
-mod handover;
+mod format_v1;
 #[cfg(test)]
 #[path = "../../wal/tests/support/hooked.rs"]
 mod hooked;
-mod inspect;
-mod jitter;
-mod ledger;
-mod log;
-mod marks;
 mod membership;
 mod node;
-mod outbox;
-mod packed;
-mod peers;
-mod planted;
-mod proposer;
+mod proposals;
 mod queue;
-mod raft_logger;
-mod read_rounds;
-mod reads;
-mod ready;
-mod recovery;
-mod relay;
-mod replay;
+mod raft_core;
+mod read_index;
 #[cfg(test)]
 mod simulation;
-mod space;
+mod startup;
 mod state_machine;
 mod status;
 mod stepper;
 mod storage;
-mod sync;
 mod transport;
-mod turn;
-mod waiting_reads;
 
-pub use agreement::{LogRange, check_entry};
-pub use boot::{Log, Opening, identity_of};
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
+pub use consistency::{LogRange, check_entry};
+#[doc(hidden)]
+pub use deprecated::*;
 pub use driver::{Driver, start, start_with};
+pub use entry::{Entry, EntryKind, Position};
 pub use error::Error;
-pub use inspect::Dropped;
-pub use marks::Mark;
 pub use membership::{Membership, MembershipChange, MembershipKind};
-pub use node::{Node, NodeConfig, Placed, Restored};
-pub use peers::{Delivery, Peers};
-pub use proposer::{Proposer, Rejected, Room};
-pub use reads::{ReadGate, ReadWaiter, Reads};
-pub use ready::{HardState, Output, Persist, ReadOutcome};
-pub use state_machine::{Leadership, Maintenance, Position, Progress, Refused, Snapshot, StateMachine};
+pub use node::ready::{HardState, Output, Persist};
+pub use node::validate::DropReason;
+pub use node::{InitialState, Node, NodeConfig, Placement};
+pub use queue::peer_inbox::PeerInbox;
+pub use queue::proposer::{Proposer, Rejected};
+pub use read_index::ReadIndexResult;
+pub use read_index::gate::{ReadGate, ReadWaiter, Reads};
+pub use startup::{Log, LogOpener, decode_identity};
+pub use state_machine::{
+    Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState, Snapshot,
+    Snapshots, SpaceEffect,
+};
 pub use status::{PeerProgress, Status};
 pub use stepper::Stepper;
-pub use transport::{Entry, EntryKind, Message, MessageKind, NoPeers, Transport};
+pub use storage::markers::Marker;
+pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

@@ -4,9 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
-use crate::Error;
-use crate::former;
-use crate::transport::{Entry, EntryKind};
+use crate::error::Error;
 
 /// What happens to the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -73,15 +71,6 @@ impl MembershipChange {
         ConfChange { id, change_type: Some(number), node_id, context }.encode_to_vec().into()
     }
 
-    /// The change that an entry of either format holds, if it is one.
-    pub(crate) fn of(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
-        match entry.kind {
-            EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
-            EntryKind::FormerMembership => former::decode_change(&entry.data).map(Some),
-            EntryKind::Proposal | EntryKind::FormerProposals => Ok(None),
-        }
-    }
-
     /// Reads the data of an entry, whoever wrote it.
     pub(crate) fn decode(data: &[u8]) -> Result<MembershipChange, Error> {
         let ConfChange { id, change_type, node_id, context } = ConfChange::read(data)?;
@@ -130,8 +119,8 @@ impl Membership {
             let (mut list, after) = rest.split_at_checked(bytes)?;
             rest = after;
             let ids: Vec<u64> = (0..count).map(|_| list.get_u64_le()).collect();
-            let sound = ids.is_sorted_by(|a, b| a < b) && !ids.contains(&0);
-            sound.then_some(ids)
+            let valid = ids.is_sorted_by(|a, b| a < b) && !ids.contains(&0);
+            valid.then_some(ids)
         };
         let voters = ids().ok_or_else(|| malformed("bad list of voters"))?;
         let learners = ids().ok_or_else(|| malformed("bad list of learners"))?;

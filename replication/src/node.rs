@@ -1,13 +1,20 @@
 //! One member's raft state, without clock, socket, file or thread.
 //!
-//! Inputs: [`Node::tick`], [`Node::propose`], [`Node::propose_membership`], [`Node::step`], [`Node::read_round`] and, for
+//! Inputs: [`Node::tick`], [`Node::propose`], [`Node::propose_membership`], [`Node::step`], [`Node::read_index`] and, for
 //! work done, [`Node::persisted`] and [`Node::applied`]. Output: [`Node::ready`], as plain values. The same inputs in
 //! the same order give the same outputs: raft draws election timeouts from the thread's random numbers, so after
 //! every input they are replaced by one drawn from the configured seed.
 
 mod inbound;
-mod leading;
+mod jitter;
+mod leader;
+mod log;
+mod logger;
 mod outbound;
+mod outbox;
+pub(crate) mod ready;
+mod recovery;
+pub(crate) mod validate;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,22 +24,21 @@ use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
 use raft::{Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
-use self::leading::Follower;
-use crate::Error;
-use crate::agreement::LogRange;
-use crate::jitter::Jitter;
-use crate::log::{MemoryLog, to_raft};
+use self::leader::Follower;
+use crate::consistency::LogRange;
+use crate::entry::{Entry, EntryKind, Position};
+use crate::error::Error;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
-use crate::outbox::{MESSAGE_BYTES, Outbox};
-use crate::raft_logger;
-use crate::read_rounds::ReadRounds;
-use crate::ready::{HardState, hard_state};
-use crate::recovery::Recovery;
-use crate::state_machine::{Leadership, Position, Refused};
-use crate::transport::{Entry, EntryKind};
+use crate::node::jitter::Jitter;
+use crate::node::log::{MemoryLog, to_raft};
+use crate::node::outbox::{MAX_MESSAGE_BYTES, Outbox};
+use crate::node::ready::{HardState, hard_state};
+use crate::node::recovery::Recovery;
+use crate::read_index::tracker::ReadIndexTracker;
+use crate::state_machine::{Leadership, RejectReason};
 
 /// Append messages on their way to one follower, as in etcd.
-const MESSAGES_IN_FLIGHT: usize = 512;
+const MAX_INFLIGHT_MESSAGES: usize = 512;
 
 /// What a node is made with.
 #[derive(Clone, Debug)]
@@ -51,7 +57,7 @@ pub struct NodeConfig {
 
 /// What storage says at start.
 #[derive(Clone, Debug, Default)]
-pub struct Restored {
+pub struct InitialState {
     /// The place before the first entry.
     pub before: Position,
     /// All entries after it.
@@ -64,15 +70,15 @@ pub struct Restored {
     pub membership: Membership,
 }
 
-impl Restored {
+impl InitialState {
     /// Refuses a log with gaps, and one that does not continue the state.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let Restored { before, ref entries, hard_state, applied, .. } = *self;
+        let InitialState { before, ref entries, hard_state, applied, .. } = *self;
         let last = entries.last().map_or(before.index, |entry| entry.index);
         let range = LogRange { before, last, commit: hard_state.commit };
         let term_in_log = |index: u64| match index.checked_sub(before.index + 1) {
             None => before.term,
-            Some(place) => entries[place as usize].term,
+            Some(offset) => entries[offset as usize].term,
         };
         let mut index = before.index;
         for entry in entries {
@@ -88,7 +94,7 @@ impl Restored {
 
 /// Where proposals went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Placed {
+pub enum Placement {
     /// Into the log of this leader, from this place on. Each is applied if this very entry is committed.
     Here(Position),
     /// To the leader. Whether it arrives is not known.
@@ -102,10 +108,10 @@ pub struct Node {
     membership: Membership,
     jitter: Jitter,
     leadership: Leadership,
-    leadership_told: bool,
+    leadership_reported: bool,
     /// Whether, and in which term, this member led when the last output was made.
-    led: Option<u64>,
-    reads: ReadRounds,
+    last_led_term: Option<u64>,
+    reads: ReadIndexTracker,
     outbox: Outbox,
     ticks: u64,
     /// The tick at which leader or term last changed.
@@ -123,9 +129,9 @@ pub struct Node {
 
 impl Node {
     /// Takes up where storage left off.
-    pub fn new(config: &NodeConfig, restored: Restored) -> Result<Node, Error> {
+    pub fn new(config: &NodeConfig, restored: InitialState) -> Result<Node, Error> {
         restored.check()?;
-        let Restored { before, entries, hard_state, applied, membership } = restored;
+        let InitialState { before, entries, hard_state, applied, membership } = restored;
         // What is in the state was committed, even if the log was not told in time.
         let hard_state = raft::eraftpb::HardState {
             term: hard_state.term,
@@ -142,8 +148,8 @@ impl Node {
             election_tick: config.election_ticks,
             heartbeat_tick: 1,
             applied: applied.index,
-            max_size_per_msg: MESSAGE_BYTES as u64,
-            max_inflight_msgs: MESSAGES_IN_FLIGHT,
+            max_size_per_msg: MAX_MESSAGE_BYTES as u64,
+            max_inflight_msgs: MAX_INFLIGHT_MESSAGES,
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
@@ -156,18 +162,18 @@ impl Node {
         };
         assert!(raft_config.check_quorum && raft_config.pre_vote, "the library's defaults are unsafe");
         assert!(raft_config.read_only_option == ReadOnlyOption::Safe, "reads never rely on clocks");
-        let raw = RawNode::new(&raft_config, log, &raft_logger::logger())
+        let raw = RawNode::new(&raft_config, log, &logger::logger())
             .map_err(|error| Error::Config(error.to_string()))?;
         let jitter = Jitter::new(config.seed, config.election_ticks);
-        let reads = ReadRounds::new(config.id, config.seed);
+        let reads = ReadIndexTracker::new(config.id, config.seed);
         let mut node = Node {
             raw,
             id: config.id,
             membership,
             jitter,
             leadership: Leadership::default(),
-            leadership_told: false,
-            led: None,
+            leadership_reported: false,
+            last_led_term: None,
             reads,
             outbox: Outbox::default(),
             ticks: 0,
@@ -204,7 +210,7 @@ impl Node {
     }
 
     /// Whether what is proposed now has a leader to go to. Else it had better wait.
-    pub(crate) fn takes_proposals(&self) -> bool {
+    pub(crate) fn accepts_proposals(&self) -> bool {
         self.leadership.leader != 0 && !self.leader_unreachable && self.raw.raft.lead_transferee.is_none()
     }
 
@@ -212,8 +218,8 @@ impl Node {
     /// committed is applied.
     pub fn could_campaign_alone(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        let settled = log.applied == log.committed && log.persisted == log.last_index();
-        settled && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
+        let caught_up = log.applied == log.committed && log.persisted == log.last_index();
+        caught_up && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
     }
 
     /// Campaigns if `could_campaign_alone`.
@@ -238,7 +244,7 @@ impl Node {
 
     /// Adds what was staged to the log, an entry each and one after the other, or passes it to the leader. All of it, or
     /// nothing.
-    pub fn propose(&mut self) -> Result<Placed, Refused> {
+    pub fn propose(&mut self) -> Result<Placement, RejectReason> {
         let entries = mem::take(&mut self.staged);
         self.staged_bytes = 0;
         assert!(!entries.is_empty(), "something was staged");
@@ -251,16 +257,16 @@ impl Node {
     }
 
     /// Adds a membership entry.
-    pub fn propose_membership(&mut self, change: &MembershipChange) -> Result<Placed, Refused> {
+    pub fn propose_membership(&mut self, change: &MembershipChange) -> Result<Placement, RejectReason> {
         self.propose_encoded_change(change.encode())
     }
 
-    pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placed, Refused> {
+    pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placement, RejectReason> {
         debug_assert!(self.may_change_membership());
         self.append(vec![to_raft(Entry { index: 0, term: 0, kind: EntryKind::Membership, data })])
     }
 
-    fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Placed, Refused> {
+    fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Placement, RejectReason> {
         let count = entries.len() as u64;
         let message = RaftMessage {
             msg_type: MessageType::MsgPropose,
@@ -271,22 +277,22 @@ impl Node {
         if self.raw.step(message).is_err() {
             let raft = &self.raw.raft;
             return Err(match raft.state {
-                StateRole::Leader if raft.lead_transferee.is_some() => Refused::NotLeader,
-                StateRole::Leader if self.membership.voters.contains(&self.id) => Refused::TooMany,
-                _ => Refused::NoLeader,
+                StateRole::Leader if raft.lead_transferee.is_some() => RejectReason::NotLeader,
+                StateRole::Leader if self.membership.voters.contains(&self.id) => RejectReason::TooMany,
+                _ => RejectReason::NoLeader,
             });
         }
         if !self.is_leader() {
-            return Ok(Placed::Forwarded);
+            return Ok(Placement::Forwarded);
         }
-        self.limit_flights();
+        self.limit_inflight();
         let index = self.raw.raft.raft_log.last_index() + 1 - count;
-        Ok(Placed::Here(Position { index, term: self.raw.raft.term }))
+        Ok(Placement::Here(Position { index, term: self.raw.raft.term }))
     }
 
     /// Asks for the index from which on a linearizable read may be served. Answered in an output; a round has at most
     /// one answer, and none if leadership is never settled.
-    pub fn read_round(&mut self, round: u64) {
+    pub fn read_index(&mut self, round: u64) {
         self.reads.begin(round);
     }
 
@@ -301,7 +307,7 @@ impl Node {
                 }
             }
             if self.is_leader() && !self.membership.voters.contains(&self.id) {
-                self.resign();
+                self.step_down();
             }
             self.after_input();
         }
@@ -363,7 +369,7 @@ impl Node {
     }
 
     /// Index of the first entry kept in memory, and the bytes kept.
-    pub fn kept(&self) -> (u64, u64) {
+    pub fn log_in_memory(&self) -> (u64, u64) {
         let log = self.raw.store();
         (log.first_kept(), log.bytes())
     }
@@ -386,7 +392,7 @@ impl Node {
         if leadership != self.leadership {
             self.leadership = leadership;
             self.leadership_since = self.ticks;
-            self.leadership_told = false;
+            self.leadership_reported = false;
             self.leader_unreachable = false;
             self.followers.clear();
             self.reads.leadership_changed(leadership);

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-use crate::Error;
+use crate::entry::Position;
+use crate::error::Error;
 use crate::membership::MembershipChange;
-use crate::proposer::Room;
 
-/// A place in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    /// Index of the entry.
-    pub index: u64,
-    /// Term in which a leader made it.
-    pub term: u64,
+/// Whether a proposal may be let in while the disk has no space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceEffect {
+    /// It adds to what is stored: refused with [`RejectReason::NoSpace`] until there is space again.
+    Needs,
+    /// It helps to give space back, or has to go on whatever happens: it may use what is kept in reserve.
+    Frees,
 }
 
 /// Why a proposal or a read was not carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Refused {
+pub enum RejectReason {
     /// No leader is known, so nobody can take it. It was not applied.
     #[error("no leader")]
     NoLeader,
@@ -100,59 +100,33 @@ pub struct Snapshot<S> {
     pub state: S,
 }
 
-/// The replicated state. Every method is called on the driver's thread, in log order, and must not wait. What the log
-/// says when it is opened is applied before, on the thread that opens it, without `leadership` or `maintain`.
+/// The replicated state machine: the sum of four traits, implemented for every type that has them all.
 ///
-/// An entry is one proposal, but for those of the log's first format. All proposals of such an entry are applied before
-/// `end_batch`, `maintain` or a stop can see the state, so a state stored at an index always has that whole entry in it.
-pub trait StateMachine: Send + 'static {
+/// The driver calls the methods in log order, and they must not block. At startup, committed entries are replayed on the
+/// thread that opens the log, without calls to `leadership_changed` or `run_maintenance`.
+///
+/// An entry holds one proposal, except in log format 1. All proposals of such an entry are applied before
+/// `publish_batch`, `run_maintenance` or a stop, so a stored state never contains part of an entry.
+pub trait ReplicatedState: Apply + Inspect + Snapshots + Maintain + Send + 'static {}
+
+impl<S: Apply + Inspect + Snapshots + Maintain + Send + 'static> ReplicatedState for S {}
+
+/// Applies committed entries and completes the proposals of local callers.
+pub trait Apply {
     /// Identifies the local caller that waits for a proposal.
     type Ticket: Send + 'static;
 
-    /// One state to read from, on any thread and for as long as it takes, while applying goes on.
-    type View: Send + 'static;
+    /// The last applied entry. Replay starts after it.
+    fn last_applied(&self) -> Position;
 
-    /// A state of another member's that has arrived here. Whatever takes long, such as opening its file, was done before it
-    /// is handed over.
-    type Received: Send + 'static;
+    /// The membership last passed to `apply_conf_change`, or empty if there was none.
+    fn stored_conf_state(&self) -> Vec<u8>;
 
-    /// The last entry whose effect the state holds; replay starts after it.
-    fn applied(&self) -> Position;
+    /// Applies one proposal. It has a ticket if this process proposed it.
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
 
-    /// The membership as last given to `apply_membership`, stored with the state. Empty when there was none.
-    fn conf_state(&self) -> Vec<u8>;
-
-    /// What a proposal is called in the whole cluster, by which a caller is found again if another leader took it. None
-    /// if `apply` would not know what to do with it: it is kept out of the log, whoever proposes it.
-    fn identify(&self, proposal: &[u8]) -> Option<u64>;
-
-    /// Whether a leader without space takes this proposal from a peer.
-    fn room(&self, proposal: &[u8]) -> Room {
-        let _ = proposal;
-        Room::Needs
-    }
-
-    /// Executes one proposal. The ticket is there if it came from this process.
-    fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
-
-    /// Whether `apply` may execute a proposal while its entry is still being written here. Only where nobody else decides
-    /// whether it is committed, so that a write that fails is the end of the process. Nobody may see anything of it before
-    /// `end_batch`.
-    fn may_go_ahead(&self, proposal: &Bytes) -> bool {
-        let _ = proposal;
-        false
-    }
-
-    /// Whether a committed membership change is valid in this state. Must depend on the state alone, since every
-    /// member decides for itself. If not, the change has no effect on who votes, and `apply_membership` follows
-    /// with the membership as it was.
-    fn admits(&self, change: &MembershipChange) -> bool {
-        let _ = change;
-        true
-    }
-
-    /// Executes a membership change; `conf_state` is the membership after it, to be stored with the state.
-    fn apply_membership(
+    /// Applies a membership change. `conf_state` is the resulting membership and must be stored with the state.
+    fn apply_conf_change(
         &mut self,
         at: Position,
         change: MembershipChange,
@@ -160,46 +134,83 @@ pub trait StateMachine: Send + 'static {
         ticket: Option<Self::Ticket>,
     );
 
-    /// An entry without proposals (a new leader's first one): only the applied index moves.
-    fn applied_empty(&mut self, at: Position);
+    /// Applies the empty entry of a new leader. Only the applied index moves.
+    fn apply_empty(&mut self, at: Position);
 
-    /// The proposal of this ticket is not carried out here, see the reason.
-    fn refused(&mut self, ticket: Self::Ticket, why: Refused);
+    /// Fails the proposal of this ticket.
+    fn reject(&mut self, ticket: Self::Ticket, why: RejectReason);
 
-    /// The leader or the term changed.
-    fn leadership(&mut self, leadership: Leadership);
+    /// The leader or the term has changed.
+    fn leadership_changed(&mut self, leadership: Leadership);
 
-    /// Entries are written from now on.
-    fn log_begins(&mut self) {}
+    /// Makes everything applied since the last call visible, then responds to the callers.
+    fn publish_batch(&mut self, progress: Progress);
+}
 
-    /// They are durable.
-    fn log_written(&mut self) {}
+/// Examines proposals and membership changes without applying them.
+pub trait Inspect {
+    /// The proposal's cluster-wide ID, which matches a forwarded proposal to its caller. `None` if the proposal cannot be
+    /// applied: it is then kept out of the log, whichever member proposed it.
+    fn request_id(&self, proposal: &[u8]) -> Option<u64>;
 
-    /// Everything applied since the last call belongs together: publish it, then answer and wake the callers.
-    fn end_batch(&mut self, progress: Progress);
+    /// Decides whether a leader that is low on disk space accepts this forwarded proposal.
+    fn space_effect(&self, _proposal: &[u8]) -> SpaceEffect {
+        SpaceEffect::Needs
+    }
 
-    /// The state as `end_batch` last published it.
-    fn save(&self) -> Snapshot<Self::View>;
-
-    /// Puts a state of the same log in place of this one, between two batches; it is further than `applied`, and the next
-    /// entry follows it. Views from before go on showing what they did. Nobody is answered for what led to it.
-    /// When it returns, the new state is the one that the next start finds; a crash leaves the one or the other. If that
-    /// fails, `applied` stays what it was.
-    fn install(&mut self, snapshot: Snapshot<Self::Received>);
-
-    /// A slice of upkeep (compaction, a checkpoint to start or finish), after each batch and each tick. Nothing else
-    /// may change what is stored: it is not called before the whole log is known to be sound.
-    fn maintain(&mut self) -> Maintenance;
-
-    /// Whether so much has changed since it was stored that no more should, before `maintain` has had a turn. While the
-    /// log is read there is none: what is left to apply is then left to the driver. Meanwhile nothing is taken from peers.
-    fn is_full(&self) -> bool {
+    /// Whether the proposal may be applied while its entry is still being written. Called only on the only voter, where
+    /// the write either commits the entry or stops the process. No effect may be visible before `publish_batch`.
+    fn can_apply_early(&self, _proposal: &Bytes) -> bool {
         false
     }
 
-    /// The log has begun anew, as `Maintenance::log_damaged` asked for: none of the bytes written before are needed.
-    fn log_renewed(&mut self) {}
+    /// Whether a committed membership change is valid. Must depend only on the state, because each member decides for
+    /// itself. Raft ignores an invalid change, and `apply_conf_change` receives the unchanged membership.
+    fn is_valid_conf_change(&self, _change: &MembershipChange) -> bool {
+        true
+    }
+}
 
-    /// Storage failed. `Config::fail_stop` is called next; no answer may leave after this.
-    fn failed(&mut self, error: &Error);
+/// Takes snapshots for peers and installs the leader's.
+pub trait Snapshots {
+    /// A consistent view of the state. Any thread can read it for any length of time while entries are applied.
+    type View: Send + 'static;
+
+    /// A state received from a peer. Slow work, such as opening its file, is done before the driver gets it.
+    type Received: Send + 'static;
+
+    /// The state as `publish_batch` last published it.
+    fn take_snapshot(&self) -> Snapshot<Self::View>;
+
+    /// Replaces the state, between two batches, with a newer state of the same log. Existing views do not change, and no
+    /// caller gets a response for the skipped entries.
+    ///
+    /// The new state is durable on return, and a crash leaves either the old or the new one. On failure `last_applied`
+    /// must stay unchanged.
+    fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>);
+}
+
+/// Stores the state, and receives notifications about the log.
+pub trait Maintain {
+    /// Runs one step of compaction or checkpointing, after each batch and each tick. Only this method may change the
+    /// stored state, and it is not called until the whole log has been verified.
+    fn run_maintenance(&mut self) -> Maintenance;
+
+    /// Backpressure: whether too many changes wait for `run_maintenance` to store them. While this is true, the driver
+    /// accepts no entries from peers, and a replay leaves the remaining entries to the driver.
+    fn is_memory_full(&self) -> bool {
+        false
+    }
+
+    /// A write of entries has started.
+    fn log_write_started(&mut self) {}
+
+    /// The entries are durable.
+    fn log_write_finished(&mut self) {}
+
+    /// The log has restarted because of `Maintenance::log_damaged`. Its older segments are no longer needed.
+    fn log_restarted(&mut self) {}
+
+    /// Storage has failed, and `Config::fail_stop` is called next. No response may be sent after this.
+    fn storage_failed(&mut self, error: &Error);
 }

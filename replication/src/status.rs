@@ -38,7 +38,7 @@ pub(crate) struct Cells {
     pub(crate) proposals_applied: AtomicU64,
     pub(crate) proposals_pending: AtomicU64,
     pub(crate) proposals_failed: AtomicU64,
-    pub(crate) turns_by_callers: AtomicU64,
+    pub(crate) inline_iterations: AtomicU64,
     pub(crate) late_heartbeats: AtomicU64,
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,
@@ -62,7 +62,7 @@ impl Status {
         self.cells.peers.lock().expect("nobody panics while it holds the peers")
     }
 
-    pub(crate) fn note_late_tick(&self) {
+    pub(crate) fn record_late_tick(&self) {
         self.cells.late_heartbeats.fetch_add(self.peers_cell().len() as u64, Ordering::Relaxed);
     }
 
@@ -166,8 +166,8 @@ impl Status {
     }
 
     /// Turns that a caller carried out in the driver's stead; see [`Proposer::settle`](crate::Proposer::settle).
-    pub fn turns_by_callers(&self) -> u64 {
-        self.cells.turns_by_callers.load(Ordering::Relaxed)
+    pub fn inline_iterations(&self) -> u64 {
+        self.cells.inline_iterations.load(Ordering::Relaxed)
     }
 
     /// Heartbeats to followers that left more than a tick late: the disk or the machine is too slow for the heartbeat interval.

@@ -2,49 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::packed::ENTRY_OVERHEAD;
+use crate::entry::Entry;
 use crate::state_machine::Snapshot;
-
-/// Kinds of entries in the log; the numbers are those that the write-ahead log has for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum EntryKind {
-    /// Many proposals, as the first format had them. Never sent to a peer: it gets a snapshot.
-    FormerProposals = 0,
-    /// A membership change of the first format. Never sent either.
-    FormerMembership = 1,
-    /// One proposal as it was made, or nothing at all (a new leader's first entry).
-    Proposal = 2,
-    /// A membership change: etcd's `raftpb.ConfChange`.
-    Membership = 3,
-}
-
-impl EntryKind {
-    /// Whether only this member's own log may have it.
-    pub fn is_former(self) -> bool {
-        matches!(self, EntryKind::FormerProposals | EntryKind::FormerMembership)
-    }
-}
-
-/// An entry on its way between members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// Its place in the log.
-    pub index: u64,
-    /// The term of the leader that made it.
-    pub term: u64,
-    /// What the data is.
-    pub kind: EntryKind,
-    /// Opaque to a transport.
-    pub data: Bytes,
-}
-
-impl Entry {
-    /// Bytes that the log needs for it.
-    pub(crate) fn size(&self) -> usize {
-        self.data.len() + ENTRY_OVERHEAD
-    }
-}
 
 /// Kinds of messages that may come from a peer. The numbers are those of raft's wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,7 +39,7 @@ pub enum MessageKind {
 
 impl MessageKind {
     /// The kind with this number. None for a snapshot, and for what never leaves a member.
-    pub fn of(number: u64) -> Option<MessageKind> {
+    pub fn from_number(number: u64) -> Option<MessageKind> {
         Some(match number {
             2 => MessageKind::Propose,
             3 => MessageKind::Append,
@@ -151,6 +110,15 @@ impl Message {
     }
 }
 
+/// How the sending of a snapshot ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotDelivery {
+    /// The peer has all of it.
+    Arrived,
+    /// It may not. Another one is sent after a pause.
+    Failed,
+}
+
 /// The way out to the other members. Called on the driver's thread: it must take the messages and return.
 /// `V` is the state machine's `View`.
 pub trait Transport<V>: Send + 'static {
@@ -159,7 +127,7 @@ pub trait Transport<V>: Send + 'static {
     fn send(&mut self, messages: Vec<Message>);
 
     /// Begins to send a state to a peer, as the leader of `term`. However that ends, it is told to
-    /// [`Peers::snapshot_ended`](crate::Peers::snapshot_ended): until then the peer gets no entries.
+    /// [`PeerInbox::snapshot_ended`](crate::PeerInbox::snapshot_ended): until then the peer gets no entries.
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>);
 
     /// A change of the membership was published: these are the members now, learners included, this one too.

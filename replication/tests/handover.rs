@@ -4,8 +4,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
 
-#[path = "../src/handover.rs"]
-mod handover;
+#[path = "../src/queue/handoff.rs"]
+mod handoff;
 
 /// What `src/sync.rs` offers, run by the scheduler. A driver that parks is never woken by the time.
 mod sync {
@@ -61,7 +61,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use handover::{Gather, Handover, Wake};
+use handoff::{Handoff, Input, Wake};
 use shuttle::rand::{Rng, thread_rng};
 
 const CALLERS: u64 = 3;
@@ -77,7 +77,7 @@ struct Left {
     stop: bool,
 }
 
-impl Gather for Left {
+impl Input for Left {
     fn is_empty(&self) -> bool {
         self.items.is_empty() && !self.stop
     }
@@ -90,10 +90,10 @@ struct Work {
     alone: u64,
 }
 
-type Desk = Handover<Left, &'static str, Work>;
+type Desk = Handoff<Left, &'static str, Work>;
 
 /// At most two items a turn; the rest goes back in front.
-fn keep_back(taken: &mut Left, behind: &mut Left) {
+fn put_back(taken: &mut Left, behind: &mut Left) {
     if taken.items.len() > 2 {
         behind.items.extend(taken.items.drain(2..));
     }
@@ -103,9 +103,9 @@ fn drive(desk: &Desk) {
     desk.attach();
     loop {
         desk.wait(Duration::from_secs(1));
-        let mut seat = desk.sit();
-        desk.take(&mut seat, keep_back);
-        let handover::Seat { worker, taken } = &mut *seat;
+        let mut slot = desk.lock_worker();
+        desk.take(&mut slot, put_back);
+        let handoff::WorkerSlot { worker, taken } = &mut *slot;
         worker.done.append(&mut taken.items);
         if std::mem::take(&mut taken.stop) {
             break;
@@ -113,9 +113,9 @@ fn drive(desk: &Desk) {
     }
     desk.close("stopped");
     loop {
-        let mut seat = desk.sit();
-        desk.take(&mut seat, keep_back);
-        let handover::Seat { worker, taken } = &mut *seat;
+        let mut slot = desk.lock_worker();
+        desk.take(&mut slot, put_back);
+        let handoff::WorkerSlot { worker, taken } = &mut *slot;
         if taken.is_empty() {
             return;
         }
@@ -127,15 +127,15 @@ fn drive(desk: &Desk) {
 /// Leaves its items, some of them without a wake; says how many were taken before the desk was closed.
 fn call(desk: &Desk, caller: u64) -> u64 {
     for number in 0..EACH {
-        let wake = if thread_rng().gen_bool(0.5) { Wake::AtSettle } else { Wake::Now };
+        let wake = if thread_rng().gen_bool(0.5) { Wake::Deferred } else { Wake::Now };
         if desk.put(wake, |left| left.items.push((caller, number))).is_err() {
             return number;
         }
-        if wake == Wake::AtSettle {
+        if wake == Wake::Deferred {
             let one = |left: &Left, _: &_| left.items.len() == 1 && !left.stop;
-            desk.settle(one, |seat| {
-                seat.worker.done.append(&mut seat.taken.items);
-                seat.worker.alone += 1;
+            desk.run_inline_or_wake(one, |slot| {
+                slot.worker.done.append(&mut slot.taken.items);
+                slot.worker.alone += 1;
             });
         }
     }
@@ -165,14 +165,14 @@ fn play(stop_early: bool, alone: &AtomicU64, refused: &AtomicU64) {
     driver.join().unwrap();
     // As the driver's end does: nothing may be left that somebody counts on.
     desk.clear();
-    let seat = desk.sit();
+    let slot = desk.lock_worker();
     for (caller, taken) in (0..).zip(taken) {
         let own: Vec<u64> =
-            seat.worker.done.iter().filter(|(of, _)| *of == caller).map(|(_, n)| *n).collect();
+            slot.worker.done.iter().filter(|(of, _)| *of == caller).map(|(_, n)| *n).collect();
         assert!(own.iter().copied().eq(0..taken), "caller {caller} left 0..{taken}, worked on were {own:?}");
         refused.fetch_add(EACH - taken, Ordering::Relaxed);
     }
-    alone.fetch_add(seat.worker.alone, Ordering::Relaxed);
+    alone.fetch_add(slot.worker.alone, Ordering::Relaxed);
 }
 
 #[test]

@@ -1,41 +1,41 @@
 //! What peers send, on its way to raft.
 
 use super::Node;
-use crate::inspect::{Dropped, LogView, inspect, inspect_snapshot};
+use crate::entry::Position;
 use crate::membership::Membership;
-use crate::ready::{message_to_raft, snapshot_to_raft};
-use crate::recovery::Recovery;
-use crate::state_machine::Position;
+use crate::node::ready::{message_to_raft, snapshot_to_raft};
+use crate::node::recovery::Recovery;
+use crate::node::validate::{DropReason, LogView, validate, validate_snapshot};
 use crate::transport::{Message, MessageKind};
 
 impl Node {
     /// A message of a peer. What does not stand up to inspection is dropped.
-    pub fn step(&mut self, mut message: Message) -> Result<(), Dropped> {
-        let (inspected, own_term) = (self.inspect(&message), self.term());
-        if let (Some(recovery), Ok(()) | Err(Dropped::CommitBeyondLog)) = (&mut self.recovery, inspected)
+    pub fn step(&mut self, mut message: Message) -> Result<(), DropReason> {
+        let (validated, own_term) = (self.validate(&message), self.term());
+        if let (Some(recovery), Ok(()) | Err(DropReason::CommitBeyondLog)) = (&mut self.recovery, validated)
             && !recovery.admits(&message, own_term, &mut self.reads)
         {
             return Ok(());
         }
-        inspected?;
+        validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
         // A heartbeat relies on what was acknowledged. After lost writes, an older leader's entries may stand there again.
         if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
             message.commit = 0;
         }
-        let is_answer = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
-        if is_answer && self.is_leader() && term == own_term {
-            self.heard_from_follower(from);
-            self.limit_flights();
+        let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
+        if is_response && self.is_leader() && term == own_term {
+            self.on_follower_response(from);
+            self.limit_inflight();
         }
         match kind {
-            MessageKind::ReadRequest => self.reads.asked_by_peer(from, &message.entries[0].data),
-            MessageKind::ReadResponse => self.reads.answered_by_leader(&message.entries[0].data, index),
+            MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
+            MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
             _ => {
                 let stepped = self.raw.step(message_to_raft(message).expect("raft has every other kind"));
                 self.after_input();
-                stepped.map_err(|_| Dropped::OutOfPlace)?;
+                stepped.map_err(|_| DropReason::OutOfPlace)?;
             }
         }
         Ok(())
@@ -48,23 +48,23 @@ impl Node {
         term: u64,
         at: Position,
         membership: Membership,
-    ) -> Result<(), Dropped> {
+    ) -> Result<(), DropReason> {
         let (index, committed_in) = self.raw.raft.raft_log.commit_info();
         let commit = Position { index, term: committed_in };
-        inspect_snapshot((from, term), at, &membership, commit, &self.view_for(from))?;
+        validate_snapshot((from, term), at, &membership, commit, &self.view_for(from))?;
         if self.recovery.as_ref().is_some_and(|recovery| !recovery.trusts(term)) {
-            return Err(Dropped::OutOfPlace);
+            return Err(DropReason::OutOfPlace);
         }
         let stepped = self.raw.step(snapshot_to_raft((from, term), self.id, at, &membership));
         if self.raw.snap().is_some() {
             self.membership = membership;
         }
         self.after_input();
-        stepped.map_err(|_| Dropped::OutOfPlace)
+        stepped.map_err(|_| DropReason::OutOfPlace)
     }
 
-    pub(crate) fn inspect(&self, message: &Message) -> Result<(), Dropped> {
-        inspect(message, &self.view_for(message.from))
+    pub(crate) fn validate(&self, message: &Message) -> Result<(), DropReason> {
+        validate(message, &self.view_for(message.from))
     }
 
     fn view_for(&self, sender: u64) -> LogView {

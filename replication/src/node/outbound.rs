@@ -1,29 +1,29 @@
 //! What raft wants done, and what of it has to wait for the disk.
 
 use super::{MessageType, Node};
-use crate::log::{from_raft, shared_with_raft};
-use crate::ready::{Output, Persist, hard_state, message_from_raft};
-use crate::state_machine::Position;
-use crate::transport::{Entry, Message, MessageKind};
+use crate::entry::{Entry, Position};
+use crate::node::log::{from_raft, shared_with_raft};
+use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
+use crate::transport::{Message, MessageKind};
 
 impl Node {
     /// Whether `ready` has something.
     pub fn has_ready(&self) -> bool {
-        !self.leadership_told
+        !self.leadership_reported
             || self.reads.has_output()
-            || self.reads_can_go()
+            || self.can_start_read_index()
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.messages.is_empty())
             || self.raw.has_ready()
     }
 
-    fn reads_can_go(&self) -> bool {
-        self.reads.has_held() && self.is_leader() && self.raw.raft.commit_to_current_term()
+    fn can_start_read_index(&self) -> bool {
+        self.reads.has_queued() && self.is_leader() && self.raw.raft.commit_to_current_term()
     }
 
     /// The next step of work, if there is any.
     pub fn ready(&mut self) -> Option<Output> {
-        if self.reads_can_go() {
-            self.raw.read_index(self.reads.release_held());
+        if self.can_start_read_index() {
+            self.raw.read_index(self.reads.start_queued());
         }
         if !self.has_ready() {
             return None;
@@ -33,14 +33,14 @@ impl Node {
         messages.append(&mut ready.take_persisted_messages());
         let snapshots = messages.iter().filter(|message| message.msg_type == MessageType::MsgSnapshot);
         for state in ready.take_read_states() {
-            self.reads.answered_by_raft(&state.request_ctx, state.index);
+            self.reads.on_read_state(&state.request_ctx, state.index);
         }
         let received = ready.snapshot().metadata.as_ref();
         let install = received.map(|at| Position { index: at.index, term: at.term });
         let entries = ready.take_entries();
         let mut output = Output {
             number: ready.number(),
-            leadership: (!self.leadership_told).then_some(self.leadership),
+            leadership: (!self.leadership_reported).then_some(self.leadership),
             install,
             persist: Persist {
                 hard_state: ready.hs().map(hard_state),
@@ -48,38 +48,38 @@ impl Node {
                 entries: entries.iter().map(shared_with_raft).collect(),
             },
             committed: ready.take_committed_entries().into_iter().map(from_raft).collect(),
-            reads: self.reads.take_outcomes(),
+            reads: self.reads.take_results(),
             snapshots: snapshots.map(|message| (message.to, message.term)).collect(),
             ..Output::default()
         };
-        self.leadership_told = true;
+        self.leadership_reported = true;
         if let Some(at) = install {
-            self.raw.mut_store().begin_at(at);
+            self.raw.mut_store().reset_to(at);
         }
         self.raw.mut_store().append(entries);
         self.raw.advance_append_async(ready);
-        let messages = self.outbox.condense(messages.into_iter().filter_map(message_from_raft));
-        self.order(messages, &mut output);
+        let messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        self.split_by_durability(messages, &mut output);
         Some(output)
     }
 
     /// Decides what leaves before the write, and what after it.
-    fn order(&mut self, mut messages: Vec<Message>, output: &mut Output) {
+    fn split_by_durability(&mut self, mut messages: Vec<Message>, output: &mut Output) {
         // What a leader sends needs not wait for its own disk. But only once it has told its own term to its disk:
         // a message from before it led (a vote given) does.
         let leads = self.is_leader().then_some(self.term());
-        let mut at_once = leads.is_some() && leads == self.led;
-        self.led = leads;
+        let mut send_before_write = leads.is_some() && leads == self.last_led_term;
+        self.last_led_term = leads;
         // A member that hears of its removal stops. Whoever forgot then that this was committed might need its vote.
         if self.membership.voters.len() > 1 && output.changes_membership() {
             (output.persist.hard_state, output.persist.can_wait) = (Some(self.hard_state()), false);
-            at_once = false;
+            send_before_write = false;
         }
-        if !at_once {
-            let promises = |message: &mut Message| {
+        if !send_before_write {
+            let needs_durability = |message: &mut Message| {
                 !matches!(message.kind, MessageKind::HeartbeatResponse | MessageKind::Propose)
             };
-            output.send_after = messages.extract_if(.., promises).collect();
+            output.send_after = messages.extract_if(.., needs_durability).collect();
         }
         messages.append(&mut self.reads.take_messages());
         if let Some(recovery) = &mut self.recovery {
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// So many entries from an index on, which an output wanted persisted, once more. They are kept until they are applied.
-    pub(crate) fn entries_again(&self, first: u64, count: usize) -> Vec<Entry> {
+    pub(crate) fn read_entries(&self, first: u64, count: usize) -> Vec<Entry> {
         self.raw.store().range(first, count).map(shared_with_raft).collect()
     }
 

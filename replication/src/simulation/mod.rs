@@ -5,7 +5,7 @@
 //! what they want to see.
 
 mod canaries;
-mod hostile;
+mod invalid_messages;
 mod scenarios;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,16 +14,17 @@ use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-use crate::boot::bootstrap_entries;
 use crate::config::InitialMember;
-use crate::former;
-use crate::ledger::{Ledger, Sent};
+use crate::entry::{Entry, EntryKind, Position};
+use crate::format_v1;
 use crate::membership::{Membership, MembershipChange, MembershipKind};
-use crate::node::{Node, NodeConfig, Placed, Restored};
-use crate::packed::Caller;
-use crate::ready::{HardState, Output, Persist};
-use crate::state_machine::{Leadership, Position, Refused};
-use crate::transport::{Entry, EntryKind, Message, MessageKind};
+use crate::node::ready::{HardState, Output, Persist};
+use crate::node::{InitialState, Node, NodeConfig, Placement};
+use crate::proposals::batch::Caller;
+use crate::proposals::pending::{PendingProposals, SentAt};
+use crate::startup::bootstrap_entries;
+use crate::state_machine::{Leadership, RejectReason};
+use crate::transport::{Message, MessageKind};
 
 type Found = Result<(), String>;
 
@@ -62,7 +63,7 @@ struct Member {
     id: u64,
     disk: Disk,
     node: Option<Node>,
-    ledger: Ledger<u64>,
+    pending: PendingProposals<u64>,
     /// Taken from the node, not carried out.
     outputs: VecDeque<Output>,
     /// Called durable and not written: empty unless a fault is planted.
@@ -76,17 +77,17 @@ struct Member {
 
 impl Member {
     /// The callers of what was proposed just now.
-    fn wait_for(&mut self, placed: Placed, tickets: std::ops::Range<u64>) {
+    fn wait_for(&mut self, placed: Placement, tickets: std::ops::Range<u64>) {
         match placed {
-            Placed::Here(first) => {
+            Placement::Here(first) => {
                 let callers = tickets.map(|ticket| Caller::new(ticket, 8)).collect();
-                self.ledger.placed(first, callers, 0);
+                self.pending.appended(first, callers, 0);
             }
-            Placed::Forwarded => {
+            Placement::Forwarded => {
                 for ticket in tickets {
                     assert!(
-                        self.ledger
-                            .forwarded(ticket, ticket, 8, Sent { tick: self.ticks, term: 0 })
+                        self.pending
+                            .forwarded(ticket, ticket, 8, SentAt { tick: self.ticks, term: 0 })
                             .is_none()
                     );
                 }
@@ -112,7 +113,7 @@ enum Planted {
 enum Fate {
     Pending,
     Applied(Position),
-    Refused(Refused),
+    Rejected(RejectReason),
 }
 
 /// What must hold in every run.
@@ -164,7 +165,7 @@ impl Cluster {
             id,
             disk,
             node: None,
-            ledger: Ledger::new(),
+            pending: PendingProposals::new(),
             outputs: VecDeque::new(),
             unwritten: VecDeque::new(),
             applied: Position::default(),
@@ -188,7 +189,7 @@ impl Cluster {
             uncommitted_bytes: 64 << 20,
             committed_bytes: 1000,
         };
-        let restored = Restored {
+        let restored = InitialState {
             before: Position::default(),
             entries: member.disk.entries.clone(),
             hard_state: member.disk.hard_state,
@@ -196,7 +197,7 @@ impl Cluster {
             membership: member.disk.membership.clone(),
         };
         member.applied = restored.applied;
-        member.ledger = Ledger::new();
+        member.pending = PendingProposals::new();
         member.node = Some(Node::new(&config, restored).expect("what is on disk fits together"));
     }
 
@@ -206,10 +207,10 @@ impl Cluster {
         member.outputs.clear();
         member.unwritten.clear();
         member.rounds.clear();
-        let (placed, forwarded) = member.ledger.drain();
-        let placed = placed.into_iter().flat_map(|flight| flight.callers).map(|caller| caller.ticket);
+        let (placed, forwarded) = member.pending.drain();
+        let placed = placed.into_iter().flat_map(|batch| batch.callers).map(|caller| caller.ticket);
         let tickets = placed.chain(forwarded.into_iter().map(|sent| sent.ticket)).collect();
-        self.refuse(tickets, Refused::Stopped);
+        self.refuse(tickets, RejectReason::Stopped);
     }
 
     fn any(&mut self) -> usize {
@@ -226,7 +227,7 @@ impl Cluster {
             120..180 => self.tick(at),
             180..600 => self.deliver()?,
             600..760 => self.take_output(at),
-            760..920 => self.carry_out(at)?,
+            760..920 => self.handle_output(at)?,
             920..960 => self.propose(at),
             960..980 => self.read(at),
             980..982 => drop(self.cut_off.insert(self.members[at].id)),
@@ -243,14 +244,14 @@ impl Cluster {
         member.ticks += 1;
         if let Some(node) = &mut member.node {
             node.tick();
-            let expired = member.ledger.expired(|sent| sent.tick + 40 <= member.ticks);
-            self.refuse(expired.into_iter().map(|sent| sent.ticket).collect(), Refused::LeaderChanged);
+            let expired = member.pending.take_expired(|sent| sent.tick + 40 <= member.ticks);
+            self.refuse(expired.into_iter().map(|sent| sent.ticket).collect(), RejectReason::LeaderChanged);
         }
     }
 
-    fn refuse(&mut self, tickets: Vec<u64>, why: Refused) {
+    fn refuse(&mut self, tickets: Vec<u64>, why: RejectReason) {
         for ticket in tickets {
-            self.checks.fates.insert(ticket, Fate::Refused(why));
+            self.checks.fates.insert(ticket, Fate::Rejected(why));
         }
     }
 
@@ -275,7 +276,7 @@ impl Cluster {
     }
 
     fn hand_over(&mut self, message: Message) -> Found {
-        let former = message.entries.iter().find(|entry| entry.kind.is_former());
+        let former = message.entries.iter().find(|entry| entry.kind.is_format_v1());
         check!(former.is_none(), "an entry of the first format is sent: {former:?}");
         self.note(message.kind as u64, message.to, message.index);
         let receiver = self.members.iter_mut().find(|member| member.id == message.to);
@@ -284,7 +285,9 @@ impl Cluster {
         match node.step(message) {
             Ok(()) => Ok(()),
             // Rightly dropped in an honest cluster: what came too late.
-            Err(crate::Dropped::NotLeader | crate::Dropped::NotMember | crate::Dropped::OutOfPlace) => Ok(()),
+            Err(
+                crate::DropReason::NotLeader | crate::DropReason::NotMember | crate::DropReason::OutOfPlace,
+            ) => Ok(()),
             Err(why) => Err(format!("dropped an honest message ({why}): {told}")),
         }
     }
@@ -302,7 +305,7 @@ impl Cluster {
         self.network.drain(..excess);
     }
 
-    fn carry_out(&mut self, at: usize) -> Found {
+    fn handle_output(&mut self, at: usize) -> Found {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return Ok(()) };
         let Some(output) = member.outputs.pop_front() else { return Ok(()) };
@@ -321,12 +324,12 @@ impl Cluster {
         for entry in output.committed {
             self.apply(at, entry)?;
         }
-        for outcome in output.reads {
+        for result in output.reads {
             let member = &mut self.members[at];
-            let Some(floor) = member.rounds.remove(&outcome.round) else {
-                return Err(format!("round {} ended twice", outcome.round));
+            let Some(floor) = member.rounds.remove(&result.round) else {
+                return Err(format!("round {} ended twice", result.round));
             };
-            if let Ok(index) = outcome.index {
+            if let Ok(index) = result.index {
                 check!(index >= floor, "stale read: index {index}, {floor} was acknowledged before");
                 self.checks.rounds_done += 1;
             }
@@ -336,20 +339,20 @@ impl Cluster {
 
     fn apply(&mut self, at: usize, entry: Entry) -> Found {
         self.note(100, at as u64, entry.index);
-        let place = Position { index: entry.index, term: entry.term };
+        let position = Position { index: entry.index, term: entry.term };
         let member = &mut self.members[at];
         check!(
-            place.index == member.applied.index + 1 && place.term >= member.applied.term,
-            "{} applies {place:?} after {:?}",
+            position.index == member.applied.index + 1 && position.term >= member.applied.term,
+            "{} applies {position:?} after {:?}",
             member.id,
             member.applied
         );
-        member.applied = place;
-        let chosen = self.checks.chosen.entry(place.index).or_insert_with(|| entry.clone());
+        member.applied = position;
+        let chosen = self.checks.chosen.entry(position.index).or_insert_with(|| entry.clone());
         check!(*chosen == entry, "{} applies {entry:?} where {chosen:?} was applied", member.id);
         let mut overwritten = Vec::new();
-        while let Some(flight) = member.ledger.overwritten(place) {
-            overwritten.extend(flight.callers.into_iter().map(|caller| caller.ticket));
+        while let Some(batch) = member.pending.pop_overwritten(position) {
+            overwritten.extend(batch.callers.into_iter().map(|caller| caller.ticket));
         }
         let node = member.node.as_mut().expect("only a running node has outputs");
         let id = match entry.kind {
@@ -361,23 +364,23 @@ impl Cluster {
             }
             EntryKind::FormerProposals => None,
             EntryKind::FormerMembership => {
-                node.apply_membership(&former::decode_change(&entry.data).expect("written here"));
+                node.apply_membership(&format_v1::decode_change(&entry.data).expect("written here"));
                 None
             }
         };
-        node.applied(place.index);
-        let ticket = member.ledger.arrived(place).or_else(|| {
-            let forwarded = id.and_then(|id| member.ledger.arrived_from_leader(id));
+        node.applied(position.index);
+        let ticket = member.pending.take_by_position(position).or_else(|| {
+            let forwarded = id.and_then(|id| member.pending.take_by_id(id));
             forwarded.map(|sent| sent.ticket)
         });
-        member.ledger.ended();
+        member.pending.pop_completed();
         if let Some(ticket) = ticket {
-            check!(id == Some(ticket), "ticket {ticket} is told of entry {place:?}, which is {id:?}");
-            let fate = self.checks.fates.insert(ticket, Fate::Applied(place));
-            check!(fate == Some(Fate::Pending), "ticket {ticket} applied at {place:?} after {fate:?}");
-            self.checks.acknowledged = self.checks.acknowledged.max(place.index);
+            check!(id == Some(ticket), "ticket {ticket} is told of entry {position:?}, which is {id:?}");
+            let fate = self.checks.fates.insert(ticket, Fate::Applied(position));
+            check!(fate == Some(Fate::Pending), "ticket {ticket} applied at {position:?} after {fate:?}");
+            self.checks.acknowledged = self.checks.acknowledged.max(position.index);
         }
-        self.refuse(overwritten, Refused::Overwritten);
+        self.refuse(overwritten, RejectReason::Overwritten);
         Ok(())
     }
 
@@ -393,7 +396,7 @@ impl Cluster {
                 member.wait_for(placed, tickets.clone());
                 Fate::Pending
             }
-            Err(why) => Fate::Refused(why),
+            Err(why) => Fate::Rejected(why),
         };
         self.checks.fates.extend(tickets.map(|ticket| (ticket, fate)));
     }
@@ -415,7 +418,7 @@ impl Cluster {
         let Some(node) = &mut member.node else { return };
         member.next_round += 1;
         member.rounds.insert(member.next_round, self.checks.acknowledged);
-        node.read_round(member.next_round);
+        node.read_index(member.next_round);
     }
 
     /// The state machine is stored as it is: replay will start here.
@@ -450,7 +453,7 @@ impl Cluster {
                     if self.members[at].outputs.is_empty() {
                         break;
                     }
-                    self.carry_out(at)?;
+                    self.handle_output(at)?;
                 }
             }
             for message in std::mem::take(&mut self.network) {
@@ -485,7 +488,7 @@ impl Cluster {
         check!(applied.index > before.index, "nothing is applied any more after {before:?}");
         for member in &self.members {
             check!(member.applied == applied, "{} is at {:?}, 1 at {applied:?}", member.id, member.applied);
-            check!(member.ledger.is_empty(), "{} has tickets left", member.id);
+            check!(member.pending.is_empty(), "{} has tickets left", member.id);
         }
         let mut seen: BTreeMap<u64, u64> = BTreeMap::new();
         for entry in self.checks.chosen.values().filter(|entry| entry.kind == EntryKind::Proposal) {
@@ -497,13 +500,15 @@ impl Cluster {
             let index = seen.get(ticket);
             match fate {
                 Fate::Pending => return Err(format!("ticket {ticket} was never answered")),
-                Fate::Refused(Refused::Overwritten | Refused::NoLeader | Refused::NotLeader) => {
+                Fate::Rejected(
+                    RejectReason::Overwritten | RejectReason::NoLeader | RejectReason::NotLeader,
+                ) => {
                     check!(index.is_none(), "{ticket} is applied although refused: {fate:?}");
                 }
-                Fate::Refused(_) => {}
-                Fate::Applied(place) => {
-                    let held = self.members.iter().all(|m| m.disk.entries.len() as u64 >= place.index);
-                    check!(held, "acknowledged entry {place:?} is not on every disk");
+                Fate::Rejected(_) => {}
+                Fate::Applied(position) => {
+                    let held = self.members.iter().all(|m| m.disk.entries.len() as u64 >= position.index);
+                    check!(held, "acknowledged entry {position:?} is not on every disk");
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! What a cluster must live through.
 
 use super::*;
-use crate::former::writer;
+use crate::format_v1::writer;
 
 fn seeds() -> u64 {
     std::env::var("GRAVEN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(40)
@@ -111,7 +111,7 @@ fn reads_that_wait_together_share_one_round() {
     cluster.network.clear();
     (0..20).for_each(|_| cluster.read(leader));
     cluster.take_output(leader);
-    cluster.carry_out(leader).unwrap();
+    cluster.handle_output(leader).unwrap();
     assert_eq!(cluster.network.len(), 2, "a heartbeat to each follower");
     cluster.calm(30).unwrap();
     assert_eq!(cluster.checks.rounds_done, done + 20);
@@ -169,11 +169,11 @@ fn a_lost_proposal_is_refused_as_unknown() {
     let ticket = cluster.checks.fates.len() as u64;
     cluster.propose(follower);
     cluster.take_output(follower);
-    cluster.carry_out(follower).unwrap();
+    cluster.handle_output(follower).unwrap();
     assert!(cluster.network.iter().any(|message| message.kind == MessageKind::Propose));
     cluster.network.retain(|message| message.kind != MessageKind::Propose);
     cluster.calm(500).unwrap();
-    assert_eq!(cluster.checks.fates[&ticket], Fate::Refused(Refused::LeaderChanged));
+    assert_eq!(cluster.checks.fates[&ticket], Fate::Rejected(RejectReason::LeaderChanged));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn a_deposed_leader_s_tail_is_replaced_and_its_callers_refused() {
     for _ in 0..3 {
         cluster.propose(old);
         cluster.take_output(old);
-        cluster.carry_out(old).unwrap();
+        cluster.handle_output(old).unwrap();
     }
     let tail = cluster.members[old].disk.entries.len();
     cluster.network.clear();
@@ -196,7 +196,7 @@ fn a_deposed_leader_s_tail_is_replaced_and_its_callers_refused() {
         for at in others.iter().copied() {
             cluster.tick(at);
             cluster.take_output(at);
-            cluster.carry_out(at).unwrap();
+            cluster.handle_output(at).unwrap();
         }
         let old_id = cluster.members[old].id;
         for message in std::mem::take(&mut cluster.network) {
@@ -211,7 +211,7 @@ fn a_deposed_leader_s_tail_is_replaced_and_its_callers_refused() {
     cluster.propose(new);
     cluster.calm(400).unwrap();
     for ticket in first..first + 3 {
-        assert_eq!(cluster.checks.fates[&ticket], Fate::Refused(Refused::Overwritten));
+        assert_eq!(cluster.checks.fates[&ticket], Fate::Rejected(RejectReason::Overwritten));
     }
     assert!(matches!(cluster.checks.fates[&after], Fate::Applied(_)));
     let terms: Vec<u64> = cluster.members[old].disk.entries.iter().map(|entry| entry.term).collect();
@@ -242,7 +242,7 @@ fn a_leader_without_a_quorum_steps_down_and_confirms_no_read() {
     for _ in 0..60 {
         cluster.tick(old);
         cluster.take_output(old);
-        cluster.carry_out(old).unwrap();
+        cluster.handle_output(old).unwrap();
         cluster.network.clear();
     }
     let node = cluster.members[old].node.as_ref().unwrap();
@@ -271,12 +271,12 @@ fn members_come_and_go_one_at_a_time() {
         assert_eq!(member.node.as_ref().unwrap().membership().voters, [1, 2, 3]);
     }
     let leader = cluster.leader().unwrap();
-    let gone = (leader + 1) % 3;
-    let gone_id = cluster.members[gone].id;
+    let removed = (leader + 1) % 3;
+    let gone_id = cluster.members[removed].id;
     cluster.propose_change(leader, MembershipKind::Remove, gone_id);
     cluster.calm(100).unwrap();
-    cluster.crash(gone);
-    cluster.members.remove(gone);
+    cluster.crash(removed);
+    cluster.members.remove(removed);
     let seed_before = cluster.trace;
     cluster.run(3000).unwrap();
     assert_ne!(cluster.trace, seed_before);

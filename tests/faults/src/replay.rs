@@ -4,17 +4,17 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayFault {
     /// Leaves an entry out.
-    SkipsAnEntry,
+    SkipsEntry,
     /// Applies the entry after the commit index.
-    CommitTooFar,
+    AppliesPastCommit,
     /// Keeps entries that wait, although others have replaced them.
-    KeepsReplaced,
+    KeepsTruncatedEntries,
     /// Takes what follows an entry that the state does not know.
-    TrustsOpened,
+    IgnoresTermMismatch,
     /// Steps over a change of the membership.
-    PassesMembership,
+    SkipsConfChange,
     /// Applies all there is to one view.
-    NeverShows,
+    NeverPublishes,
     /// Goes on although memory is full.
-    GoesOnFull,
+    IgnoresFullMemory,
 }

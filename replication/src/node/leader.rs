@@ -1,0 +1,178 @@
+//! What a leader knows of its followers beyond raft: who is there, what is kept for whom, who may get a snapshot, and
+//! how much may be on its way.
+
+use super::{MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, SnapshotStatus};
+use crate::config::Limits;
+use crate::node::outbox::MAX_MESSAGE_BYTES;
+use crate::status::PeerProgress;
+use crate::transport::SnapshotDelivery;
+
+/// Append messages on their way to a follower that lags so far that all of them are full.
+const MAX_INFLIGHT_FULL_MESSAGES: usize = 16;
+/// Election timeouts after which nothing is kept for a follower that is silent, and for one that takes no entries.
+const SILENT_ELECTION_TIMEOUTS: u64 = 3;
+const STUCK_ELECTION_TIMEOUTS: u64 = 10;
+/// Ticks in which a follower that was called unreachable has answered a heartbeat, if it is there.
+const RESPONSE_TICKS: u64 = 2;
+/// The pause after a snapshot doubles this often while none helps.
+const MAX_BACKOFF_EXPONENT: u32 = 6;
+
+/// One that has answered in this term. Moments are ticks.
+#[derive(Default)]
+pub(super) struct Follower {
+    last_response: u64,
+    unreachable: bool,
+    matched: u64,
+    /// When it last took entries, had all of them, or was being sent a snapshot.
+    last_progress: u64,
+    /// Index of the snapshot that has arrived there.
+    snapshot: u64,
+    /// Snapshots since it last took anything.
+    attempts: u32,
+    next_snapshot: u64,
+}
+
+impl Node {
+    /// Asks the leader to hand over to this member.
+    pub fn transfer_leader(&mut self, to: u64) {
+        if to != 0 {
+            self.raw.transfer_leader(to);
+            self.after_input();
+        }
+    }
+
+    /// Messages to this member got lost.
+    pub fn unreachable(&mut self, member: u64) {
+        self.leader_unreachable |= member == self.leadership.leader && member != self.id;
+        self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
+        self.raw.report_unreachable(member);
+    }
+
+    /// The end of a snapshot that an output of this term wanted sent.
+    pub fn snapshot_ended(&mut self, to: u64, term: u64, delivery: SnapshotDelivery) {
+        let raft = &self.raw.raft;
+        let waits = |progress: &&Progress| progress.state == ProgressState::Snapshot && term == raft.term;
+        let Some(progress) = raft.prs().get(to).filter(waits) else { return };
+        let follower = self.followers.entry(to).or_default();
+        follower.attempts += 1;
+        follower.next_snapshot = self.ticks + (1 << follower.attempts.min(MAX_BACKOFF_EXPONENT));
+        let status = match delivery {
+            SnapshotDelivery::Failed => SnapshotStatus::Failure,
+            SnapshotDelivery::Arrived => {
+                // Until it is installed, the follower looks like one that needs another.
+                follower.next_snapshot += raft.election_timeout() as u64;
+                follower.snapshot = progress.pending_snapshot;
+                SnapshotStatus::Finish
+            }
+        };
+        self.raw.mut_store().snapshots_paused.push(to);
+        self.raw.report_snapshot(to, status);
+    }
+
+    pub(super) fn on_follower_response(&mut self, member: u64) {
+        let now = self.ticks;
+        let follower =
+            self.followers.entry(member).or_insert(Follower { last_progress: now, ..Follower::default() });
+        if follower.unreachable || now - follower.last_response > RESPONSE_TICKS {
+            follower.last_progress = now;
+        }
+        (follower.last_response, follower.unreachable) = (now, false);
+    }
+
+    pub(super) fn tick_followers(&mut self) {
+        let (now, last) = (self.ticks, self.last_index());
+        self.followers.retain(|id, follower| {
+            let Some(progress) = self.raw.raft.prs().get(*id) else { return false };
+            if progress.matched > follower.matched || progress.matched == last {
+                (follower.matched, follower.last_progress, follower.attempts) = (progress.matched, now, 0);
+            } else if progress.state == ProgressState::Snapshot {
+                follower.last_progress = now;
+            }
+            true
+        });
+        let pauses = |id: &u64| self.followers.get(id).is_some_and(|follower| follower.next_snapshot > now);
+        self.raw.mut_store().snapshots_paused.retain(pauses);
+    }
+
+    /// raft counts messages on their way, not bytes.
+    pub(super) fn limit_inflight(&mut self) {
+        for &member in self.followers.keys() {
+            let Some(progress) = self.raw.raft.prs().get(member) else { continue };
+            let lag = self.raw.store().bytes_after(progress.matched);
+            let are_full = lag > (MAX_INFLIGHT_FULL_MESSAGES * MAX_MESSAGE_BYTES) as u64;
+            let messages = if are_full { MAX_INFLIGHT_FULL_MESSAGES } else { MAX_INFLIGHT_MESSAGES };
+            self.raw.raft.adjust_max_inflight_msgs(member, messages);
+        }
+    }
+
+    /// Lets applied entries go from memory. Those that a follower is on its way to are kept beyond the usual number: at
+    /// a high rate of writes that number lasts for milliseconds, and no snapshot could ever catch up.
+    pub(crate) fn trim(&mut self, limits: &Limits) {
+        let applied = self.raw.raft.raft_log.applied;
+        let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
+        let indexes = self.followers.iter().filter_map(|(id, follower)| self.retention_index(*id, follower));
+        let slowest = indexes.fold(applied, u64::min);
+        if !self.awaits_first_responses() {
+            let entries = entries.saturating_sub(applied - slowest);
+            self.raw.mut_store().keep_applied(slowest, entries, limits.catch_up_bytes);
+        }
+        self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
+    }
+
+    /// A new leader commits with its fastest followers, before it knows what the others need.
+    fn awaits_first_responses(&self) -> bool {
+        self.ticks - self.leadership_since <= RESPONSE_TICKS
+            && self.peers().any(|peer| !self.followers.contains_key(&peer.id))
+    }
+
+    /// The index after which entries are kept for it, if any are.
+    fn retention_index(&self, id: u64, follower: &Follower) -> Option<u64> {
+        let progress = self.raw.raft.prs().get(id)?;
+        let election = self.raw.raft.election_timeout() as u64;
+        let timeout = if follower.unreachable { RESPONSE_TICKS } else { SILENT_ELECTION_TIMEOUTS * election };
+        let is_alive = self.ticks - follower.last_response <= timeout || follower.snapshot > progress.matched;
+        let index = match progress.state {
+            ProgressState::Snapshot => progress.pending_snapshot,
+            _ if !is_alive || self.ticks - follower.last_progress > STUCK_ELECTION_TIMEOUTS * election => {
+                return None;
+            }
+            ProgressState::Replicate => progress.matched,
+            ProgressState::Probe => progress.next_idx.saturating_sub(1).max(follower.snapshot),
+        };
+        (index + 1 >= self.raw.store().first_kept()).then_some(index)
+    }
+
+    /// All other members, if this one leads.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = PeerProgress> {
+        let raft = &self.raw.raft;
+        let ids = self.membership.voters.iter().chain(&self.membership.learners);
+        ids.filter(|id| self.is_leader() && **id != self.id).filter_map(move |id| {
+            let progress = raft.prs().get(*id)?;
+            let responds = |follower: &Follower| {
+                !follower.unreachable && self.ticks - follower.last_response < raft.election_timeout() as u64
+            };
+            Some(PeerProgress {
+                id: *id,
+                matched: progress.matched,
+                is_learner: self.membership.learners.contains(id),
+                is_active: self.followers.get(id).is_some_and(responds),
+                gets_snapshot: progress.state == ProgressState::Snapshot,
+            })
+        })
+    }
+
+    /// The voter that could take over soonest.
+    pub(crate) fn successor(&self) -> Option<u64> {
+        let eligible = self.peers().filter(|peer| peer.is_active && !peer.is_learner && !peer.gets_snapshot);
+        eligible.max_by_key(|peer| (peer.matched, self.followers[&peer.id].last_response)).map(|peer| peer.id)
+    }
+
+    /// A leader that no longer votes. raft-rs would go on leading, and panic at the next commit.
+    pub(super) fn step_down(&mut self) {
+        if let Some(successor) = self.successor() {
+            self.raw.raft.send_timeout_now(successor);
+        }
+        let term = self.term();
+        self.raw.raft.become_follower(term, 0);
+    }
+}

@@ -1,0 +1,310 @@
+//! The raft log in memory: what raft reads while it runs. It is rebuilt from the write-ahead log at start.
+//!
+//! Entries share their bytes with the batches they were made of or recovered from. Only applied entries are ever
+//! let go, so raft finds whatever it may still have to give out.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use bytes::Bytes;
+use prost::Message as _;
+use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapshot};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+
+use crate::entry::{Entry, EntryKind, Position};
+use crate::membership::ConfChange;
+
+/// A fixed part for every entry in the accounting of bytes: its fields and its place in the queue.
+const ENTRY_MEMORY_BYTES: u64 = 128;
+
+pub(crate) struct MemoryLog {
+    entries: VecDeque<RaftEntry>,
+    /// The place before the first entry kept.
+    before: Position,
+    /// For the place before the first entry and for each entry: the bytes of all entries ever kept up to there.
+    totals: VecDeque<u64>,
+    /// A snapshot that is sent now is at least this far.
+    pub(crate) applied: u64,
+    /// Peers that get no snapshot for the moment.
+    pub(crate) snapshots_paused: Vec<u64>,
+    /// As at start; raft asks once.
+    initial: RaftState,
+}
+
+impl MemoryLog {
+    pub(crate) fn new(before: Position, hard_state: HardState, conf_state: ConfState) -> MemoryLog {
+        let initial = RaftState { hard_state, conf_state };
+        MemoryLog {
+            entries: VecDeque::new(),
+            before,
+            totals: [0].into(),
+            applied: 0,
+            snapshots_paused: Vec::new(),
+            initial,
+        }
+    }
+
+    /// A snapshot replaces all entries.
+    pub(crate) fn reset_to(&mut self, before: Position) {
+        (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
+    }
+
+    pub(crate) fn first_kept(&self) -> u64 {
+        self.before.index + 1
+    }
+
+    pub(crate) fn last(&self) -> u64 {
+        self.before.index + self.entries.len() as u64
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes_after(0)
+    }
+
+    /// Of the entries kept after an index.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let skipped = index.min(self.last()).saturating_sub(self.before.index);
+        self.totals[self.entries.len()] - self.totals[skipped as usize]
+    }
+
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+        if index == self.before.index {
+            return Some(self.before.term);
+        }
+        let offset = index.checked_sub(self.first_kept())?;
+        self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
+    }
+
+    /// Adds entries; whatever stood at their indexes and after is replaced.
+    pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = RaftEntry>) {
+        for entry in entries {
+            assert!(
+                entry.index > self.before.index && entry.index <= self.last() + 1,
+                "entry {} does not fit a log of {}..={}",
+                entry.index,
+                self.first_kept(),
+                self.last()
+            );
+            while self.last() >= entry.index {
+                self.entries.pop_back();
+                self.totals.pop_back();
+            }
+            self.totals.push_back(self.totals[self.entries.len()] + size_of_entry(&entry));
+            self.entries.push_back(entry);
+        }
+    }
+
+    /// So many entries from an index on.
+    pub(crate) fn range(&self, first: u64, count: usize) -> impl Iterator<Item = &RaftEntry> {
+        let from = (first - self.first_kept()) as usize;
+        self.entries.range(from..from + count)
+    }
+
+    /// Lets the oldest entries go until `index` is the last one gone. The caller vouches that they are applied.
+    pub(crate) fn release_to(&mut self, index: u64) {
+        while self.before.index < index {
+            let Some(entry) = self.entries.pop_front() else { break };
+            self.totals.pop_front();
+            self.before = Position { index: entry.index, term: entry.term };
+        }
+    }
+
+    /// Lets applied entries go until at most so many of them, and so many bytes, are kept.
+    pub(crate) fn keep_applied(&mut self, applied: u64, entries: u64, bytes: u64) {
+        let applied = applied.min(self.last());
+        self.release_to(applied.saturating_sub(entries));
+        while self.bytes() > bytes && self.before.index < applied {
+            self.release_to(self.before.index + 1);
+        }
+        if self.entries.capacity() > 1024 && self.entries.len() < self.entries.capacity() / 8 {
+            self.entries.shrink_to(self.entries.len() * 2);
+            self.totals.shrink_to(self.entries.capacity());
+        }
+    }
+}
+
+fn size_of_entry(entry: &RaftEntry) -> u64 {
+    entry.data.len() as u64 + ENTRY_MEMORY_BYTES
+}
+
+impl Storage for MemoryLog {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        Ok(self.initial.clone())
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_size: impl Into<Option<u64>>,
+        context: GetEntriesContext,
+    ) -> raft::Result<Vec<RaftEntry>> {
+        // raft asks so only for what it sends. A peer that has nothing gets a snapshot; see the crate.
+        let for_peer = context.can_async();
+        if low < self.first_kept() || (for_peer && low == 1) {
+            return Err(StorageError::Compacted.into());
+        }
+        assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
+        let limit = max_size.into().unwrap_or(u64::MAX);
+        let from = (low - self.first_kept()) as usize;
+        let to = (high - self.first_kept()) as usize;
+        let mut size = 0;
+        let within = self.entries.range(from..to).take_while(|entry| {
+            let first = size == 0;
+            size += size_of_entry(entry);
+            first || size <= limit
+        });
+        let read: Vec<RaftEntry> = within.cloned().collect();
+        // Entries of the first format are for this member only.
+        if for_peer && read.iter().any(|entry| entry.sync_log) {
+            return Err(StorageError::Compacted.into());
+        }
+        Ok(read)
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        match self.term_at(index) {
+            Some(term) => Ok(term),
+            None if index < self.before.index => Err(StorageError::Compacted.into()),
+            None => Err(StorageError::Unavailable.into()),
+        }
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.first_kept())
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.last())
+    }
+
+    /// Only its index matters: the state itself never passes through raft.
+    fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        if self.applied == 0 || self.snapshots_paused.contains(&to) {
+            return Err(StorageError::SnapshotTemporarilyUnavailable.into());
+        }
+        let mut snapshot = Snapshot::default();
+        snapshot.mut_metadata().index = self.applied;
+        Ok(snapshot)
+    }
+}
+
+/// raft-rs looks into a membership change that is proposed, and knows other types than etcd. So it is given one that says
+/// nothing, with the real one as its context. `sync_log`, which raft-rs carries along and never looks at, marks entries of
+/// the first format.
+pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
+    let (entry_type, data) = match entry.kind {
+        EntryKind::Proposal | EntryKind::FormerProposals => (EntryType::EntryNormal, entry.data),
+        EntryKind::Membership | EntryKind::FormerMembership => {
+            let wrapped = ConfChange { context: Some(entry.data), ..ConfChange::default() };
+            (EntryType::EntryConfChange, wrapped.encode_to_vec().into())
+        }
+    };
+    let sync_log = entry.kind.is_format_v1();
+    RaftEntry { entry_type, term: entry.term, index: entry.index, data, sync_log, ..RaftEntry::default() }
+}
+
+pub(crate) fn from_raft(mut entry: RaftEntry) -> Entry {
+    let data = mem::take(&mut entry.data);
+    with_data(&entry, data)
+}
+
+/// As `from_raft`, of an entry that raft keeps.
+pub(crate) fn shared_with_raft(entry: &RaftEntry) -> Entry {
+    with_data(entry, entry.data.clone())
+}
+
+fn with_data(entry: &RaftEntry, data: Bytes) -> Entry {
+    let (kind, data) = match (entry.entry_type, entry.sync_log) {
+        (EntryType::EntryNormal, false) => (EntryKind::Proposal, data),
+        (EntryType::EntryNormal, true) => (EntryKind::FormerProposals, data),
+        (_, is_v1) => {
+            let wrapped = ConfChange::decode(data).expect("as to_raft made it");
+            let kind = if is_v1 { EntryKind::FormerMembership } else { EntryKind::Membership };
+            (kind, wrapped.context.unwrap_or_default())
+        }
+    };
+    Entry { index: entry.index, term: entry.term, kind, data }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(index: u64, term: u64) -> RaftEntry {
+        RaftEntry { index, term, data: vec![0; 100].into(), ..RaftEntry::default() }
+    }
+
+    fn log() -> MemoryLog {
+        let before = Position { index: 10, term: 2 };
+        let mut log = MemoryLog::new(before, HardState::default(), ConfState::default());
+        log.append((11..=20).map(|index| entry(index, 3)));
+        log
+    }
+
+    #[test]
+    fn replaces_a_conflicting_tail() {
+        let mut log = log();
+        log.append([entry(15, 4), entry(16, 4)]);
+        assert_eq!((log.first_kept(), log.last()), (11, 16));
+        assert_eq!((log.term_at(14), log.term_at(15), log.term_at(17)), (Some(3), Some(4), None));
+        assert_eq!(log.bytes(), 6 * (100 + ENTRY_MEMORY_BYTES));
+    }
+
+    #[test]
+    fn lets_only_applied_entries_go() {
+        let mut log = log();
+        log.keep_applied(18, 5, u64::MAX);
+        assert_eq!((log.first_kept(), log.term_at(13)), (14, Some(3)));
+        log.keep_applied(18, 5, 0);
+        assert_eq!((log.first_kept(), log.last()), (19, 20));
+        assert!(matches!(log.term(12), Err(raft::Error::Store(StorageError::Compacted))));
+        assert!(matches!(log.term(21), Err(raft::Error::Store(StorageError::Unavailable))));
+    }
+
+    #[test]
+    fn gives_at_least_one_entry_and_no_more_than_the_limit() {
+        let log = log();
+        let read = |limit: u64| log.entries(12, 21, limit, GetEntriesContext::empty(false)).unwrap();
+        assert_eq!(read(0).len(), 1);
+        assert_eq!(read(3 * (100 + ENTRY_MEMORY_BYTES)).len(), 3);
+        assert_eq!(read(u64::MAX).last().unwrap().index, 20);
+    }
+
+    #[test]
+    fn entries_of_the_first_format_are_for_this_member_only() {
+        let mut log = log();
+        let is_v1 = |index, term| RaftEntry { sync_log: true, ..entry(index, term) };
+        log.append((15..=18).map(|index| is_v1(index, 4)));
+        log.append([entry(19, 5)]);
+        let read = |log: &MemoryLog, low, for_peer| {
+            log.entries(low, log.last() + 1, None, GetEntriesContext::empty(for_peer)).map(|read| read.len())
+        };
+        for low in 11..=18 {
+            assert!(
+                matches!(read(&log, low, true), Err(raft::Error::Store(StorageError::Compacted))),
+                "{low}"
+            );
+        }
+        assert_eq!((read(&log, 11, false).unwrap(), read(&log, 19, true).unwrap()), (9, 1));
+        // What replaces them can be sent.
+        log.append([entry(17, 6)]);
+        assert!(read(&log, 16, true).is_err());
+        assert_eq!(read(&log, 17, true).unwrap(), 1);
+    }
+
+    #[test]
+    fn entries_come_back_from_raft_as_they_went() {
+        let kinds = [
+            EntryKind::FormerProposals,
+            EntryKind::FormerMembership,
+            EntryKind::Proposal,
+            EntryKind::Membership,
+        ];
+        for kind in kinds {
+            let entry = Entry { index: 7, term: 3, kind, data: vec![0xff; 300].into() };
+            let in_raft = to_raft(entry.clone());
+            assert_eq!((shared_with_raft(&in_raft), from_raft(in_raft)), (entry.clone(), entry));
+        }
+    }
+}

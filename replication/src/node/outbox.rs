@@ -1,0 +1,57 @@
+//! Fewer messages that say the same.
+//!
+//! raft makes an append for every proposal and every move of the commit index, and an answer for every append. Its own
+//! `batch_append` knows no bound on size, and in 0.7 adds entries to a message that was meant for another place.
+
+use crate::transport::{Message, MessageKind};
+
+/// Entries of one append message, in bytes, as in etcd.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    /// Receiver, term and index of the last acknowledgment of this tick.
+    last_ack: Option<(u64, u64, u64)>,
+}
+
+impl Outbox {
+    /// The last acknowledgment may have got lost.
+    pub(crate) fn tick(&mut self) {
+        self.last_ack = None;
+    }
+
+    pub(crate) fn coalesce(&mut self, messages: impl Iterator<Item = Message>) -> Vec<Message> {
+        let mut coalesced: Vec<(Message, usize)> = Vec::new();
+        for mut message in messages.filter(|message| !self.is_duplicate_ack(message)) {
+            let bytes = message.entry_bytes();
+            let same_stream = |other: &Message| {
+                (other.kind, other.to, other.term) == (message.kind, message.to, message.term)
+            };
+            match coalesced.iter_mut().rfind(|(other, _)| same_stream(other)) {
+                Some((last, size)) if continues(last, &message) && *size + bytes <= MAX_MESSAGE_BYTES => {
+                    last.entries.append(&mut message.entries);
+                    last.commit = message.commit;
+                    *size += bytes;
+                }
+                Some((last, _)) if is_ack(last) && is_ack(&message) => {
+                    last.index = last.index.max(message.index);
+                }
+                _ => coalesced.push((message, bytes)),
+            }
+        }
+        coalesced.into_iter().map(|(message, _)| message).collect()
+    }
+
+    fn is_duplicate_ack(&mut self, message: &Message) -> bool {
+        let ack = (message.to, message.term, message.index);
+        is_ack(message) && self.last_ack.replace(ack) == Some(ack)
+    }
+}
+
+fn continues(last: &Message, next: &Message) -> bool {
+    last.kind == MessageKind::Append && last.index + last.entries.len() as u64 == next.index
+}
+
+fn is_ack(message: &Message) -> bool {
+    message.kind == MessageKind::AppendResponse && !message.reject
+}

@@ -1,0 +1,154 @@
+//! Proposals on their way to the log: one entry each, all in one piece of memory.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::entry::ENTRY_OVERHEAD;
+use crate::state_machine::SpaceEffect;
+
+/// What waits for a proposal, and the proposal's length.
+pub(crate) struct Caller<T> {
+    pub(crate) ticket: T,
+    length: u32,
+}
+
+impl<T> Caller<T> {
+    pub(crate) fn new(ticket: T, length: usize) -> Caller<T> {
+        let length = u32::try_from(length).expect("the queue takes no proposal of 4 GiB");
+        Caller { ticket, length }
+    }
+
+    /// Bytes of the proposal.
+    pub(crate) fn length(&self) -> usize {
+        self.length as usize
+    }
+}
+
+/// See the module.
+pub(crate) struct ProposalBatch<T> {
+    data: BytesMut,
+    callers: VecDeque<Caller<T>>,
+    /// Which of the proposals need no room; usually none.
+    frees: Vec<u32>,
+    /// They may enter the log in this term only.
+    term: Option<u64>,
+}
+
+impl<T> ProposalBatch<T> {
+    /// `callers` is an empty list, perhaps with memory.
+    pub(crate) fn new(capacity: usize, callers: VecDeque<Caller<T>>, term: Option<u64>) -> ProposalBatch<T> {
+        ProposalBatch { data: BytesMut::with_capacity(capacity), callers, frees: Vec::new(), term }
+    }
+
+    pub(crate) fn push(&mut self, proposal: impl Buf, ticket: T, effect: SpaceEffect) {
+        let length = proposal.remaining();
+        if effect == SpaceEffect::Frees {
+            self.frees.push(self.callers.len() as u32);
+        }
+        self.data.put(proposal);
+        self.callers.push_back(Caller::new(ticket, length));
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.callers.len()
+    }
+
+    /// Bytes of the proposals, as the queue has reserved them.
+    pub(crate) fn bytes(&self) -> usize {
+        self.data.len()
+    }
+
+    /// Bytes that the log needs for them.
+    pub(crate) fn size(&self) -> usize {
+        self.data.len() + self.callers.len() * ENTRY_OVERHEAD
+    }
+
+    pub(crate) fn term(&self) -> Option<u64> {
+        self.term
+    }
+
+    pub(crate) fn proposals(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.data[..];
+        let next = move |caller: &Caller<T>| rest.split_off(..caller.length());
+        self.callers.iter().map(next).map(|proposal| proposal.expect("as it was pushed"))
+    }
+
+    /// Hands every proposal out as the data of an entry; what is left are the callers, in the same order.
+    pub(crate) fn unpack(self, mut emit: impl FnMut(Bytes)) -> VecDeque<Caller<T>> {
+        let mut data = self.data.freeze();
+        let last = self.callers.len() - 1;
+        for caller in self.callers.range(..last) {
+            emit(data.split_to(caller.length()));
+        }
+        emit(data);
+        self.callers
+    }
+
+    pub(crate) fn into_callers(self) -> VecDeque<Caller<T>> {
+        self.callers
+    }
+
+    /// Takes out what `keep` says no to: what is left, the tickets of the others, and the bytes they had reserved.
+    pub(crate) fn retain(
+        self,
+        mut keep: impl FnMut(&[u8], SpaceEffect) -> bool,
+    ) -> (Option<ProposalBatch<T>>, Vec<T>, usize) {
+        let mut kept = ProposalBatch::new(0, VecDeque::new(), self.term);
+        let (mut removed, mut removed_bytes) = (Vec::new(), 0);
+        let mut frees = self.frees.iter().copied().peekable();
+        let mut rest = &self.data[..];
+        for (number, Caller { ticket, length }) in (0u32..).zip(self.callers) {
+            let proposal = rest.split_off(..length as usize).expect("as it was pushed");
+            let effect =
+                if frees.next_if_eq(&number).is_some() { SpaceEffect::Frees } else { SpaceEffect::Needs };
+            if keep(proposal, effect) {
+                kept.push(proposal, ticket, effect);
+            } else {
+                removed_bytes += proposal.len();
+                removed.push(ticket);
+            }
+        }
+        ((!kept.callers.is_empty()).then_some(kept), removed, removed_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch() -> ProposalBatch<usize> {
+        let mut batch = ProposalBatch::new(0, VecDeque::new(), Some(7));
+        for (ticket, effect) in
+            [SpaceEffect::Needs, SpaceEffect::Frees, SpaceEffect::Needs, SpaceEffect::Frees]
+                .into_iter()
+                .enumerate()
+        {
+            batch.push(&vec![ticket as u8; 10 * ticket][..], ticket, effect);
+        }
+        batch
+    }
+
+    #[test]
+    fn every_proposal_becomes_an_entry_of_its_own() {
+        let batch = batch();
+        assert_eq!((batch.count(), batch.bytes(), batch.size()), (4, 60, 60 + 4 * ENTRY_OVERHEAD));
+        assert!(batch.proposals().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
+        let mut entries = Vec::new();
+        let callers = batch.unpack(|data| entries.push(data));
+        assert_eq!(
+            entries,
+            (0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)]).collect::<Vec<_>>()
+        );
+        assert!(callers.into_iter().map(|caller| caller.ticket).eq(0..4));
+    }
+
+    #[test]
+    fn only_what_frees_is_left() {
+        let (kept, removed, removed_bytes) = batch().retain(|_, effect| effect == SpaceEffect::Frees);
+        let kept = kept.expect("two are left");
+        assert_eq!((kept.frees.clone(), kept.bytes(), kept.term()), (vec![0, 1], 40, Some(7)));
+        assert!(kept.proposals().eq([&[1u8; 10][..], &[3; 30]]));
+        assert_eq!((removed, removed_bytes), (vec![0, 2], 20));
+    }
+}

@@ -1,0 +1,180 @@
+//! Which local callers wait for which entries.
+//!
+//! What was put into this leader's own log is known by its place: it is decided when that place is applied, or any place
+//! before it with an entry of a later term. In a log terms never fall, so the entry can't follow there any more. What
+//! was passed on to another leader is known by its id, wherever it turns up. It may get lost without a trace, so it is
+//! given up after a while. Losing the leadership decides nothing: the new leader may well commit what the old one
+//! proposed.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::entry::Position;
+use crate::proposals::batch::Caller;
+
+/// Entries that entered the log one after the other.
+pub(crate) struct AppendedBatch<T> {
+    /// Where the next caller's entry is.
+    next: Position,
+    pub(crate) callers: VecDeque<Caller<T>>,
+    /// As reserved in the queue, until all of them are answered.
+    pub(crate) count: usize,
+    pub(crate) bytes: usize,
+}
+
+/// One that was passed on.
+pub(crate) struct Forwarded<T> {
+    pub(crate) ticket: T,
+    pub(crate) bytes: usize,
+    sent: SentAt,
+}
+
+/// When something was passed on.
+#[derive(Clone, Copy)]
+pub(crate) struct SentAt {
+    pub(crate) tick: u64,
+    pub(crate) term: u64,
+}
+
+pub(crate) struct PendingProposals<T> {
+    /// By term, and within a term by index.
+    appended: VecDeque<AppendedBatch<T>>,
+    forwarded: BTreeMap<u64, Forwarded<T>>,
+}
+
+impl<T> PendingProposals<T> {
+    pub(crate) fn new() -> PendingProposals<T> {
+        PendingProposals { appended: VecDeque::new(), forwarded: BTreeMap::new() }
+    }
+
+    /// They are in the log from `first` on.
+    pub(crate) fn appended(&mut self, first: Position, callers: VecDeque<Caller<T>>, bytes: usize) {
+        self.appended.push_back(AppendedBatch { next: first, count: callers.len(), callers, bytes });
+    }
+
+    /// It is on its way to the leader. Whoever waits under the same id is given up.
+    pub(crate) fn forwarded(
+        &mut self,
+        id: u64,
+        ticket: T,
+        bytes: usize,
+        sent: SentAt,
+    ) -> Option<Forwarded<T>> {
+        self.forwarded.insert(id, Forwarded { ticket, bytes, sent })
+    }
+
+    /// The entry at this place has been committed: who waits for it.
+    pub(crate) fn take_by_position(&mut self, at: Position) -> Option<T> {
+        let batch = self.appended.front_mut()?;
+        if batch.next != at {
+            return None;
+        }
+        batch.next.index += 1;
+        batch.callers.pop_front().map(|caller| caller.ticket)
+    }
+
+    /// Whether an entry may be somebody's although its place says nothing.
+    pub(crate) fn has_forwarded(&self) -> bool {
+        !self.forwarded.is_empty()
+    }
+
+    /// An entry with this id has been committed.
+    pub(crate) fn take_by_id(&mut self, id: u64) -> Option<Forwarded<T>> {
+        self.forwarded.remove(&id)
+    }
+
+    /// Entries of which every caller has got its answer.
+    pub(crate) fn pop_completed(&mut self) -> Option<AppendedBatch<T>> {
+        self.appended.pop_front_if(|batch| batch.callers.is_empty())
+    }
+
+    /// Entries that can't be committed any more, now that this one is.
+    pub(crate) fn pop_overwritten(&mut self, at: Position) -> Option<AppendedBatch<T>> {
+        self.appended.pop_front_if(|batch| batch.next.index < at.index || batch.next.term < at.term)
+    }
+
+    /// What was passed on so long ago that it may be lost.
+    pub(crate) fn take_expired(&mut self, is_expired: impl Fn(SentAt) -> bool) -> Vec<Forwarded<T>> {
+        self.forwarded
+            .extract_if(.., |_, waiting| is_expired(waiting.sent))
+            .map(|(_, waiting)| waiting)
+            .collect()
+    }
+
+    pub(crate) fn drain(&mut self) -> (VecDeque<AppendedBatch<T>>, Vec<Forwarded<T>>) {
+        let forwarded = std::mem::take(&mut self.forwarded).into_values().collect();
+        (std::mem::take(&mut self.appended), forwarded)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.appended.is_empty() && self.forwarded.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proposals::batch::ProposalBatch;
+    use crate::state_machine::SpaceEffect;
+
+    fn at(index: u64, term: u64) -> Position {
+        Position { index, term }
+    }
+
+    fn callers(tickets: &[&'static str]) -> VecDeque<Caller<&'static str>> {
+        let mut batch = ProposalBatch::new(0, VecDeque::new(), None);
+        tickets.iter().for_each(|ticket| batch.push(&b"x"[..], *ticket, SpaceEffect::Needs));
+        batch.into_callers()
+    }
+
+    fn left(batch: Option<AppendedBatch<&'static str>>) -> Vec<&'static str> {
+        batch.into_iter().flat_map(|batch| batch.callers).map(|caller| caller.ticket).collect()
+    }
+
+    #[test]
+    fn every_caller_is_found_once_by_the_place_of_its_entry() {
+        let mut pending = PendingProposals::new();
+        pending.appended(at(5, 2), callers(&["a", "b", "c"]), 3);
+        pending.appended(at(8, 2), callers(&["d"]), 1);
+        assert_eq!(pending.take_by_position(at(4, 2)), None);
+        assert_eq!(pending.take_by_position(at(5, 2)), Some("a"));
+        assert_eq!(pending.take_by_position(at(5, 2)), None);
+        assert!(pending.pop_overwritten(at(6, 2)).is_none() && pending.pop_completed().is_none());
+        assert_eq!(pending.take_by_position(at(6, 2)), Some("b"));
+        assert_eq!(pending.take_by_position(at(7, 2)), Some("c"));
+        let pop_completed = pending.pop_completed().unwrap();
+        assert_eq!((pop_completed.count, pop_completed.bytes), (3, 3));
+        assert_eq!(pending.take_by_position(at(8, 2)), Some("d"));
+        assert!(pending.pop_completed().is_some() && pending.is_empty());
+    }
+
+    #[test]
+    fn what_another_leader_replaced_is_given_up() {
+        let mut pending = PendingProposals::new();
+        pending.appended(at(5, 2), callers(&["a", "b"]), 2);
+        pending.appended(at(7, 2), callers(&["c"]), 1);
+        // It leads again: the new entries are where the old ones were.
+        pending.appended(at(7, 4), callers(&["d"]), 1);
+        assert_eq!(pending.take_by_position(at(5, 2)), Some("a"));
+        assert_eq!(left(pending.pop_overwritten(at(6, 3))), ["b"]);
+        assert_eq!(left(pending.pop_overwritten(at(6, 3))), ["c"]);
+        assert!(pending.pop_overwritten(at(6, 3)).is_none());
+        assert_eq!(pending.take_by_position(at(6, 3)), None);
+        assert_eq!(pending.take_by_position(at(7, 4)), Some("d"));
+    }
+
+    #[test]
+    fn what_was_passed_on_is_known_by_its_id_or_given_up() {
+        let mut pending = PendingProposals::new();
+        assert!(!pending.has_forwarded());
+        for (id, ticket) in [(77, "a"), (78, "b")] {
+            assert!(pending.forwarded(id, ticket, 1, SentAt { tick: 30, term: 1 }).is_none());
+        }
+        assert!(pending.has_forwarded() && pending.take_by_id(76).is_none());
+        assert_eq!(pending.take_by_id(77).unwrap().ticket, "a");
+        assert!(pending.take_by_id(77).is_none() && pending.take_expired(|sent| sent.tick <= 29).is_empty());
+        assert_eq!(pending.forwarded(78, "c", 1, SentAt { tick: 40, term: 1 }).unwrap().ticket, "b");
+        assert_eq!(pending.take_expired(|sent| sent.tick <= 40)[0].ticket, "c");
+        assert!(pending.is_empty());
+    }
+}

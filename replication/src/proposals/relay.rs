@@ -1,0 +1,63 @@
+//! Proposals of other members, from their arrival until they enter the log together with this member's own, or go on
+//! to whoever leads by then. Nobody waits for them here: what is dropped, its proposer gives up.
+
+use std::collections::VecDeque;
+
+use crate::entry::{Entry, EntryKind};
+
+#[derive(Default)]
+pub(crate) struct Relay {
+    /// With the tick of their coming.
+    proposals: VecDeque<(u64, Entry)>,
+    changes: VecDeque<(u64, Entry)>,
+    bytes: usize,
+}
+
+impl Relay {
+    /// The memory that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + (self.proposals.len() + self.changes.len()) * size_of::<(u64, Entry)>()
+    }
+
+    pub(crate) fn push(&mut self, tick: u64, entry: Entry) {
+        self.bytes += entry.size();
+        match entry.kind {
+            EntryKind::Membership => self.changes.push_back((tick, entry)),
+            _ => self.proposals.push_back((tick, entry)),
+        }
+    }
+
+    pub(crate) fn has_proposals(&self) -> bool {
+        !self.proposals.is_empty()
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// The oldest proposals up to so many bytes, or one that is larger; and their size.
+    pub(crate) fn take_proposals(&mut self, max_bytes: usize) -> (Vec<Entry>, usize) {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while let Some((_, entry)) =
+            self.proposals.pop_front_if(|(_, entry)| bytes == 0 || bytes + entry.size() <= max_bytes)
+        {
+            bytes += entry.size();
+            taken.push(entry);
+        }
+        self.bytes -= bytes;
+        (taken, bytes)
+    }
+
+    pub(crate) fn take_change(&mut self) -> Option<Entry> {
+        self.changes.pop_front().map(|(_, entry)| entry).inspect(|entry| self.bytes -= entry.size())
+    }
+
+    /// Drops what came before this tick.
+    pub(crate) fn expire(&mut self, before: u64) {
+        for waiting in [&mut self.proposals, &mut self.changes] {
+            while let Some((_, entry)) = waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before) {
+                self.bytes -= entry.size();
+            }
+        }
+    }
+}

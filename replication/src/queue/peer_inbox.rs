@@ -1,0 +1,120 @@
+//! The transport's side of the driver's queue: what other members sent, and what became of what was sent to them.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::entry::Entry;
+use crate::state_machine::Snapshot;
+use crate::transport::{Message, SnapshotDelivery};
+
+/// Memory of the messages that may wait for the driver, in bytes.
+const MAX_INBOX_BYTES: usize = 64 << 20;
+
+/// Hands the driver what comes from peers; `R` is the state machine's `Received`. Cheap to clone, usable from every
+/// thread, never waits.
+pub struct PeerInbox<R> {
+    sink: Arc<dyn InboxSink>,
+    snapshot: Weak<SnapshotSlot<R>>,
+}
+
+impl<R: Send + 'static> PeerInbox<R> {
+    pub(crate) fn new(sink: Arc<dyn InboxSink>, snapshot: Weak<SnapshotSlot<R>>) -> PeerInbox<R> {
+        PeerInbox { sink, snapshot }
+    }
+
+    /// Messages of peers; each is validated before raft sees it. Returns how many were dropped, as a network would drop
+    /// them, because too much is waiting or the driver has stopped.
+    pub fn deliver(&self, messages: Vec<Message>) -> usize {
+        let mut messages = messages.into_iter();
+        self.sink.fill(&mut |inbox| {
+            while inbox.bytes < MAX_INBOX_BYTES
+                && let Some(message) = messages.next()
+            {
+                let fields = size_of::<Message>() + message.entries.len() * size_of::<Entry>();
+                inbox.bytes += fields + message.entry_bytes() + message.context.len();
+                inbox.messages.push(message);
+            }
+        });
+        messages.len()
+    }
+
+    /// Messages to this member got lost. A leader probes it instead of streaming to it; a follower keeps proposals back
+    /// until it hears from a leader again.
+    pub fn unreachable(&self, member: u64) {
+        self.sink.fill(&mut |inbox| {
+            if !inbox.unreachable.contains(&member) {
+                inbox.unreachable.push(member);
+            }
+        });
+    }
+
+    /// The end of what [`Transport::send_snapshot`](crate::Transport::send_snapshot) began, with its `to` and `term`.
+    pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
+        self.sink.fill(&mut |inbox| inbox.deliveries.push((to, term, delivery)));
+    }
+
+    /// A state that the leader of `term` has sent. It is installed if this member needs it, and dropped otherwise.
+    pub fn snapshot_received(&self, from: u64, term: u64, snapshot: Snapshot<R>) {
+        let Some(snapshot_slot) = self.snapshot.upgrade() else { return };
+        let mut received = Some(ReceivedSnapshot { from, term, snapshot });
+        // A snapshot that was still waiting is dropped after the locks are released.
+        self.sink.fill(&mut |inbox| {
+            received = snapshot_slot.replace(received.take());
+            inbox.has_snapshot = true;
+        });
+    }
+}
+
+impl<R> Clone for PeerInbox<R> {
+    fn clone(&self) -> Self {
+        PeerInbox { sink: Arc::clone(&self.sink), snapshot: Weak::clone(&self.snapshot) }
+    }
+}
+
+impl<R> fmt::Debug for PeerInbox<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PeerInbox")
+    }
+}
+
+/// The queue, whatever its tickets are.
+pub(crate) trait InboxSink: Send + Sync {
+    /// Calls `insert` once, unless the driver has stopped.
+    fn fill(&self, insert: &mut dyn FnMut(&mut Inbox));
+}
+
+/// What has come since the last turn.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    pub(crate) messages: Vec<Message>,
+    pub(crate) bytes: usize,
+    pub(crate) unreachable: Vec<u64>,
+    /// Receiver, term and outcome of snapshots.
+    pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
+    /// A snapshot was put into the [`SnapshotSlot`].
+    pub(crate) has_snapshot: bool,
+}
+
+impl Inbox {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+            && self.unreachable.is_empty()
+            && self.deliveries.is_empty()
+            && !self.has_snapshot
+    }
+}
+
+pub(crate) struct ReceivedSnapshot<R> {
+    pub(crate) from: u64,
+    pub(crate) term: u64,
+    pub(crate) snapshot: Snapshot<R>,
+}
+
+/// Holds the newest received snapshot. It is separate from the queue because `Proposer<T>` cannot name `R`.
+pub(crate) struct SnapshotSlot<R>(pub(crate) Mutex<Option<ReceivedSnapshot<R>>>);
+
+impl<R> SnapshotSlot<R> {
+    pub(crate) fn replace(&self, new: Option<ReceivedSnapshot<R>>) -> Option<ReceivedSnapshot<R>> {
+        std::mem::replace(&mut self.0.lock().expect("no thread panics under this lock"), new)
+    }
+}

@@ -1,0 +1,22 @@
+//! Linearizable reads by the ReadIndex protocol (Raft thesis, section 6.4).
+//!
+//! 1. A caller checks the `gate`. The leader of a single-member cluster may read at once; any other read is queued.
+//! 2. The driver keeps queued reads in `pending`. It starts one request at a time, for all reads queued before then.
+//! 3. The node's `tracker` runs the request. A leader confirms its leadership with one round of heartbeats and returns its
+//!    commit index. A follower sends `MsgReadIndex` to the leader, which does the same for it.
+//! 4. The reads complete once that index is applied and published here.
+
+pub(crate) mod gate;
+pub(crate) mod pending;
+pub(crate) mod tracker;
+
+use crate::state_machine::RejectReason;
+
+/// How a read round ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadIndexResult {
+    /// The round, as given to `Node::read_index`.
+    pub round: u64,
+    /// The index that has to be applied before reading.
+    pub index: Result<u64, RejectReason>,
+}

@@ -1,0 +1,84 @@
+//! Linearizable reads that wait in the driver: one round at a time, for everybody who waited when it began.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use crate::read_index::ReadIndexResult;
+use crate::read_index::gate::ReadCallback;
+use crate::state_machine::RejectReason;
+
+#[derive(Default)]
+pub(crate) struct PendingReads {
+    /// For the next round, with the tick at which each came.
+    queued: Vec<(ReadCallback, u64)>,
+    /// The round under way.
+    in_flight: Vec<(ReadCallback, u64)>,
+    is_in_flight: bool,
+    last_request: u64,
+    /// Confirmed; they wait for this index to be applied.
+    confirmed: VecDeque<(u64, ReadCallback)>,
+}
+
+impl PendingReads {
+    pub(crate) fn len(&self) -> usize {
+        self.queued.len() + self.in_flight.len() + self.confirmed.len()
+    }
+
+    pub(crate) fn add(&mut self, callbacks: impl IntoIterator<Item = ReadCallback>, tick: u64, limit: usize) {
+        for callback in callbacks {
+            if self.len() < limit {
+                self.queued.push((callback, tick));
+            } else {
+                callback(Err(RejectReason::TooMany));
+            }
+        }
+    }
+
+    /// Begins a round if there is none and somebody waits for it.
+    pub(crate) fn start_request(&mut self) -> u64 {
+        mem::swap(&mut self.queued, &mut self.in_flight);
+        self.is_in_flight = true;
+        self.last_request += 1;
+        self.last_request
+    }
+
+    pub(crate) fn complete(&mut self, result: ReadIndexResult) {
+        if !self.is_in_flight || result.round != self.last_request {
+            return;
+        }
+        self.is_in_flight = false;
+        match result.index {
+            Ok(index) => {
+                self.confirmed.extend(self.in_flight.drain(..).map(|(callback, _)| (index, callback)))
+            }
+            // There may be one soon.
+            Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
+            Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
+        }
+    }
+
+    /// Whether a round could be begun that was not worth trying before: a leader is known.
+    pub(crate) fn needs_request(&self) -> bool {
+        !self.is_in_flight && !self.queued.is_empty()
+    }
+
+    /// Everything up to this index is applied and published.
+    pub(crate) fn published(&mut self, applied: u64) {
+        while let Some((_, callback)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            callback(Ok(applied));
+        }
+    }
+
+    /// Gives up on those that came before this tick and have not even begun a round.
+    pub(crate) fn expire(&mut self, before: u64) {
+        let late = self.queued.extract_if(.., |(_, tick)| *tick < before);
+        late.for_each(|(callback, _)| callback(Err(RejectReason::NoLeader)));
+    }
+
+    pub(crate) fn reject_all(&mut self, why: RejectReason) {
+        let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
+        waiting
+            .chain(self.confirmed.drain(..).map(|(_, callback)| callback))
+            .for_each(|callback| callback(Err(why)));
+    }
+}

@@ -1,0 +1,171 @@
+//! Read rounds under way: who asked, and under which context.
+//!
+//! raft matches acknowledgments to rounds by bytes that the caller chooses, and releases stale reads if it ever sees
+//! the same bytes twice. So a context is (incarnation, member, counter), made here and used once. A leader gives raft
+//! one context of its own for all who wait, never a follower's. A follower uses each context once too, for an etcd
+//! leader does hand it to its raft.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use bytes::{Buf, BufMut, Bytes};
+use mutants::fault;
+
+use crate::entry::{Entry, EntryKind};
+use crate::read_index::ReadIndexResult;
+use crate::state_machine::{Leadership, RejectReason};
+use crate::transport::{Message, MessageKind};
+
+/// Rounds under way at a leader, and questions in one; what is beyond is dropped, and asked again by the peer.
+const MAX_PEER_REQUESTS: usize = 256;
+/// Ticks after which a follower asks again, as often as etcd at its default heartbeat.
+const RETRY_TICKS: u64 = 5;
+
+#[derive(Clone, Debug)]
+enum Requester {
+    Local(u64),
+    Peer { member: u64, context: Bytes },
+}
+
+/// A round of a follower. The answer to any question from its first one on will do.
+struct SentRequest {
+    round: u64,
+    first_counter: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct ReadIndexTracker {
+    id: u64,
+    incarnation: u64,
+    counter: u64,
+    leadership: Leadership,
+    /// At a leader, for the next round. None begins before something is committed in its term: raft would drop it.
+    queued: Vec<Requester>,
+    /// Given to raft, by counter.
+    in_raft: BTreeMap<u64, Vec<Requester>>,
+    sent_to_leader: Vec<SentRequest>,
+    ticks_since_request: u64,
+    results: Vec<ReadIndexResult>,
+    messages: Vec<Message>,
+}
+
+/// A question or an answer as etcd has it: the context is the data of the only entry.
+pub(crate) fn read_message(kind: MessageKind, from: u64, to: u64, context: Bytes) -> Message {
+    let entries = vec![Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: context }];
+    Message { from, to, entries, ..Message::empty(kind) }
+}
+
+impl ReadIndexTracker {
+    pub(crate) fn new(id: u64, incarnation: u64) -> ReadIndexTracker {
+        ReadIndexTracker { id, incarnation, ..ReadIndexTracker::default() }
+    }
+
+    /// With its counter.
+    pub(crate) fn fresh_context(&mut self) -> (u64, Bytes) {
+        self.counter += 1;
+        let mut context = Vec::with_capacity(24);
+        context.put_u64_le(self.incarnation);
+        context.put_u64_le(self.id);
+        context.put_u64_le(self.counter);
+        (self.counter, context.into())
+    }
+
+    /// The counter in a context, if this start of this member made it.
+    fn counter_of(&self, mut context: &[u8]) -> Option<u64> {
+        let ours = context.len() == 24
+            && context.get_u64_le() == self.incarnation
+            && context.get_u64_le() == self.id;
+        ours.then(|| context.get_u64_le())
+    }
+
+    /// Begins a round of this member.
+    pub(crate) fn begin(&mut self, round: u64) {
+        if self.leadership.is_leader {
+            self.queued.push(Requester::Local(round));
+        } else if self.leadership.leader != 0 {
+            let first_counter = self.send_to_leader();
+            self.sent_to_leader.push(SentRequest { round, first_counter });
+        } else {
+            self.results.push(ReadIndexResult { round, index: Err(RejectReason::NoLeader) });
+        }
+    }
+
+    fn send_to_leader(&mut self) -> u64 {
+        let (counter, context) = self.fresh_context();
+        self.ticks_since_request = 0;
+        self.messages.push(read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context));
+        counter
+    }
+
+    /// Asks again what has had no answer for a while, under a new context; the old one stays good.
+    pub(crate) fn tick(&mut self) {
+        self.ticks_since_request += 1;
+        if self.ticks_since_request >= RETRY_TICKS && !self.sent_to_leader.is_empty() {
+            self.send_to_leader();
+        }
+    }
+
+    pub(crate) fn on_peer_request(&mut self, member: u64, context: &[u8]) {
+        if self.queued.len().max(self.in_raft.len()) < MAX_PEER_REQUESTS {
+            self.queued.push(Requester::Peer { member, context: Bytes::copy_from_slice(context) });
+        }
+    }
+
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    /// The context of one round for all questions held so far.
+    pub(crate) fn start_queued(&mut self) -> Vec<u8> {
+        let (counter, context) = self.fresh_context();
+        self.in_raft.insert(counter, mem::take(&mut self.queued));
+        context.into()
+    }
+
+    pub(crate) fn on_read_state(&mut self, context: &[u8], index: u64) {
+        let requesters = self.counter_of(context).and_then(|counter| self.in_raft.remove(&counter));
+        for requester in requesters.into_iter().flatten() {
+            match requester {
+                Requester::Local(round) => self.results.push(ReadIndexResult { round, index: Ok(index) }),
+                Requester::Peer { member, context } => self.messages.push(Message {
+                    index,
+                    term: self.leadership.term,
+                    ..read_message(MessageKind::ReadResponse, self.id, member, context)
+                }),
+            }
+        }
+    }
+
+    pub(crate) fn on_leader_response(&mut self, context: &[u8], index: u64) {
+        let Some(counter) = self.counter_of(context) else { return };
+        fault!(Mutant::ReadContextReused, let counter = u64::MAX);
+        let completed = self.sent_to_leader.extract_if(.., |sent| sent.first_counter <= counter);
+        self.results.extend(completed.map(|sent| ReadIndexResult { round: sent.round, index: Ok(index) }));
+    }
+
+    /// Nothing under way can be trusted to be answered. Peers ask again by themselves.
+    pub(crate) fn leadership_changed(&mut self, leadership: Leadership) {
+        self.leadership = leadership;
+        let local = |requester: Requester| match requester {
+            Requester::Local(round) => Some(round),
+            Requester::Peer { .. } => None,
+        };
+        let requesters = self.queued.drain(..).chain(mem::take(&mut self.in_raft).into_values().flatten());
+        let rounds = requesters.filter_map(local).chain(self.sent_to_leader.drain(..).map(|sent| sent.round));
+        self.results
+            .extend(rounds.map(|round| ReadIndexResult { round, index: Err(RejectReason::LeaderChanged) }));
+        self.messages.clear();
+    }
+
+    pub(crate) fn has_output(&self) -> bool {
+        !self.results.is_empty() || !self.messages.is_empty()
+    }
+
+    pub(crate) fn take_results(&mut self) -> Vec<ReadIndexResult> {
+        mem::take(&mut self.results)
+    }
+
+    pub(crate) fn take_messages(&mut self) -> Vec<Message> {
+        mem::take(&mut self.messages)
+    }
+}

@@ -1,0 +1,73 @@
+//! A cluster of one, made by force from a member whose peers are gone for good.
+//!
+//! etcd drops the entries that its log does not call committed. Here the commit index is written late, so these may have
+//! been acknowledged: all are kept. Only this member's own removal is dropped, with what follows it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use mutants::fault;
+
+use crate::entry::{Entry, EntryKind};
+use crate::error::Error;
+use crate::format_v1;
+use crate::membership::{MembershipChange, MembershipKind};
+use crate::node::InitialState;
+use crate::node::ready::{HardState, Persist};
+
+/// Adds committed changes that leave `id` the only member. Returns what has to be written, unless it is alone already.
+pub(crate) fn remove_other_members(
+    id: u64,
+    promotion: &Bytes,
+    log: &mut InitialState,
+) -> Result<Option<Persist>, Error> {
+    // The state machine may refuse any change still to be applied, so each member is removed that may be there.
+    let mut others = BTreeSet::from_iter(log.membership.members());
+    let mut is_member = others.contains(&id);
+    let mut kept = log.entries.len();
+    for (offset, entry) in log.entries.iter().enumerate() {
+        if entry.index > log.applied.index
+            && let Some(change) = decode_change_in(entry)?
+        {
+            if change.member_id == id && change.kind == MembershipKind::Remove {
+                if entry.index <= log.hard_state.commit {
+                    return Err(Error::NotMember { member: id });
+                }
+                kept = offset;
+                break;
+            }
+            is_member |= change.member_id == id;
+            others.insert(change.member_id);
+        }
+    }
+    if !is_member {
+        return Err(Error::NotMember { member: id });
+    }
+    others.remove(&id);
+    fault!(Mutant::ForcedKeepsLearners, others.retain(|id| !log.membership.learners.contains(id)));
+    if others.is_empty() {
+        return Ok(None);
+    }
+    let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context };
+    let votes = log.membership.voters.contains(&id);
+    let promoted = (!votes).then(|| change(MembershipKind::AddVoter, id, promotion.clone()));
+    let removed = others.into_iter().map(|other| change(MembershipKind::Remove, other, Bytes::new()));
+    let (first, term) = (log.before.index + kept as u64 + 1, log.hard_state.term + 1);
+    let entries: Vec<Entry> = (first..)
+        .zip(promoted.into_iter().chain(removed))
+        .map(|(index, change)| Entry { index, term, kind: EntryKind::Membership, data: change.encode() })
+        .collect();
+    log.entries.truncate(kept);
+    log.entries.extend_from_slice(&entries);
+    log.hard_state = HardState { term, vote: id, commit: first + entries.len() as u64 - 1 };
+    Ok(Some(Persist { entries, hard_state: Some(log.hard_state), can_wait: false }))
+}
+
+/// The change that an entry of either format holds, if it is one.
+fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
+    match entry.kind {
+        EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),
+        EntryKind::FormerMembership => format_v1::decode_change(&entry.data).map(Some),
+        EntryKind::Proposal | EntryKind::FormerProposals => Ok(None),
+    }
+}

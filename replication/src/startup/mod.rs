@@ -1,0 +1,340 @@
+//! Opening the log, or making a new one.
+
+mod force_new_cluster;
+mod replay;
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mutants::fault;
+
+use crate::config::{Bootstrap, Config, Identity, InitialMember};
+use crate::consistency::LogRange;
+use crate::entry::{Entry, EntryKind, Position, from_wal, to_wal};
+use crate::error::Error;
+use crate::membership::{Membership, MembershipChange, MembershipKind};
+use crate::node::InitialState;
+use crate::node::ready::HardState;
+use crate::startup::replay::Replay;
+use crate::state_machine::ReplicatedState;
+use crate::storage::markers::{Marker, Markers};
+use crate::storage::{Storage, hard_state_to_wal};
+
+/// Of the entries that a new log begins with, so many go into one frame.
+const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
+
+/// The log as found or made, before anything runs.
+pub struct Log {
+    pub(crate) wal: wal::Wal,
+    markers: Markers,
+    pub(crate) identity: Identity,
+    before: Position,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+    replayed: u64,
+}
+
+/// A log whose headers have said whose it is. Nothing else of it was looked at, unless it was made or verified just
+/// now.
+pub struct LogOpener {
+    config: Config,
+    io: Arc<dyn wal::Io>,
+    identity: Identity,
+    applied: Position,
+    /// Complete already.
+    open: Option<Log>,
+}
+
+impl LogOpener {
+    /// Finds the log in `config.wal_dir`. If there is none, a new one is made as `config.bootstrap` says, but only if
+    /// the state has nothing applied: a state without its log has lost entries, and can only recover.
+    pub fn begin(config: &Config, io: Arc<dyn wal::Io>, applied: Position) -> Result<LogOpener, Error> {
+        config.check()?;
+        let config = config.clone();
+        if exists(&config, &*io)? {
+            let identity = decode_identity(&wal::metadata(&config.wal_dir, Arc::clone(&io))?.0)?;
+            if Markers::read(&config, &io)?.has(Marker::Wiped) {
+                return Err(Error::Wiped { member: identity.member_id });
+            }
+            return Ok(LogOpener { config, io, identity, applied, open: None });
+        }
+        let recovers = config.bootstrap == Bootstrap::Recover;
+        if applied.index > 0 && !recovers {
+            return Err(Error::LogBehindState { applied: applied.index, last: 0 });
+        }
+        let mut markers = Markers::read(&config, &io)?;
+        fault!(Mutant::DamageIgnored, let recovers = false);
+        if recovers {
+            markers.set(Marker::Recovering)?;
+        }
+        let identity = config.identity;
+        let metadata = wal::Metadata(encode_identity(identity));
+        let start = wal::Start { index: applied.index, term: applied.term };
+        let wal = wal::Wal::create(&config.wal_dir, Arc::clone(&io), metadata, start, config.wal.clone())?;
+        let mut log = Log {
+            wal,
+            identity,
+            markers,
+            before: applied,
+            entries: Vec::new(),
+            hard_state: HardState::default(),
+            replayed: 0,
+        };
+        log.bootstrap(&config.bootstrap)?;
+        Ok(LogOpener { config, io, identity, applied, open: Some(log) })
+    }
+
+    /// Whose log it is.
+    pub fn identity(&self) -> Identity {
+        self.identity
+    }
+
+    /// Refuses a log that is not `expected`'s.
+    pub fn check_identity(&self, expected: Identity) -> Result<(), Error> {
+        if self.identity == expected {
+            return Ok(());
+        }
+        Err(Error::ForeignLog {
+            found_member: self.identity.member_id,
+            found_cluster: self.identity.cluster_id,
+            member: expected.member_id,
+            cluster: expected.cluster_id,
+        })
+    }
+
+    /// Reads and verifies all of it, and compares it with the state's place; for a caller that goes on to change
+    /// something before there is a state to apply to.
+    pub fn verify(self) -> Result<LogOpener, Error> {
+        let (config, io, applied) = (self.config.clone(), Arc::clone(&self.io), self.applied);
+        let log = self.finish()?;
+        log.check_state(applied)?;
+        Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log) })
+    }
+
+    /// Reads and verifies all of it.
+    fn finish(self) -> Result<Log, Error> {
+        let LogOpener { config, io, identity, applied, open } = self;
+        if let Some(log) = open {
+            return Ok(log);
+        }
+        let (wal, recovered) = wal::Wal::open(&config.wal_dir, Arc::clone(&io), config.wal.clone())?;
+        Log::from_recovered(&config, &io, identity, wal, recovered, applied)
+    }
+
+    /// Reads and verifies all of it, and applies to `state` what is known to be agreed while the rest is still being
+    /// read; then compares the log with the state, as it was before and as it is. After an error the state in memory is
+    /// worthless, and nothing of it was stored: it is not asked to maintain itself. A log that is open already is left
+    /// to the driver.
+    pub fn replay<S: ReplicatedState>(self, state: &mut S) -> Result<Log, Error> {
+        let LogOpener { config, io, identity, open, .. } = self;
+        if let Some(log) = open {
+            return Ok(log);
+        }
+        let applied = state.last_applied();
+        let mut replay = Replay::new(state);
+        let on_batch = &mut |passage| replay.on_batch(passage);
+        let (wal, recovered) = wal::Wal::open_following(
+            &config.wal_dir,
+            Arc::clone(&io),
+            config.wal.clone(),
+            applied.index,
+            on_batch,
+        )?;
+        let log = Log::from_recovered(&config, &io, identity, wal, recovered, applied)?;
+        log.check_state(applied)?;
+        let replayed = replay.finish(|index| log.term_at(index))?;
+        Ok(Log { replayed, ..log })
+    }
+}
+
+impl Log {
+    /// How many proposals were applied while it was read.
+    pub fn replayed(&self) -> u64 {
+        self.replayed
+    }
+
+    fn from_recovered(
+        config: &Config,
+        io: &Arc<dyn wal::Io>,
+        identity: Identity,
+        wal: wal::Wal,
+        recovered: wal::Recovered,
+        applied: Position,
+    ) -> Result<Log, Error> {
+        if decode_identity(&recovered.metadata.0)? != identity {
+            return Err(Error::Metadata("its segments name two members".to_owned()));
+        }
+        if let Some(torn) = &recovered.torn_tail {
+            tracing::warn!(
+                ?torn,
+                "the last batch of the log was cut short by a crash; it had not been acknowledged"
+            );
+        }
+        let hard_state =
+            recovered.hard_state.map(|hs| HardState { term: hs.term, vote: hs.vote, commit: hs.commit });
+        let mut log = Log {
+            wal,
+            identity,
+            markers: Markers::read(config, io)?,
+            before: Position { index: recovered.start.index, term: recovered.start.term },
+            entries: recovered.entries.into_iter().map(from_wal).collect::<Result<_, Error>>()?,
+            hard_state: hard_state.unwrap_or_default(),
+            replayed: 0,
+        };
+        // A crash right after the log was made.
+        if log.entries.is_empty() && hard_state.is_none() && applied == log.before {
+            log.bootstrap(&config.bootstrap)?;
+        }
+        if log.markers.has(Marker::Installing(applied)) && log.term_at(applied.index) != Some(applied.term) {
+            log.finish_snapshot_install(applied)?;
+        }
+        Ok(log)
+    }
+
+    /// What a crash has left undone; see `turn/snapshots.rs`.
+    fn finish_snapshot_install(&mut self, at: Position) -> Result<(), Error> {
+        let HardState { term, vote, .. } = self.hard_state;
+        let (term, vote) = if term < at.term { (at.term, 0) } else { (term, vote) };
+        self.hard_state = HardState { term, vote, commit: at.index };
+        (self.before, self.entries) = (at, Vec::new());
+        let start = wal::Start { index: at.index, term: at.term };
+        Ok(self.wal.begin_anew(start, &[], hard_state_to_wal(self.hard_state))?)
+    }
+
+    /// A hard state tells the next start that the log is meant to be empty.
+    fn init_empty(&mut self) -> Result<(), Error> {
+        self.hard_state = HardState { term: self.before.term, vote: 0, commit: self.before.index };
+        let hard_state = Some(hard_state_to_wal(self.hard_state));
+        Ok(self.wal.append(&wal::Batch { entries: &[], hard_state })?)
+    }
+
+    /// As etcd begins a cluster: the initial members are the first entries, at term 1, and committed.
+    fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), Error> {
+        let (members, requests) = match bootstrap {
+            _ if self.markers.has(Marker::Recovering) || self.before.index > 0 => return self.init_empty(),
+            Bootstrap::New(members) => (members, &[][..]),
+            Bootstrap::Restored { members, requests } => (members, &requests[..]),
+            Bootstrap::Join | Bootstrap::Recover => return self.init_empty(),
+        };
+        self.entries = bootstrap_entries(members);
+        let first = self.entries.len() as u64 + 1;
+        let proposal = |(index, data): (u64, &Bytes)| Entry {
+            index,
+            term: 1,
+            kind: EntryKind::Proposal,
+            data: data.clone(),
+        };
+        self.entries.extend((first..).zip(requests).map(proposal));
+        self.hard_state = HardState { term: 1, vote: 0, commit: self.entries.len() as u64 };
+        let entries: Vec<wal::Entry> = self.entries.iter().cloned().map(to_wal).collect();
+        let hard_state = hard_state_to_wal(self.hard_state);
+        let mut left = &entries[..];
+        while !left.is_empty() {
+            let mut bytes = 0;
+            let fits = |entry: &&wal::Entry| {
+                bytes += entry.data.len();
+                bytes <= MAX_BOOTSTRAP_BATCH_BYTES
+            };
+            let count = left.iter().take_while(fits).count().max(1);
+            let (entries, rest) = left.split_at(count);
+            // What is committed is said last, when all of it is there.
+            let hard_state = rest.is_empty().then_some(hard_state);
+            self.wal.append(&wal::Batch { entries, hard_state })?;
+            left = rest;
+        }
+        Ok(())
+    }
+
+    /// Refuses a state that this log does not continue, before anything is made of it.
+    fn check_state(&self, applied: Position) -> Result<(), Error> {
+        let last = self.entries.last().map_or(self.before.index, |entry| entry.index);
+        let range = LogRange { before: self.before, last, commit: self.hard_state.commit };
+        range
+            .check_state(applied, |index| self.term_at(index).expect("only what the log covers is asked for"))
+    }
+
+    fn term_at(&self, index: u64) -> Option<u64> {
+        match index.checked_sub(self.before.index + 1) {
+            None => (index == self.before.index).then_some(self.before.term),
+            Some(offset) => self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term),
+        }
+    }
+
+    /// What the node starts from, given the state machine; and the log itself.
+    pub(crate) fn restore<S: ReplicatedState>(
+        self,
+        config: &Config,
+        state: &S,
+    ) -> Result<(InitialState, Storage, Markers), Error> {
+        let Log { wal, mut markers, identity, before, entries, hard_state, .. } = self;
+        let membership = Membership::decode(&state.stored_conf_state())?;
+        let mut restored =
+            InitialState { before, entries, hard_state, applied: state.last_applied(), membership };
+        restored.check()?;
+        markers.end_installing()?;
+        let mut storage = Storage::new(wal, config.append_bytes());
+        if let Some(promotion) = &config.force_new_cluster {
+            if let Some(changes) =
+                force_new_cluster::remove_other_members(identity.member_id, promotion, &mut restored)?
+            {
+                storage.persist(changes)?;
+            }
+            markers.clear(|marker| marker == Marker::Recovering)?;
+        }
+        Ok((restored, storage, markers))
+    }
+}
+
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Log")
+            .field("identity", &self.identity)
+            .field("before", &self.before)
+            .finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for LogOpener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogOpener").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+/// All members write the same bytes. Nobody waits for these changes, so they have no ids.
+pub(crate) fn bootstrap_entries(members: &[InitialMember]) -> Vec<Entry> {
+    let entry = |(index, member): (u64, &InitialMember)| {
+        let (kind, context) = (MembershipKind::AddVoter, member.context.clone());
+        let change = MembershipChange { id: 0, kind, member_id: member.id, context };
+        Entry { index, term: 1, kind: EntryKind::Membership, data: change.encode() }
+    };
+    (1..).zip(members).map(entry).collect()
+}
+
+fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
+    let dir = &config.wal_dir;
+    let failed = |source| wal::Error::Io { operation: "list", path: dir.clone(), offset: 0, source };
+    Ok(wal::exists(dir, io).map_err(failed)?)
+}
+
+const METADATA_VERSION: u8 = 1;
+
+/// `version u8 = 1 | cluster id u64 | member id u64`, little-endian.
+fn encode_identity(identity: Identity) -> Bytes {
+    let mut out = BytesMut::with_capacity(17);
+    out.put_u8(METADATA_VERSION);
+    out.put_u64_le(identity.cluster_id);
+    out.put_u64_le(identity.member_id);
+    out.freeze()
+}
+
+/// Whose log it is, from the metadata its segments carry.
+pub fn decode_identity(mut metadata: &[u8]) -> Result<Identity, Error> {
+    if metadata.len() != 17 || metadata.get_u8() != METADATA_VERSION {
+        return Err(Error::Metadata("unknown version or length".to_owned()));
+    }
+    let identity = Identity { cluster_id: metadata.get_u64_le(), member_id: metadata.get_u64_le() };
+    if identity.member_id == 0 {
+        return Err(Error::Metadata("member 0".to_owned()));
+    }
+    Ok(identity)
+}

@@ -1,0 +1,191 @@
+//! Applying what the log says while it is still being read.
+//!
+//! An entry is applied once a commit index in the log covers it: from then on nothing replaces it. Applying changes
+//! memory alone, and `StateMachine::maintain`, which stores it, is not called: whatever refuses the log in the end, the
+//! stored state and the entries are as they were. What is left is the driver's: entries not known to be agreed,
+//! everything from a membership change on, which is the node's, and everything once memory is full, which only
+//! `maintain` can help.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use mutants::fault;
+
+use crate::entry::{Entry, EntryKind, Position, from_wal};
+use crate::error::Error;
+use crate::format_v1::BatchV1;
+use crate::state_machine::{Progress, ReplicatedState};
+
+/// Bytes of entries between two views. Every view has pages copied that are changed again.
+const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
+
+/// See the module.
+pub(crate) struct Replay<'a, S> {
+    state: &'a mut S,
+    /// As it was when the log was opened.
+    initial: Position,
+    applied: Position,
+    /// What follows, not known to be agreed.
+    uncommitted: VecDeque<Entry>,
+    commit: u64,
+    proposals: u64,
+    /// Bytes of entries that no view shows.
+    unpublished_bytes: usize,
+    phase: Phase,
+}
+
+enum Phase {
+    Running,
+    /// The rest is for others.
+    Stopped,
+    /// An entry that was applied is replaced.
+    Contradicted {
+        index: u64,
+    },
+}
+
+impl<'a, S: ReplicatedState> Replay<'a, S> {
+    pub(crate) fn new(state: &'a mut S) -> Self {
+        let initial = state.last_applied();
+        Self {
+            state,
+            initial,
+            applied: initial,
+            uncommitted: VecDeque::new(),
+            commit: 0,
+            proposals: 0,
+            unpublished_bytes: 0,
+            phase: Phase::Running,
+        }
+    }
+
+    pub(crate) fn on_batch(&mut self, passage: wal::Passage) {
+        if !matches!(self.phase, Phase::Running) {
+            return;
+        }
+        if !passage.entries.is_empty() {
+            self.append(passage.before, passage.entries);
+        }
+        if let Some(hard_state) = passage.hard_state {
+            self.commit = self.commit.max(hard_state.commit);
+        }
+        self.apply_committed();
+        fault!(ReplayFault::IgnoresFullMemory, return);
+        if self.state.is_memory_full() {
+            self.stop();
+        }
+    }
+
+    fn append(&mut self, before: wal::Position, entries: Vec<wal::Entry>) {
+        if before.index < self.applied.index && self.applied != self.initial {
+            self.phase = Phase::Contradicted { index: before.index + 1 };
+            return;
+        }
+        let kept = before.index.saturating_sub(self.applied.index) as usize;
+        fault!(ReplayFault::KeepsTruncatedEntries, let kept = usize::MAX);
+        self.uncommitted.truncate(kept);
+        if self.conflicts_with_state(before.index, before.term) {
+            return self.stop();
+        }
+        for entry in entries {
+            if self.conflicts_with_state(entry.index, entry.term) {
+                return self.stop();
+            }
+            if entry.index <= self.applied.index {
+                continue;
+            }
+            match from_wal(entry) {
+                Ok(entry) if entry.index == self.next_index() => self.uncommitted.push_back(entry),
+                _ => return self.stop(),
+            }
+        }
+    }
+
+    /// Whether it stands where the state was when the log was opened, and is not what the state was made from.
+    fn conflicts_with_state(&self, index: u64, term: u64) -> bool {
+        fault!(ReplayFault::IgnoresTermMismatch, return false);
+        index == self.initial.index && term != self.initial.term
+    }
+
+    fn next_index(&self) -> u64 {
+        self.uncommitted.back().map_or(self.applied.index, |entry| entry.index) + 1
+    }
+
+    /// Whatever is wrong is met again by whoever comes next, and told there.
+    fn stop(&mut self) {
+        self.phase = Phase::Stopped;
+        self.uncommitted.clear();
+    }
+
+    fn apply_committed(&mut self) {
+        let commit = self.commit;
+        fault!(ReplayFault::AppliesPastCommit, let commit = commit + 1);
+        while let Some(entry) = self.uncommitted.pop_front_if(|entry| entry.index <= commit) {
+            let at = Position { index: entry.index, term: entry.term };
+            let bytes = entry.data.len();
+            if !self.try_apply(at, entry) {
+                return self.stop();
+            }
+            self.applied = at;
+            self.unpublished_bytes += bytes;
+            fault!(ReplayFault::NeverPublishes, continue);
+            if self.unpublished_bytes >= PUBLISH_INTERVAL_BYTES {
+                self.publish();
+            }
+        }
+    }
+
+    /// Returns false for a membership change or a malformed entry. Both are left to the driver.
+    fn try_apply(&mut self, at: Position, entry: Entry) -> bool {
+        if matches!(entry.kind, EntryKind::Membership | EntryKind::FormerMembership) {
+            fault!(ReplayFault::SkipsConfChange, return true);
+            return false;
+        }
+        fault!(
+            ReplayFault::SkipsEntry,
+            if at.index.is_multiple_of(7) {
+                return true;
+            }
+        );
+        if entry.kind == EntryKind::FormerProposals {
+            let Ok(batch) = BatchV1::decode(entry.data) else { return false };
+            self.proposals += batch.len() as u64;
+            batch.for_each(|proposal| self.state.apply_proposal(at, proposal, None));
+        } else if entry.data.is_empty() {
+            self.state.apply_empty(at);
+        } else {
+            self.proposals += 1;
+            self.state.apply_proposal(at, entry.data, None);
+        }
+        true
+    }
+
+    fn publish(&mut self) {
+        self.unpublished_bytes = 0;
+        let Position { index, term } = self.applied;
+        self.state.publish_batch(Progress { commit: self.commit, applied: index, term });
+    }
+
+    /// How many proposals were applied; that the log contradicts itself, if it does. `term_at` says what the whole log
+    /// has at an index: its last append was not followed, and may replace something as well.
+    pub(crate) fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
+        let replayed = self.applied != self.initial;
+        let contradicted = match self.phase {
+            Phase::Contradicted { index } => Some(index),
+            _ if replayed && term_at(self.applied.index) != Some(self.applied.term) => {
+                Some(self.applied.index)
+            }
+            _ => None,
+        };
+        if let Some(index) = contradicted {
+            let why = format!("entry {index} was agreed, and is replaced");
+            return Err(Error::Malformed { what: "log", why });
+        }
+        if replayed {
+            self.publish();
+        }
+        Ok(self.proposals)
+    }
+}

@@ -1,0 +1,505 @@
+//! Random logs, as leaders that come and go leave them, opened with random states: what the replay applies, and how far
+//! it gets, is what a plain walk over the log says; and what it and the driver apply together is the log, each entry
+//! once and in order.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use mutants::{ReplayFault, plant_fault};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::{PUBLISH_INTERVAL_BYTES, Replay};
+use crate::config::{Bootstrap, Config, Identity, InitialMember};
+use crate::entry::{EntryKind, Position, to_wal};
+use crate::error::Error;
+use crate::format_v1::{BatchV1, writer};
+use crate::membership::{Membership, MembershipChange, MembershipKind};
+use crate::startup::{LogOpener, bootstrap_entries};
+use crate::state_machine::{
+    Apply, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, Snapshot, Snapshots,
+};
+use crate::transport::NoPeers;
+
+macro_rules! check {
+    ($condition:expr, $($why:tt)+) => {
+        if !$condition {
+            return Err(format!($($why)+));
+        }
+    };
+}
+
+const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
+/// Largest entry of the logs made here.
+const LARGEST: usize = 4 << 10;
+
+/// One thing that a state machine is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Told {
+    Proposal(Bytes),
+    Empty,
+    Change,
+}
+
+/// Writes down what it is told.
+#[derive(Default)]
+struct State {
+    at: Position,
+    told: Arc<Mutex<Vec<(Position, Told)>>>,
+    shown: Vec<Progress>,
+    /// Bytes of proposals that no view shows, and the most there were.
+    unpublished_bytes: usize,
+    max_unpublished_bytes: usize,
+    /// Memory is full from this index on.
+    full_at: Option<u64>,
+}
+
+impl State {
+    fn tell(&mut self, at: Position, told: Told) {
+        self.at = at;
+        self.told.lock().unwrap().push((at, told));
+    }
+}
+
+impl Apply for State {
+    type Ticket = ();
+
+    fn last_applied(&self) -> Position {
+        self.at
+    }
+
+    fn stored_conf_state(&self) -> Vec<u8> {
+        if self.at.index == 0 {
+            return Vec::new();
+        }
+        Membership { voters: vec![IDENTITY.member_id], learners: Vec::new() }.encode()
+    }
+
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<()>) {
+        self.unpublished_bytes += proposal.len();
+        self.max_unpublished_bytes = self.max_unpublished_bytes.max(self.unpublished_bytes);
+        self.tell(at, Told::Proposal(proposal));
+    }
+
+    fn apply_conf_change(&mut self, at: Position, _: MembershipChange, _: Vec<u8>, _: Option<()>) {
+        self.tell(at, Told::Change);
+    }
+
+    fn apply_empty(&mut self, at: Position) {
+        self.tell(at, Told::Empty);
+    }
+
+    fn reject(&mut self, (): (), _: RejectReason) {}
+
+    fn leadership_changed(&mut self, _: Leadership) {}
+
+    fn publish_batch(&mut self, progress: Progress) {
+        self.unpublished_bytes = 0;
+        self.shown.push(progress);
+    }
+}
+
+impl Inspect for State {
+    fn request_id(&self, _: &[u8]) -> Option<u64> {
+        Some(0)
+    }
+}
+
+impl Snapshots for State {
+    type View = Vec<(Position, Told)>;
+    type Received = Vec<(Position, Told)>;
+
+    fn take_snapshot(&self) -> Snapshot<Self::View> {
+        Snapshot {
+            at: self.at,
+            conf_state: self.stored_conf_state(),
+            state: self.told.lock().unwrap().clone(),
+        }
+    }
+
+    fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>) {
+        self.at = snapshot.at;
+        *self.told.lock().unwrap() = snapshot.state;
+    }
+}
+
+impl Maintain for State {
+    fn run_maintenance(&mut self) -> Maintenance {
+        Maintenance::default()
+    }
+
+    fn is_memory_full(&self) -> bool {
+        self.full_at.is_some_and(|index| self.at.index >= index)
+    }
+
+    fn storage_failed(&mut self, _: &Error) {}
+}
+
+/// A log by its appends, and what was agreed in truth: the log is told later, or never.
+struct History {
+    appends: Vec<wal::Passage>,
+    agreed: Vec<u64>,
+}
+
+impl History {
+    fn random(random: &mut ChaCha8Rng) -> History {
+        let mut history = History { appends: Vec::new(), agreed: Vec::new() };
+        let members = [InitialMember { id: IDENTITY.member_id, context: Bytes::new() }];
+        let bootstrap = bootstrap_entries(&members).into_iter().map(to_wal).collect();
+        let mut hard_state = wal::HardState { term: 1, vote: 0, commit: 1 };
+        history.append(wal::Position::default(), bootstrap, Some(hard_state), 1);
+        let mut log = history.log();
+        let mut agreed = 1;
+        // The first ones are from before the log had its present format.
+        let is_v1 = random.random_range(0..30);
+        for number in 0..random.random_range(1..40) {
+            let last = log.len() as u64;
+            let mut before = last;
+            let replaces = random.random_bool(0.25);
+            if replaces {
+                before = random.random_range(agreed..=last);
+                hard_state.term += random.random_range(1..=2);
+            }
+            log.truncate(before as usize);
+            let entries = match random.random_bool(0.1) && !replaces {
+                true => Vec::new(),
+                false => (0..random.random_range(1..=4))
+                    .map(|offset| entry(random, before + 1 + offset, hard_state.term, number < is_v1))
+                    .collect(),
+            };
+            let offset = wal::Position { index: before, term: log.last().map_or(0, |entry| entry.term) };
+            log.extend(entries.iter().cloned());
+            if random.random_bool(0.6) {
+                agreed = random.random_range(agreed..=log.len() as u64);
+            }
+            let tells = random.random_bool(0.6);
+            if tells {
+                hard_state.commit = random.random_range(hard_state.commit..=agreed);
+            }
+            // Of a new term the disk hears before, or with, its first entries.
+            let told = (tells || replaces || entries.is_empty()).then_some(hard_state);
+            history.append(offset, entries, told, agreed);
+        }
+        history
+    }
+
+    fn append(
+        &mut self,
+        before: wal::Position,
+        entries: Vec<wal::Entry>,
+        hard_state: Option<wal::HardState>,
+        agreed: u64,
+    ) {
+        self.appends.push(wal::Passage { before, entries, hard_state });
+        self.agreed.push(agreed);
+    }
+
+    /// The entries that are left in the end.
+    fn log(&self) -> Vec<wal::Entry> {
+        let mut log = Vec::new();
+        for append in &self.appends {
+            if !append.entries.is_empty() {
+                log.truncate(append.before.index as usize);
+            }
+            log.extend(append.entries.iter().cloned());
+        }
+        log
+    }
+
+    /// A place up to which a state may have been stored.
+    fn stored(&self, random: &mut ChaCha8Rng) -> Position {
+        let agreed = *self.agreed.last().expect("the bootstrap, at least");
+        position(&self.log(), random.random_range(0..=agreed))
+    }
+
+    /// Up to where a replay gets to which only the first `shown` appends are shown.
+    fn reach(&self, shown: usize, state: &State) -> u64 {
+        let initial = state.at;
+        let log = self.log();
+        let change = |entry: &&wal::Entry| entry.index > initial.index && is_change(entry);
+        let most = log.iter().find(change).map_or(u64::MAX, |entry| entry.index - 1);
+        let mut reached = initial.index;
+        for append in &self.appends[..shown] {
+            let last = append.before.index + append.entries.len() as u64;
+            let follows = append.before.index <= initial.index && initial.index <= last;
+            if !append.entries.is_empty() && follows {
+                let term = match append.before.index == initial.index {
+                    true => append.before.term,
+                    false => append.entries[(initial.index - append.before.index) as usize - 1].term,
+                };
+                if term != initial.term {
+                    return reached;
+                }
+            }
+            let commit = append.hard_state.map_or(0, |hard_state| hard_state.commit);
+            reached = reached.max(commit.min(most));
+            if reached == most || state.full_at.is_some_and(|index| reached >= index) {
+                return reached;
+            }
+        }
+        reached
+    }
+}
+
+fn position(log: &[wal::Entry], index: u64) -> Position {
+    let term = index.checked_sub(1).map_or(0, |offset| log[offset as usize].term);
+    Position { index, term }
+}
+
+fn is_change(entry: &wal::Entry) -> bool {
+    [EntryKind::Membership, EntryKind::FormerMembership].iter().any(|kind| *kind as u8 == entry.kind)
+}
+
+fn entry(random: &mut ChaCha8Rng, index: u64, term: u64, is_v1: bool) -> wal::Entry {
+    let (kind, data) = match random.random_range(0..24) {
+        0 => {
+            let (kind, member_id) = (MembershipKind::Update, IDENTITY.member_id);
+            let change = MembershipChange { id: index, kind, member_id, context: Bytes::new() };
+            match is_v1 {
+                true => (EntryKind::FormerMembership, writer::change(&change)),
+                false => (EntryKind::Membership, change.encode()),
+            }
+        }
+        1 | 2 if is_v1 => (EntryKind::FormerProposals, Bytes::new()),
+        1 | 2 => (EntryKind::Proposal, Bytes::new()),
+        number => {
+            let count = if is_v1 { random.random_range(1..=3) } else { 1 };
+            let mut proposal = |proposal| {
+                let most = if number == 3 { LARGEST / 4 } else { 100 };
+                let length = random.random_range(0..most);
+                let name = format!("{index}.{term}.{proposal}");
+                [name.as_bytes(), &vec![b'.'; length]].concat()
+            };
+            let proposals: Vec<Vec<u8>> = (0..count).map(&mut proposal).collect();
+            match is_v1 {
+                true => (EntryKind::FormerProposals, writer::batch(proposals.iter().map(Vec::as_slice))),
+                false => (EntryKind::Proposal, proposals.concat().into()),
+            }
+        }
+    };
+    wal::Entry { index, term, kind: kind as u8, data }
+}
+
+/// What a state machine is told of these entries.
+fn told(entries: &[wal::Entry]) -> Vec<(Position, Told)> {
+    let mut told = Vec::new();
+    for entry in entries {
+        let at = Position { index: entry.index, term: entry.term };
+        match entry.kind {
+            _ if is_change(entry) => told.push((at, Told::Change)),
+            _ if entry.data.is_empty() => told.push((at, Told::Empty)),
+            kind if kind == EntryKind::Proposal as u8 => {
+                told.push((at, Told::Proposal(entry.data.clone())));
+            }
+            _ => {
+                let batch = BatchV1::decode(entry.data.clone()).expect("it was made here");
+                told.extend(batch.map(|proposal| (at, Told::Proposal(proposal))));
+            }
+        }
+    }
+    told
+}
+
+/// How often something happened that has to be tried.
+#[derive(Default)]
+struct Tried {
+    replayed: u64,
+    stale: u64,
+    full: u64,
+    changes: u64,
+    views: u64,
+}
+
+/// One log shown to one replay, as the log's opening would.
+fn follow(seed: u64, tried: &mut Tried) -> Result<(), String> {
+    let random = &mut ChaCha8Rng::seed_from_u64(seed);
+    let history = History::random(random);
+    let log = history.log();
+    let initial = history.stored(random);
+    let mut state = State { at: initial, ..State::default() };
+    if random.random_bool(0.2) {
+        state.full_at = Some(initial.index + random.random_range(1..10));
+    }
+    let is_foreign = initial.index > 0 && random.random_bool(0.1);
+    if is_foreign {
+        state.at.term = initial.term + 1;
+    }
+    let shown = history.appends.len() - 1;
+    let reach = history.reach(shown, &state);
+    let mut replay = Replay::new(&mut state);
+    history.appends[..shown].iter().for_each(|append| replay.on_batch(append.clone()));
+    replay.finish(|index| Some(position(&log, index).term)).map_err(|error| error.to_string())?;
+
+    let found = state.told.lock().unwrap().clone();
+    check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
+    let expected = told(&log[initial.index as usize..reach as usize]);
+    check!(found == expected, "{found:?} instead of {expected:?}");
+    check!(!is_foreign || found.is_empty(), "applied to another state");
+    check!(state.unpublished_bytes == 0, "the last {} bytes are not shown", state.unpublished_bytes);
+    check!(
+        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + LARGEST,
+        "{} bytes without a view",
+        state.max_unpublished_bytes
+    );
+    let views = state.shown.iter().all(|view| view.applied <= view.commit);
+    check!(views, "shown before it was agreed: {:?}", state.shown);
+
+    let agreed = history.appends[..shown].iter().filter_map(|append| append.hard_state);
+    let commit = agreed.map(|hard_state| hard_state.commit).max().unwrap_or(0);
+    tried.replayed += u64::from(!found.is_empty());
+    tried.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
+    tried.full += u64::from(state.is_memory_full() && reach < commit);
+    let next = log.get(reach as usize);
+    tried.changes += u64::from(reach > initial.index && next.is_some_and(is_change));
+    tried.views += u64::from(state.shown.len() > 1);
+    Ok(())
+}
+
+const SEEDS: u64 = 3000;
+
+#[test]
+fn a_replay_gets_as_far_as_the_log_is_agreed() {
+    let mut tried = Tried::default();
+    for seed in 0..SEEDS {
+        follow(seed, &mut tried).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+    let Tried { replayed, stale, full, changes, views } = tried;
+    let least = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
+    assert!(least > SEEDS / 50, "{replayed} {stale} {full} {changes} {views}");
+}
+
+#[test]
+fn every_planted_fault_is_found() {
+    let faults = [
+        ReplayFault::SkipsEntry,
+        ReplayFault::AppliesPastCommit,
+        ReplayFault::KeepsTruncatedEntries,
+        ReplayFault::IgnoresTermMismatch,
+        ReplayFault::SkipsConfChange,
+        ReplayFault::NeverPublishes,
+        ReplayFault::IgnoresFullMemory,
+    ];
+    for fault in faults {
+        plant_fault(Some(fault.into()));
+        let found = |seed: &u64| {
+            let run = || follow(*seed, &mut Tried::default());
+            catch_unwind(AssertUnwindSafe(run)).map_or(true, |result| result.is_err())
+        };
+        let found = (0..SEEDS).filter(found).count() as u64;
+        plant_fault(None);
+        println!("{fault:?} is found with {found} of {SEEDS} seeds");
+        assert!(found > SEEDS / 200, "{fault:?} is found with {found} of {SEEDS} seeds");
+    }
+}
+
+fn config(dir: &Path, seed: u64) -> Config {
+    let members = vec![InitialMember { id: IDENTITY.member_id, context: Bytes::new() }];
+    let fail_stop = Arc::new(|_: &Error| {});
+    let mut config = Config::new(IDENTITY, Bootstrap::New(members), dir.to_owned(), seed, fail_stop);
+    config.wal.segment_bytes = 8 << 20;
+    config.wal.fill = wal::Fill::Allocate;
+    config
+}
+
+/// How the process that wrote a log ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    Closed,
+    Killed,
+    /// In the middle of one more append.
+    Cut,
+}
+
+fn io() -> Arc<dyn wal::Io> {
+    Arc::new(wal::OsIo::new())
+}
+
+fn write(dir: &Path, history: &History, end: End) {
+    let config = config(dir, 1);
+    // With the first append of every history.
+    drop(LogOpener::begin(&config, io(), Position::default()).unwrap());
+    let (mut log, _) = wal::Wal::open(dir, io(), config.wal).unwrap();
+    for append in &history.appends[1..] {
+        log.append(&wal::Batch { entries: &append.entries, hard_state: append.hard_state }).unwrap();
+    }
+    match end {
+        End::Closed => log.close().unwrap(),
+        End::Killed => {}
+        End::Cut => {
+            let (index, kind) = (log.last_index() + 1, EntryKind::Proposal as u8);
+            // Nobody is to apply it.
+            let entry = wal::Entry { index, term: 100, kind, data: vec![b'.'; LARGEST].into() };
+            log.append(&wal::Batch { entries: &[entry], hard_state: None }).unwrap();
+            drop(log);
+            cut_last_sector(&dir.join("0000000000000001.wal"));
+        }
+    }
+}
+
+fn cut_last_sector(path: &Path) {
+    let mut bytes = std::fs::read(path).unwrap();
+    let used = bytes.iter().rposition(|&byte| byte != 0).expect("there are entries");
+    let sector = used / 512 * 512;
+    bytes[sector..sector + 512].fill(0);
+    std::fs::write(path, bytes).unwrap();
+}
+
+/// A whole start and stop of a member, its log on disk.
+fn start(seed: u64, end: End) -> Result<(), String> {
+    let random = &mut ChaCha8Rng::seed_from_u64(seed);
+    let history = History::random(random);
+    let log = history.log();
+    let initial = history.stored(random);
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), &history, end);
+
+    let mut state = State { at: initial, ..State::default() };
+    if random.random_bool(0.2) {
+        state.full_at = Some(initial.index + random.random_range(1..10));
+    }
+    let heard = Arc::clone(&state.told);
+    // The last append is shown if a seal follows it.
+    let shown = history.appends.len() - usize::from(end != End::Closed);
+    let reach = history.reach(shown, &state);
+    let config = config(dir.path(), seed);
+    let opener = LogOpener::begin(&config, io(), initial).map_err(|error| error.to_string())?;
+    let opened_log = opener.replay(&mut state).map_err(|error| error.to_string())?;
+    check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
+    let driver = crate::start_with(config, opened_log, state, Box::new(NoPeers));
+    let driver = driver.map_err(|error| error.to_string())?;
+    let last = driver.stop().map_err(|error| error.to_string())?.at;
+
+    let mut expected = told(&log[initial.index as usize..]);
+    // The new leader's first.
+    expected.push((last, Told::Empty));
+    check!(last.index == log.len() as u64 + 1, "it ends with {last:?}");
+    let found = heard.lock().unwrap().clone();
+    check!(found == expected, "{found:?} instead of {expected:?}");
+    Ok(())
+}
+
+const STARTS: u64 = 36;
+
+#[test]
+fn replay_and_driver_apply_the_whole_log_once() {
+    for seed in 0..STARTS {
+        let end = [End::Closed, End::Killed, End::Cut][seed as usize % 3];
+        start(seed, end).unwrap_or_else(|why| panic!("seed {seed}, {end:?}: {why}"));
+    }
+}
+
+#[test]
+fn a_start_that_skips_or_goes_too_far_is_found() {
+    for fault in [ReplayFault::SkipsEntry, ReplayFault::AppliesPastCommit, ReplayFault::SkipsConfChange] {
+        plant_fault(Some(fault.into()));
+        let found = |seed: &u64| {
+            let run = || start(*seed, End::Killed);
+            catch_unwind(AssertUnwindSafe(run)).map_or(true, |result| result.is_err())
+        };
+        let found = (0..STARTS).find(found);
+        plant_fault(None);
+        assert!(found.is_some(), "{fault:?} is not found with {STARTS} seeds");
+    }
+}

@@ -1,0 +1,108 @@
+//! What the next start must know beside the log: empty files in the log's directory. The name says everything, so a
+//! mark is there or it is not.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::config::Config;
+use crate::entry::Position;
+use crate::error::Error;
+
+/// An empty file in the log's directory that tells the next start something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// `installing-INDEX-TERM`: a state at this place may be ahead of the log, and no entry was lost.
+    Installing(Position),
+    /// `recovering`: the log lacks something that this member has promised; see `recovery.rs`.
+    Recovering,
+    /// `wiped`: the log was made anew for a member that had one before.
+    Wiped,
+}
+
+impl Marker {
+    /// The name of its file.
+    pub fn name(self) -> String {
+        match self {
+            Marker::Installing(at) => format!("installing-{}-{}", at.index, at.term),
+            Marker::Recovering => "recovering".to_owned(),
+            Marker::Wiped => "wiped".to_owned(),
+        }
+    }
+
+    /// The mark that a file of this name is, if any.
+    pub fn from_name(name: &str) -> Option<Marker> {
+        let installing = || {
+            let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
+            Some(Marker::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
+        };
+        [Marker::Recovering, Marker::Wiped]
+            .into_iter()
+            .chain(installing())
+            .find(|marker| marker.name() == name)
+    }
+}
+
+/// The marks of one log. Changes are durable when they return.
+pub(crate) struct Markers {
+    dir: PathBuf,
+    io: Arc<dyn wal::Io>,
+    set: Vec<Marker>,
+}
+
+impl Markers {
+    pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
+        let dir = config.wal_dir.clone();
+        let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
+        Ok(Markers {
+            set: names.iter().filter_map(|name| Marker::from_name(name)).collect(),
+            dir,
+            io: Arc::clone(io),
+        })
+    }
+
+    pub(crate) fn has(&self, marker: Marker) -> bool {
+        self.set.contains(&marker)
+    }
+
+    pub(crate) fn set(&mut self, marker: Marker) -> Result<(), Error> {
+        let path = self.dir.join(marker.name());
+        let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
+        let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
+        synced.map_err(|source| failed("create", path, source))?;
+        if !self.has(marker) {
+            self.set.push(marker);
+        }
+        Ok(())
+    }
+
+    /// As `set`; false if the disk is full.
+    pub(crate) fn try_set(&mut self, marker: Marker) -> Result<bool, Error> {
+        match self.set(marker) {
+            Err(Error::Wal(wal::Error::Io { source, .. }))
+                if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                Ok(false)
+            }
+            set => set.map(|()| true),
+        }
+    }
+
+    pub(crate) fn clear(&mut self, which: impl Fn(Marker) -> bool) -> Result<(), Error> {
+        for marker in self.set.extract_if(.., |marker| which(*marker)) {
+            let path = self.dir.join(marker.name());
+            let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
+            removed.map_err(|source| failed("remove", path, source))?;
+        }
+        Ok(())
+    }
+
+    /// State and log belong together again.
+    pub(crate) fn end_installing(&mut self) -> Result<(), Error> {
+        self.clear(|marker| matches!(marker, Marker::Installing(_)))
+    }
+}
+
+fn failed(operation: &'static str, path: PathBuf, source: io::Error) -> Error {
+    wal::Error::Io { operation, path, offset: 0, source }.into()
+}
