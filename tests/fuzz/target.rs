@@ -2,14 +2,10 @@
 
 #![no_main]
 
-#[expect(dead_code, reason = "libFuzzer decides on the number of rounds")]
-#[allow(clippy::unwrap_used, reason = "a parser fails by panicking")]
-mod bodies;
-
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use bodies::{ALL, Body};
+use fuzz::{ALL, Body};
 
 static BODY: LazyLock<&Body> = LazyLock::new(|| {
     let name = std::env::var("GRAVEN_PARSER").unwrap_or_default();

@@ -8,17 +8,13 @@
 mod clients;
 mod dice;
 mod picture;
-mod process;
 pub mod raw;
 mod seen;
-mod trial;
 pub mod twin;
 mod upkeep;
 
 pub use clients::{Clients, connect};
 pub use dice::Dice;
 pub use picture::picture;
-pub use process::{Server, ctl, is_graven, program, utl};
 pub use seen::{Seen, enable_auth, seen};
-pub use trial::{Outcome, Serving, Trial};
 pub use upkeep::{BUSY, Upkeep};

@@ -1,8 +1,7 @@
 //! Calls of any method, with the bytes as they are on the wire.
 
-use std::time::Duration;
-
 use bytes::{Buf, BufMut, Bytes};
+use test_support::TIMEOUT;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
@@ -10,9 +9,6 @@ use tonic::codegen::tokio_stream;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-
-/// No single answer takes longer, on however busy a machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct AsItIs;
@@ -70,5 +66,5 @@ pub async fn ask(
         let mut answers = grpc.streaming(request, path, AsItIs).await?.into_inner();
         answers.message().await?.ok_or_else(|| Status::internal("the call ended without an answer"))
     };
-    tokio::time::timeout(PATIENCE, answer).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
+    tokio::time::timeout(TIMEOUT, answer).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
 }

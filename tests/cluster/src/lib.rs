@@ -14,7 +14,6 @@ mod member;
 mod membership;
 mod network;
 mod plan;
-mod port;
 mod reaper;
 mod wait;
 
@@ -24,6 +23,5 @@ pub use member::Member;
 pub use membership::Role;
 pub use network::Network;
 pub use plan::Plan;
-pub use port::Port;
 pub use reaper::Reaper;
-pub use wait::{PATIENCE, eventually, within};
+pub use wait::{eventually, within};

@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::process::{Command, ExitStatus};
+use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Context, ensure};
+use test_support::{Port, Process, Signal};
 
 use crate::cluster::Site;
-use crate::{Client, Port, eventually};
+use crate::{Client, eventually};
 
 /// A member of a [`Cluster`](crate::Cluster), running or not.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Member {
     peer_url: String,
     client_port: Port,
     _peer_port: Port,
-    child: Mutex<Option<Child>>,
+    process: Option<Process>,
     paused: bool,
     site: Arc<Site>,
 }
@@ -42,7 +42,7 @@ impl Member {
             peer_url: format!("{scheme}://{advertised}"),
             client_port,
             _peer_port: peer_port,
-            child: Mutex::default(),
+            process: None,
             paused: false,
             site: site.clone(),
         };
@@ -115,19 +115,12 @@ impl Member {
     /// Starts the process without waiting for it: it may need others to get [`ready`](Self::ready).
     pub fn start(&mut self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} still runs", self.name());
-        let log = File::options().create(true).append(true).open(self.log_path())?;
+        let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::new(&self.program);
-        // A member would take the tests' own variables for settings.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("GRAVEN_"))
-        {
-            command.env_remove(name);
-        }
         command.args(&self.flags).envs(self.environment.clone());
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let child = self.site.reaper.spawn(&mut command);
-        let child = child.with_context(|| format!("{} does not start", self.program.display()))?;
-        self.site.network.register(self.number, child.id());
-        *self.child() = Some(child);
+        let process = Process::spawn_with_log(self.site.reaper.adopt(&mut command), log)?;
+        self.site.network.register(self.number, process.pid());
+        self.process = Some(process);
         self.paused = false;
         Ok(())
     }
@@ -146,11 +139,7 @@ impl Member {
 
     /// `kill -9`, if it runs.
     pub fn kill(&mut self) -> anyhow::Result<()> {
-        if let Some(mut child) = self.child().take() {
-            child.kill()?;
-            child.wait()?;
-        }
-        Ok(())
+        self.process.take().map_or(Ok(()), |process| process.kill())
     }
 
     /// SIGTERM, and waits for the end.
@@ -158,7 +147,7 @@ impl Member {
         self.resume()?;
         self.signal(Signal::TERM)?;
         let status = self.ended().await?;
-        *self.child() = None;
+        self.process = None;
         Ok(status)
     }
 
@@ -190,7 +179,7 @@ impl Member {
 
     /// The process, while there is one.
     pub fn pid(&self) -> Option<u32> {
-        self.child().as_mut().and_then(|child| matches!(child.try_wait(), Ok(None)).then(|| child.id()))
+        self.process.as_ref().filter(|process| process.exit_status().is_none()).map(Process::pid)
     }
 
     /// Whether there is a process, paused or not.
@@ -205,7 +194,7 @@ impl Member {
 
     /// How it ended, if it did so without being killed or terminated.
     pub fn exit_status(&self) -> Option<ExitStatus> {
-        self.child().as_mut()?.try_wait().ok()?
+        self.process.as_ref()?.exit_status()
     }
 
     /// What all its starts have logged.
@@ -224,19 +213,6 @@ impl Member {
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed())) else {
-            bail!("{} does not run: {:?}", self.name(), self.exit_status());
-        };
-        Ok(kill_process(pid, signal)?)
-    }
-
-    fn child(&self) -> MutexGuard<'_, Option<Child>> {
-        self.child.lock().expect("nobody panics with the process in hand")
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        _ = self.kill();
+        self.process.as_ref().with_context(|| format!("{} is not running", self.name()))?.signal(signal)
     }
 }

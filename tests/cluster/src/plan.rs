@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use test_support::server_binary;
+
 use crate::Cluster;
 
 /// A cluster that is yet to be made.
@@ -17,7 +19,7 @@ pub struct Plan {
 impl Plan {
     /// So many members of the program under test.
     pub fn of(members: usize) -> Self {
-        Self::mix(&vec![tests::program(); members])
+        Self::mix(&vec![server_binary(); members])
     }
 
     /// One member of each of these programs.

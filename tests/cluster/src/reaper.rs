@@ -17,8 +17,8 @@ impl Reaper {
     }
 
     /// Starts a process in the group.
-    pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        command.process_group(self.0.id().cast_signed()).spawn()
+    pub fn adopt<'c>(&self, command: &'c mut Command) -> &'c mut Command {
+        command.process_group(self.0.id().cast_signed())
     }
 }
 

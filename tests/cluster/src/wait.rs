@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use test_support::TIMEOUT;
 use tokio::time::{Instant, sleep, timeout_at};
-
-/// What takes longer than this has failed. Generous: the machine may be busy.
-pub const PATIENCE: Duration = Duration::from_secs(90);
 
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
-/// Repeats `attempt` until it succeeds. After [`PATIENCE`] the error names `what` and the last failure.
+/// Repeats `attempt` until it succeeds. After [`TIMEOUT`] the error names `what` and the last failure.
 pub async fn eventually<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    within(PATIENCE, what, attempt).await
+    within(TIMEOUT, what, attempt).await
 }
 
 /// [`eventually`] with another limit.

@@ -4,6 +4,8 @@
 //! `tests/tests/parsers.rs` runs them all with bytes that follow from a seed. `cargo fuzz` runs one of them for as long as
 //! one likes (`tests/fuzz/run`).
 
+#![cfg(feature = "parsers")]
+
 mod client;
 mod database;
 mod dns;
@@ -19,19 +21,19 @@ mod tls;
 mod traces;
 
 /// One parser.
-pub(crate) struct Body {
+pub struct Body {
     /// As `cargo fuzz` calls it.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Feeds it.
-    pub(crate) feed: fn(&[u8]),
+    pub feed: fn(&[u8]),
     /// What it should understand.
-    pub(crate) examples: fn() -> Vec<Vec<u8>>,
+    pub examples: fn() -> Vec<Vec<u8>>,
     /// How often it is fed in a test: about a second's worth.
-    pub(crate) rounds: u32,
+    pub rounds: u32,
 }
 
 /// All of them.
-pub(crate) const ALL: &[Body] = &[
+pub const ALL: &[Body] = &[
     Body { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
     Body { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
     Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },

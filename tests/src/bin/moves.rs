@@ -5,8 +5,9 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
+use test_support::Server;
 use tests::twin::{difference, work};
-use tests::{Dice, Seen, Server, enable_auth, seen};
+use tests::{Dice, Seen, enable_auth, seen};
 
 #[derive(Parser)]
 #[command(about)]
@@ -69,15 +70,15 @@ impl Moves {
         let (_, from) = from.split_once('=').context("VERSION=PROGRAM")?;
         let (version, to) = to.split_once('=').context("VERSION=PROGRAM")?;
         // Few enough entries for a snapshot now and then.
-        let mut etcd = Server::start_program(Path::new(from), &["--snapshot-count", "150"])?;
+        let mut etcd = Server::start_binary(Path::new(from), &["--snapshot-count", "150"])?;
         work(&etcd.endpoint(), seed, self.requests).await?;
         if end == End::Killed {
             enable_auth(&etcd.endpoint()).await?;
         }
-        stop(&mut etcd, end)?;
+        stop(&etcd, end)?;
         let source = etcd.data_dir();
         let before = tests::picture(&source);
-        let mut graven = Server::start_made(&self.graven, &[], |data_dir| {
+        let graven = Server::start_prepared(&self.graven, &[], |data_dir| {
             self.run(&["import".as_ref(), "--from".as_ref(), &source, "--data-dir".as_ref(), data_dir])
         })?;
         ensure!(tests::picture(&source) == before, "the import has changed etcd's directory");
@@ -86,9 +87,9 @@ impl Moves {
         etcd.kill()?;
         let is = seen(&graven.endpoint()).await.context("Graven")?;
         compare("in Graven", &was, &is)?;
-        stop(&mut graven, end)?;
+        stop(&graven, end)?;
         let source = graven.data_dir();
-        let etcd = Server::start_made(Path::new(to), &[], |data_dir| {
+        let etcd = Server::start_prepared(Path::new(to), &[], |data_dir| {
             let version = Path::new(version);
             self.run(&[
                 "export".as_ref(),
@@ -113,7 +114,7 @@ impl Moves {
     }
 }
 
-fn stop(server: &mut Server, end: End) -> anyhow::Result<()> {
+fn stop(server: &Server, end: End) -> anyhow::Result<()> {
     match end {
         End::Stopped => server.terminate().map(drop),
         End::Killed => server.kill(),

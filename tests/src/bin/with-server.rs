@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use clap::Parser;
-use tests::Server;
+use test_support::Server;
 
 #[derive(Parser)]
 #[command(about)]
@@ -38,7 +38,7 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let extra: Vec<_> = flags.flags.iter().map(String::as_str).collect();
     let mut servers = Vec::new();
     for program in &flags.servers {
-        servers.push(Server::start_program(program, &extra)?);
+        servers.push(Server::start_binary(program, &extra)?);
     }
     let mut words = flags.command.iter().map(|word| {
         servers
@@ -49,7 +49,7 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let program = words.next().context("clap requires a command")?;
     let status =
         Command::new(&program).args(words).status().with_context(|| format!("{program} does not run"))?;
-    for (program, server) in flags.servers.iter().zip(&mut servers) {
+    for (program, server) in flags.servers.iter().zip(&servers) {
         // etcd ends by the signal itself, so the status says nothing.
         let stopped = server.terminate().with_context(|| format!("{} does not stop", program.display()))?;
         if !status.success() {

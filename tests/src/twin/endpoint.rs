@@ -1,12 +1,11 @@
 //! One of the two servers.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
     RangeRequest, RangeResponse, WatchCreateRequest,
 };
+use test_support::TIMEOUT;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
@@ -17,9 +16,6 @@ use super::request::{Answer, Request};
 use super::step::{Step, Told, told};
 use super::watching::WatchStream;
 use crate::{Clients, connect, raw};
-
-/// No single answer takes longer, on however busy a machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Where steps are sent.
 pub(super) struct Side {
@@ -34,7 +30,7 @@ impl Side {
 
     pub(super) async fn ask(&self, step: &Step, token: Option<&str>) -> anyhow::Result<Told> {
         if step.is_json {
-            return tokio::time::timeout(PATIENCE, gateway::ask(&self.address, step, token)).await?;
+            return gateway::ask(&self.address, step, token).await;
         }
         told(step, raw::ask(&self.channel, step.path, step.request.clone(), token).await)
     }
@@ -69,9 +65,9 @@ impl Endpoint {
         if let Request::Other(step) = request {
             return self.side.ask(step, None).await.map(Answer::Other);
         }
-        match tokio::time::timeout(PATIENCE, self.send(request)).await {
+        match tokio::time::timeout(TIMEOUT, self.send(request)).await {
             Ok(answer) => Ok(answer.unwrap_or_else(Answer::from)),
-            Err(_) => anyhow::bail!("no answer after {PATIENCE:?}"),
+            Err(_) => anyhow::bail!("no answer after {TIMEOUT:?}"),
         }
     }
 

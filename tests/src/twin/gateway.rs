@@ -1,13 +1,14 @@
 //! A step through the JSON gateway. It shares no code with the gateway that is tested.
 
+use std::io::BufRead;
+
 use anyhow::Context;
 use api::schema::{CALLS, Kind, Message};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use test_support::http;
 
 use super::step::{Compared, Step, Told};
 
@@ -17,19 +18,19 @@ pub(super) async fn ask(address: &str, step: &Step, token: Option<&str>) -> anyh
     let body = json_of(&step.request, call.request)?.to_string();
     let token = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
     let head = format!("POST /v3/{} HTTP/1.0\r\n{token}Content-Length: {}\r\n\r\n", route(step), body.len());
-    let mut socket = TcpStream::connect(address).await?;
-    socket.write_all((head + &body).as_bytes()).await?;
-    let mut lines = BufReader::new(socket).lines();
-    let first = lines.next_line().await?.context("no answer")?;
-    let status = first.split(' ').nth(1).context("no status")?;
-    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let answer = match lines.next_line().await? {
-        Some(line) => serde_json::from_str(&line).context(line)?,
-        None => Value::Null,
-    };
+    let address = address.to_owned();
+    let exchange = tokio::task::spawn_blocking(move || {
+        let (mut connection, mut line) = (http::Connection::open(address)?, String::new());
+        connection.send(head + &body)?;
+        let status = connection.read_head()?.status;
+        // An HTTP/1.0 response has no chunk framing, so the first line of the body is the first message.
+        connection.stream().read_line(&mut line).map(|_| (status, line))
+    });
+    let (status, line) = exchange.await??;
+    let answer = if line.is_empty() { Value::Null } else { serde_json::from_str(&line).context(line)? };
     anyhow::ensure!(answer["message"] != "Not Found", "there is no path {}", route(step));
     Ok(match status {
-        "200" => told(step.compared, answer),
+        200 => told(step.compared, answer),
         _ => Told { text: format!("HTTP {status}: {answer}"), revision: 0 },
     })
 }

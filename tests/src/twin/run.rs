@@ -11,9 +11,10 @@ use api::etcdserverpb::{
     WatchCreateRequest, WatchResponse,
 };
 use api::mvccpb::Event;
+use test_support::TIMEOUT;
 
 use super::compare::{difference, mask};
-use super::endpoint::{Endpoint, PATIENCE};
+use super::endpoint::Endpoint;
 use super::generator::{ANY, Known, LOG, PRESENT};
 use super::lie::Lie;
 use super::mixer::Mixer;
@@ -312,7 +313,7 @@ impl Run {
         let revision = self.known.revision;
         for (name, endpoint) in [("reference", &mut self.reference), ("subject", &mut self.subject)] {
             let stream = &mut endpoint.streams[PRESENT];
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             'asking: loop {
                 ensure!(Instant::now() < deadline, "{name}: progress is never told");
                 stream.ask_progress().await?;
@@ -411,7 +412,7 @@ async fn log_until(endpoint: &mut Endpoint, revision: i64) -> anyhow::Result<Vec
             return Ok(events);
         }
         ensure!(
-            stream.pump(PATIENCE).await?,
+            stream.pump(TIMEOUT).await?,
             "events up to revision {revision} are missing; the last is of {last}"
         );
     }
@@ -430,7 +431,7 @@ async fn settle(endpoint: &mut Endpoint, stream: usize, id: i64, due: &[Event]) 
             break;
         }
         ensure!(
-            stream.pump(PATIENCE).await?,
+            stream.pump(TIMEOUT).await?,
             "{} events are missing, the first is {:?}",
             due.len() - common,
             due.get(common)

@@ -12,6 +12,7 @@ use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::*;
 use bytes::Bytes;
 use prost::Message;
+use test_support::TIMEOUT;
 
 use super::endpoint::Side;
 use super::run::{Options, Report};
@@ -27,7 +28,6 @@ const LEASES: [i64; 4] = [11, 12, 13, 14];
 /// Sessions that are kept, of all users together.
 const SESSIONS: usize = 12;
 /// How long a login is tried again, how soon, and what asks for that.
-const LOGIN: Duration = Duration::from_secs(10);
 const BACKOFF: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "etcdserver: too many requests";
 
@@ -231,7 +231,7 @@ impl Run {
         let ask = |at: usize| raw::ask(&self.sides[at].channel, asked.path, asked.request.clone(), None);
         let mut answers = [ask(0).await, ask(1).await];
         // The subject looks at so many wrong passwords a second, and no more.
-        let by = Instant::now() + LOGIN;
+        let by = Instant::now() + TIMEOUT;
         while Instant::now() < by && answers[1].as_ref().is_err_and(|status| status.message() == TOO_MANY) {
             tokio::time::sleep(BACKOFF).await;
             answers[1] = ask(1).await;

@@ -10,12 +10,11 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::{Event, event};
 use bytes::Bytes;
+use test_support::TIMEOUT;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-
-use super::endpoint::PATIENCE;
 
 /// The responses of one stream, sorted.
 pub(super) struct WatchStream {
@@ -48,7 +47,7 @@ impl WatchStream {
         requests.send(WatchRequest { request_union: Some(union) }).await?;
         let opening = client.watch(ReceiverStream::new(outgoing));
         let responses =
-            tokio::time::timeout(PATIENCE, opening).await.context("a watch stream does not open")??;
+            tokio::time::timeout(TIMEOUT, opening).await.context("a watch stream does not open")??;
         Ok(Self {
             requests,
             responses: responses.into_inner(),
@@ -78,7 +77,7 @@ impl WatchStream {
             if let Some(response) = self.control.pop_front() {
                 return Ok(response);
             }
-            ensure!(self.pump(PATIENCE).await?, "no answer on the watch stream after {PATIENCE:?}");
+            ensure!(self.pump(TIMEOUT).await?, "no answer on the watch stream after {TIMEOUT:?}");
         }
     }
 

@@ -23,6 +23,15 @@ pub use server::Server;
 /// The upper bound of every wait. It is generous because the machine may be busy: only a failing test reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Polls until `condition` is true.
+///
+/// # Panics
+/// After [`TIMEOUT`], with a message that names `what`.
+#[track_caller]
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    assert!(poll(|| condition().then_some(())).is_some(), "not within {TIMEOUT:?}: {what}");
+}
+
 /// Calls `check` until it returns a value. Returns `None` after [`TIMEOUT`].
 pub fn poll<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();

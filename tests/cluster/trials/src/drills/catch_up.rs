@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use cluster_tests::{Cluster, PATIENCE, eventually, within};
+use cluster_tests::{Cluster, eventually, within};
+use test_support::TIMEOUT;
 use tests::Dice;
 
 use crate::program::{Members, Program, conclude};
@@ -42,7 +43,7 @@ async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyho
     let began = Instant::now();
     cluster[follower].start()?;
     let client = cluster[follower].client();
-    within(5 * PATIENCE, "the follower catches up", async || {
+    within(5 * TIMEOUT, "the follower catches up", async || {
         ensure!(client.get_local("last").await?.is_some(), "it lacks the last key");
         Ok(())
     })

@@ -7,8 +7,9 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use cluster_tests::{Client, Cluster, PATIENCE};
+use cluster_tests::{Client, Cluster};
 use futures_util::future::try_join_all;
+use test_support::TIMEOUT;
 use tokio::time::{sleep, timeout};
 
 use crate::program::{Members, conclude};
@@ -36,7 +37,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     let mut cluster = options.members.plan()?.flags(&[&flags[0], &flags[1]]).start().await?;
     let mut gaps = Vec::new();
     for _ in 0..options.kills {
-        gaps.push(timeout(PATIENCE, gap(&mut cluster)).await.context("writes do not come back")??);
+        gaps.push(timeout(TIMEOUT, gap(&mut cluster)).await.context("writes do not come back")??);
         cluster.start().await?;
         cluster.converged().await?;
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use api::etcdserverpb::LeaseLeasesRequest;
-use cluster_tests::{Client, Cluster, PATIENCE, eventually};
+use cluster_tests::{Client, Cluster, eventually};
 use tests::Dice;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -22,9 +22,11 @@ use tokio::time::{Instant, timeout};
 use crate::check;
 use crate::history::{History, Notice, Op, Outcome, Span};
 use crate::program::Program;
+
 pub(crate) use errors::is_outage;
 pub(crate) use leases::TTL;
 use session::Session;
+use test_support::TIMEOUT;
 
 /// Calls a second that one client of keys makes, at most.
 const CLIENT_RATE: u32 = 50;
@@ -116,7 +118,7 @@ impl Traffic {
         let lasted = self.shared.began.elapsed();
         std::mem::take(&mut self.writers).join_all().await;
         self.shared.last.set(settle(cluster).await?);
-        timeout(PATIENCE, self.watchers.join_all())
+        timeout(TIMEOUT, self.watchers.join_all())
             .await
             .context("a watcher never gets to the last revision")?;
         let mut history = self.shared.history.take();

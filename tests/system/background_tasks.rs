@@ -1,0 +1,119 @@
+//! Flags whose effect nobody asks for by a request: the program as it is put together does what they say, as its metrics and
+//! its log tell.
+
+use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use test_support::{Server, http, poll};
+use tests::Clients;
+
+use crate::member::LONG_TIMEOUTS;
+
+fn start(flags: &[&str]) -> Server {
+    Server::start(&[flags, &[LONG_TIMEOUTS]].concat()).unwrap()
+}
+
+fn metrics(server: &Server) -> String {
+    http::get(server.endpoint(), "/metrics").unwrap().body
+}
+
+/// Of a metric with its labels in the name; nothing when it is not shown.
+fn value(metrics: &str, name: &str) -> Option<f64> {
+    let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    line.map(|value| value.parse().unwrap())
+}
+
+/// Asks for the metrics until all of these are above 0.
+fn await_metrics(server: &Server, names: &[&str]) {
+    for name in names {
+        let is_positive = poll(|| value(&metrics(server), name).filter(|value| *value > 0.0)).is_some();
+        assert!(is_positive, "{name} stays at 0:\n{}", server.log());
+    }
+}
+
+fn put(key: &str, value: &[u8]) -> PutRequest {
+    PutRequest { key: key.to_owned().into(), value: value.to_vec().into(), ..PutRequest::default() }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_disk_is_watched_and_read_again_as_the_flags_say() {
+    let flags = [
+        "--wal-sync-method=fdatasync",
+        "--disk-stall-warning=1us",
+        "--scrub-interval=1s",
+        "--warning-apply-duration=1ns",
+        "--warning-unary-request-duration=1ns",
+    ];
+    let server = start(&flags);
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    clients.kv.put(put("a", b"1")).await.unwrap();
+    // So much history is written to the database at once.
+    for key in ["b", "c", "d", "e", "f"] {
+        clients.kv.put(put(key, &[7; 1 << 20])).await.unwrap();
+    }
+    await_metrics(
+        &server,
+        &[
+            r#"graven_wal_sync_method{method="fdatasync"}"#,
+            "graven_disk_stalls_total",
+            "graven_database_stalls_total",
+            "etcd_server_slow_apply_total",
+            "graven_scrub_last_completed_seconds",
+        ],
+    );
+    server.terminate().unwrap();
+    let log = server.log();
+    assert!(log.contains("slow fdatasync"), "{log}");
+    assert!(log.contains("slow write of the database"), "{log}");
+    assert!(log.contains("apply request took too long"), "{log}");
+    let line = log
+        .lines()
+        .find(|line| line.contains("request stats") && line.contains("put:<"))
+        .expect("a slow put");
+    let nanos = |field: &str| {
+        let (_, rest) = line.split_once(&format!("\"{field}\":\"")).expect("the part is there");
+        let text = rest.split('"').next().unwrap();
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let unit = [("ns", 1.0), ("µs", 1e3), ("ms", 1e6), ("s", 1e9)];
+        let unit = unit.iter().find(|(unit, _)| text == format!("{number}{unit}")).expect("a duration").1;
+        (number.parse::<f64>().unwrap() * unit).round()
+    };
+    assert_eq!(
+        ["queue", "sync", "apply", "send"].map(nanos).iter().sum::<f64>(),
+        nanos("time spent"),
+        "{line}"
+    );
+    assert!(line.contains(r#"put:<key:\"a\" value_size:1>"#), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn nothing_of_it_is_done_where_the_flags_say_no() {
+    let flags = ["--disk-stall-warning=0", "--scrub-interval=0", "--auto-defragment=false"];
+    let server = start(&flags);
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    clients.kv.put(put("a", b"1")).await.unwrap();
+    let text = metrics(&server);
+    for name in [
+        "graven_disk_stalls_total",
+        "graven_database_stalls_total",
+        "graven_scrub_bytes_total",
+        "graven_auto_defragments_total",
+    ] {
+        assert_eq!(value(&text, name), Some(0.0), "{name}");
+    }
+    // Which method is the fastest is the machine's.
+    assert_eq!(text.lines().filter(|line| line.starts_with("graven_wal_sync_method{")).count(), 1, "{text}");
+    server.terminate().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_file_full_of_holes_gets_smaller_by_itself() {
+    let server = start(&["--checkpoint-bytes=1048576"]);
+    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+    for number in 0..60 {
+        kv.put(put(&format!("k{number:02}"), &vec![number; 1 << 20])).await.unwrap();
+    }
+    let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };
+    let revision = kv.delete_range(all_but_one).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+    await_metrics(&server, &["graven_auto_defragments_total"]);
+    server.terminate().unwrap();
+}

@@ -1,0 +1,136 @@
+//! Any moment back: under load, with the member killed and the store unreachable for a while, random revisions are restored
+//! and compared with what clients have recorded.
+//!
+//! `BACKUP_TEST_WRITES` (in each of five phases), `BACKUP_TEST_RESTORES` and `BACKUP_TEST_SEED` change the run.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::{DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest};
+use bytes::Bytes;
+use test_support::Server;
+use tests::{Clients, Dice};
+use tokio::task::JoinSet;
+
+use super::{Site, reaches, until};
+
+const WRITES_A_SECOND: u32 = 5000;
+const WRITERS: u32 = 100;
+const KEYS: usize = 300;
+
+/// The key that each acknowledged revision has changed, and its value.
+type Record = Arc<Mutex<BTreeMap<i64, (Bytes, Option<Bytes>)>>>;
+/// Each key's value, and the revision that it has it from.
+type Keys = BTreeMap<Bytes, (Bytes, i64)>;
+
+fn number(name: &str, default: usize) -> usize {
+    std::env::var(format!("BACKUP_TEST_{name}")).map_or(default, |text| text.parse().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_moment_comes_back() {
+    let (site, record, seed) = (Site::new(), Record::default(), number("SEED", 15));
+    println!("seed {seed}");
+    let mut dice = Dice::new(seed as u64);
+    // The database is stored often, so that after a kill the log no longer has all that the backup lacks.
+    let mut server = site.member(&["--checkpoint-bytes=131072", "--backup-checkpoint-interval=3s"]);
+    for (is_reachable, is_killed) in
+        [(true, true), (false, false), (true, false), (false, true), (true, false)]
+    {
+        if is_reachable {
+            site.connect()
+        } else {
+            site.cut_off()
+        }
+        let mut writers = load(&server, &record, &mut dice).await;
+        if is_killed {
+            server.kill().unwrap();
+        }
+        writers.shutdown().await;
+        if is_killed {
+            server.restart().unwrap();
+        }
+        if !is_reachable {
+            until(&server, "a warning", || server.log().contains("backup failed"));
+        }
+    }
+    let (newest, ..) = state(&server, 0).await;
+    reaches(&server, "revision", newest);
+    until(&server, "one history without a gap", || matches!(site.stretches()[..], [(1, _, false)]));
+
+    let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| dice.between(2, newest)).collect();
+    revisions.push(newest);
+    let (record, mut keys) = (record.lock().unwrap().clone(), Keys::new());
+    for revision in 2..=newest {
+        match record.get(&revision).cloned() {
+            Some((key, Some(value))) => _ = keys.insert(key, (value, revision)),
+            Some((key, None)) => _ = keys.remove(&key),
+            // Its answer was lost with the member or the writer.
+            None if record.contains_key(&(revision + 1)) || revisions.contains(&revision) => {
+                keys = state(&server, revision).await.1
+            }
+            None => {}
+        }
+        if revisions.contains(&revision) {
+            let restored = site.restored(&[&format!("--to-revision={revision}")]);
+            let (.., hash) = state(&server, revision).await;
+            assert!(
+                state(&restored, 0).await == (revision, keys.clone(), hash),
+                "revision {revision} differs"
+            );
+        }
+    }
+    println!("{} of {newest} revisions restored", revisions.len());
+}
+
+/// Returns, with the writers still at work, when a phase's writes are acknowledged.
+async fn load(server: &Server, record: &Record, dice: &mut Dice) -> JoinSet<Option<()>> {
+    let clients = Clients::connect(&server.endpoint()).await.unwrap();
+    let count = || record.lock().unwrap().len();
+    let (before, begun) = (count(), Instant::now());
+    let writers =
+        (0..WRITERS).map(|_| write(clients.clone(), Arc::clone(record), Dice::new(dice.any()))).collect();
+    until(server, "writes", || count() >= before + number("WRITES", 2000));
+    println!("{:.0} writes a second", (count() - before) as f64 / begun.elapsed().as_secs_f64());
+    writers
+}
+
+/// Until the member is gone.
+async fn write(mut clients: Clients, record: Record, mut dice: Dice) -> Option<()> {
+    let mut pace = tokio::time::interval(Duration::from_secs(1) * WRITERS / WRITES_A_SECOND);
+    pace.tick().await;
+    loop {
+        let key = Bytes::from(format!("key{}", dice.below(KEYS)));
+        let value = (!dice.once_in(8)).then(|| Bytes::from(dice.bytes(100)));
+        let header = match value.clone() {
+            Some(value) => {
+                let request = PutRequest { key: key.clone(), value, ..PutRequest::default() };
+                clients.kv.put(request).await.map(|answer| answer.into_inner().header)
+            }
+            None => {
+                let request = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+                let answer = clients.kv.delete_range(request).await.map(tonic::Response::into_inner);
+                answer.map(|answer| answer.header.filter(|_| answer.deleted == 1))
+            }
+        };
+        match header {
+            Ok(Some(header)) => _ = record.lock().unwrap().insert(header.revision, (key, value)),
+            Ok(None) => continue,
+            Err(status) if status.code() == tonic::Code::Unknown => return None,
+            // Too many requests, or too late, on a busy machine.
+            Err(_) => {}
+        }
+        pace.tick().await;
+    }
+}
+
+/// The newest revision; the keys at `revision`, and the hash of all history up to it.
+async fn state(server: &Server, revision: i64) -> (i64, Keys, u32) {
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() };
+    let found = clients.kv.range(all).await.unwrap().into_inner();
+    let keys = found.kvs.into_iter().map(|kv| (kv.key, (kv.value, kv.mod_revision))).collect();
+    let hash = clients.maintenance.hash_kv(HashKvRequest { revision }).await.unwrap().into_inner().hash;
+    (found.header.unwrap().revision, keys, hash)
+}

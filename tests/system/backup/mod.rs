@@ -1,0 +1,111 @@
+//! `graven --backup-url` and `gravenutl restore`, as an operator uses them.
+//!
+//! The backup goes to a folder. `tests/emulators/run.py` has it go below `BACKUP_TEST_URL` instead, through a relay that
+//! lets nothing pass unless `BACKUP_TEST_DOOR` leads to a folder.
+
+mod any_moment;
+mod operating;
+mod page;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use test_support::{Server, binary, http, poll, server_binary};
+
+const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
+/// A member that starts quickly and takes little room.
+const SMALL: [&str; 2] = ["--wal-segment-bytes=3276800", crate::member::LONG_TIMEOUTS];
+
+/// A place for one encrypted backup.
+struct Site {
+    dir: TempDir,
+    url: String,
+    /// A link: to a folder while the backup can be reached, else to a file.
+    door: PathBuf,
+}
+
+impl Site {
+    fn new() -> Site {
+        let dir = tempfile::Builder::new().prefix("site").tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("folder")).unwrap();
+        std::fs::write(dir.path().join("key"), KEY).unwrap();
+        let door = std::env::var("BACKUP_TEST_DOOR").map_or_else(|_| dir.path().join("door"), PathBuf::from);
+        let base = std::env::var("BACKUP_TEST_URL").unwrap_or_else(|_| door.display().to_string());
+        let site = Site { url: format!("{base}/{}", dir.path().file_name().unwrap().display()), dir, door };
+        site.connect();
+        site
+    }
+
+    fn connect(&self) {
+        self.lead_door_to("folder");
+    }
+
+    fn cut_off(&self) {
+        self.lead_door_to("key");
+    }
+
+    fn lead_door_to(&self, name: &str) {
+        let new = self.door.with_extension("new");
+        std::os::unix::fs::symlink(self.dir.path().join(name), &new).unwrap();
+        std::fs::rename(new, &self.door).unwrap();
+    }
+
+    fn flags(&self) -> [String; 2] {
+        [format!("--backup-url={}", self.url), format!("--backup-key-file={}/key", self.dir.path().display())]
+    }
+
+    /// A new member, whose first checkpoint is stored.
+    fn member(&self, more: &[&str]) -> Server {
+        let [url, key] = self.flags();
+        let flags = [&[&url, &key, "--backup-max-lag=400ms"][..], &SMALL, more].concat();
+        let server = Server::start(&flags).unwrap();
+        reaches(&server, "revision", 1);
+        server
+    }
+
+    fn restore(&self) -> Command {
+        let mut command = Command::new(binary("gravenutl"));
+        command.arg("restore").args(self.flags()).current_dir(&self.dir);
+        command
+    }
+
+    fn restored(&self, flags: &[&str]) -> Server {
+        let make = |data: &Path| {
+            succeeds(self.restore().args(flags).arg("--data-dir").arg(data));
+            Ok(())
+        };
+        Server::start_prepared(server_binary(), &SMALL, make).unwrap()
+    }
+
+    /// First and last revision of each, and whether it is a gap.
+    fn stretches(&self) -> Vec<(i64, i64, bool)> {
+        let rows: Vec<Value> =
+            serde_json::from_slice(&succeeds(self.restore().args(["--list", "-w=json"]))).unwrap();
+        let revision = |moment: &Value| moment["revision"].as_i64().unwrap();
+        rows.iter().map(|row| (revision(&row["from"]), revision(&row["to"]), row["gap"] == true)).collect()
+    }
+}
+
+fn succeeds(command: &mut Command) -> Vec<u8> {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+/// Names of the backup's metrics without their common beginning, and their values.
+fn metrics(server: &Server) -> std::collections::BTreeMap<String, f64> {
+    let answer = http::get(server.endpoint(), "/metrics").unwrap().body;
+    let lines = answer.lines().filter_map(|line| line.strip_prefix("graven_backup_")?.split_once(' '));
+    lines.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
+}
+
+fn reaches(server: &Server, metric: &str, least: i64) {
+    until(server, metric, || metrics(server)[metric] >= least as f64);
+}
+
+fn until(server: &Server, what: &str, holds: impl Fn() -> bool) {
+    poll(|| holds().then_some(()))
+        .unwrap_or_else(|| panic!("timed out waiting for {what}:\n{}", server.log()));
+}

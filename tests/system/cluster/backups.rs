@@ -1,0 +1,87 @@
+//! `--backup-url` with several members: one writes, another takes over.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, eventually};
+use serde_json::Value;
+use test_support::binary;
+
+fn restore(flags: &[&str]) -> Result<Vec<u8>> {
+    let output = Command::new(binary("gravenutl")).arg("restore").args(flags).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.stdout)
+}
+
+/// Writes, and waits until the backup has that, in so many histories without a gap.
+async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) -> Result<i64> {
+    let revision = cluster.put("key", value).await?;
+    eventually("the backup has the write", async || {
+        let rows: Vec<Value> = serde_json::from_slice(&restore(&[url, "--list", "-w=json"])?)?;
+        let has_it = rows.iter().all(|row| row["to"]["revision"].as_i64() >= Some(revision));
+        ensure!(rows.len() == histories && has_it, "{rows:?}");
+        Ok(revision)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn leaders_hand_one_history_on_and_a_restored_cluster_begins_another() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let url = format!("--backup-url={}", folder.path().display());
+    let mut cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
+    backed_up(&cluster, &url, "first", 1).await?;
+
+    let paused = cluster.leader().await?;
+    let revision = cluster.put("key", "just before the pause").await?;
+    cluster[paused].pause()?;
+    backed_up(&cluster, &url, "second", 1).await?;
+    // It still believes that it leads.
+    cluster[paused].resume()?;
+    cluster.converged().await?;
+    let killed = cluster.leader().await?;
+    cluster[killed].kill()?;
+    backed_up(&cluster, &url, "third", 1).await?;
+
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
+    for member in cluster.iter_mut() {
+        member.wipe()?;
+        restore(&[
+            &url,
+            &initial,
+            &format!("--to-revision={revision}"),
+            &format!("--name={}", member.name()),
+            &format!("--data-dir={}", member.data_dir().display()),
+            &format!("--initial-advertise-peer-urls={}", member.peer_url()),
+        ])?;
+    }
+    cluster.start().await?;
+    assert_eq!(cluster.converged().await?, revision);
+    assert_eq!(cluster[0].client().get_local("key").await?.as_deref(), Some("just before the pause"));
+    backed_up(&cluster, &url, "anew", 2).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_restart_keeps_the_history_and_a_forced_cluster_begins_another() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let url = format!("--backup-url={}", folder.path().display());
+    let mut cluster = Plan::of(1).flags(&[&url, "--backup-max-lag=1s"]).prepare()?;
+    let mut before = 0;
+    for value in ["first", "restarted"] {
+        cluster.start().await?;
+        before = backed_up(&cluster, &url, value, 1).await?;
+        cluster[0].terminate().await?;
+    }
+    cluster[0].set_flag("--force-new-cluster=true");
+    cluster.start().await?;
+    let after = cluster.put("key", "forced").await?;
+    eventually("only a new history has the write", async || {
+        let mut rows: Vec<Value> = serde_json::from_slice(&restore(&[&url, "--list", "-w=json"])?)?;
+        rows.sort_by_key(|row| row["to"]["revision"].as_i64());
+        let ends: Vec<_> = rows.iter().filter_map(|row| row["to"]["revision"].as_i64()).collect();
+        ensure!(ends == [before, after] && rows[0]["history"] != rows[1]["history"], "{rows:?}");
+        Ok(())
+    })
+    .await
+}

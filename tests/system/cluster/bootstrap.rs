@@ -1,0 +1,274 @@
+//! How members find each other, who is refused, and what a member does while it waits.
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use test_support::{Port, binary, http, server_binary};
+use tls::testing::Authority;
+
+use super::verdicts::until;
+
+const READY: &str = "ready to serve client requests";
+const WIPED: &str = "has already been bootstrapped";
+
+pub(crate) fn etcd() -> Result<PathBuf> {
+    Ok(Path::new(&std::env::var_os("GRAVEN_PEERS").context("GRAVEN_PEERS is not set")?).join("bin/etcd"))
+}
+
+/// Starts it with these flags, and expects it to fail for this reason.
+async fn is_refused(member: &mut Member, flags: &[&str], why: &str) -> Result<()> {
+    flags.iter().for_each(|flag| member.set_flag(flag));
+    let before = member.log().len();
+    member.start()?;
+    let status = member.ended().await?;
+    ensure!(
+        status.code() == Some(1) && member.log()[before..].contains(why),
+        "{status}, and not for {why:?}"
+    );
+    Ok(())
+}
+
+/// All members have the same data, and know each other by name.
+async fn is_one(cluster: &Cluster) -> Result<()> {
+    cluster.put("key", "value").await?;
+    cluster.converged().await?;
+    let listed = eventually("a list", async || Ok(cluster[0].client().members().await?)).await?;
+    let mut names: Vec<_> = listed.into_iter().map(|member| member.name).collect();
+    names.sort();
+    assert_eq!(names, cluster.iter().map(Member::name).collect::<Vec<_>>());
+    Ok(())
+}
+
+fn unlisted(plan: Plan) -> Result<Cluster> {
+    let mut cluster = plan.prepare()?;
+    cluster.iter_mut().for_each(|member| member.unset_flag("--initial-cluster"));
+    Ok(cluster)
+}
+
+#[tokio::test]
+async fn without_a_quorum_a_member_answers_probes_and_signals_and_remembers_its_cluster() -> Result<()> {
+    let (mut cluster, probes) = (Plan::of(3).peer_tls().prepare()?, Port::reserve()?);
+    cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
+    cluster[0].start()?;
+    cluster[0].says("serving metrics").await?;
+    for (path, status) in [("/livez", 200), ("/metrics", 200), ("/health", 503), ("/readyz", 503)] {
+        assert_eq!(http::get(probes.address(), path)?.status, status, "{path}");
+    }
+    assert_eq!(cluster[0].terminate().await?.signal(), Some(15));
+    assert!(!cluster[0].log().contains(READY));
+
+    cluster[0].unset_flag("--initial-cluster");
+    // The order of the list is each member's own business.
+    let reversed = format!("--initial-cluster={}", cluster.initial_cluster([2, 1, 0]));
+    cluster[1].set_flag(&reversed);
+    cluster.start().await?;
+    is_one(&cluster).await
+}
+
+#[tokio::test]
+async fn a_list_that_contradicts_the_member_is_refused_and_leaves_nothing() -> Result<()> {
+    let mut cluster = Plan::of(2).prepare()?;
+    let (own, other) = (cluster[0].peer_url(), cluster[1].peer_url());
+    for (state, list, why) in [
+        ("new", format!("m1={own}"), "couldn't find local name"),
+        ("new", format!("m0={other}"), "but missing from --initial-advertise-peer-urls="),
+        ("new", format!("m0={own},m0={own}"), "failed to resolve"),
+        ("new", format!("m0={own},m1={own}"), "has duplicate url"),
+        ("existing", format!("m0={own},m1={own}"), "has duplicate url"),
+        ("existing", format!("m0={own},m1={other}"), "cannot fetch cluster info from peer urls"),
+    ] {
+        let (state, list) = (format!("--initial-cluster-state={state}"), format!("--initial-cluster={list}"));
+        is_refused(&mut cluster[0], &[&state, &list], why).await?;
+        assert!(!cluster[0].data_dir().exists());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    until("the cluster has a version", async || {
+        Ok(cluster[0].client().status().await?.storage_version == "3.7.0")
+    })
+    .await?;
+    cluster.add(server_binary(), Role::Learner).await?;
+    let nobody = Port::reserve()?;
+    let right = format!("--initial-cluster={}", cluster.initial_cluster([0, 1]));
+    let elsewhere = format!("http://{}", nobody.address());
+    let (longer, moved) =
+        (format!("{right},m2={elsewhere}"), right.replace(&cluster[1].peer_url(), &elsewhere));
+    let new = &mut cluster[1];
+    is_refused(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
+    // On a busy machine the answer comes after the log was made.
+    new.wipe()?;
+    is_refused(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal").await?;
+    is_refused(new, &[&moved], "PeerURLs: no match found for existing member").await?;
+    is_refused(new, &[&right, "--reported-version=3.6"], "incompatible with current running cluster").await?;
+    is_refused(new, &["--reported-version=3.7", "--max-learners=0"], "too many learner members").await?;
+    new.unset_flag("--max-learners");
+    cluster.start().await?;
+    is_one(&cluster).await?;
+
+    cluster.remove(1).await?;
+    assert!(cluster[1].ended().await?.success());
+    cluster[1].start()?;
+    assert!(cluster[1].ended().await?.success());
+    let log = cluster[1].log();
+    assert_eq!(
+        [READY, "data-dir used by this member must be removed"].map(|text| log.matches(text).count()),
+        [1, 2]
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_wiped_member_does_not_elect_one_that_lacks_what_it_had_acknowledged() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    is_one(&cluster).await?;
+    cluster[1].kill()?;
+    cluster.put("acknowledged", "by m0 and m2").await?;
+    cluster[2].wipe()?;
+    is_refused(&mut cluster[2], &["--initial-cluster-state=existing"], WIPED).await?;
+    is_refused(&mut cluster[2], &["--initial-cluster-state=new"], WIPED).await?;
+
+    // Now nobody is up to tell it, and it makes a log.
+    cluster[0].kill()?;
+    cluster[2].wipe()?;
+    let before = cluster[2].log().len();
+    cluster[2].start()?;
+    let waits = async || cluster[2].log()[before..].find("serving peer traffic").context("it does not");
+    eventually("it waits for peers", waits).await?;
+    cluster[1].start()?;
+    assert_eq!(cluster[2].ended().await?.code(), Some(1));
+    is_refused(&mut cluster[2], &[], WIPED).await?;
+
+    cluster[0].start()?;
+    let read = eventually("a read", async || Ok(cluster[1].client().get("acknowledged").await?)).await?;
+    assert_eq!(read.as_deref(), Some("by m0 and m2"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_learner_that_survives_alone_is_forced_to_be_a_cluster() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster.join(server_binary(), Role::Learner).await?;
+    is_one(&cluster).await?;
+    cluster[0].wipe()?;
+    for (flag, revision) in [("--force-new-cluster=true", 3), ("--force-new-cluster=false", 4)] {
+        cluster[1].kill()?;
+        cluster[1].set_flag(flag);
+        cluster[1].start()?;
+        assert!(cluster.put("after", flag).await? >= revision);
+        assert_eq!(cluster[1].client().members().await?.len(), 1);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn members_find_each_other_in_the_dns_and_make_their_own_certificates() -> Result<()> {
+    let flags =
+        ["--discovery-srv=a.example", "--peer-cert-file=", "--peer-key-file=", "--peer-auto-tls=true"];
+    let mut cluster = unlisted(Plan::of(3).peer_tls().flags(&flags))?;
+    let mut records = Vec::new();
+    for member in cluster.iter() {
+        let port = member.peer_url().rsplit(':').next().unwrap_or_default().parse()?;
+        records.push(("_etcd-server-ssl._tcp.a.example", 0, port, "127.0.0.1"));
+    }
+    let resolver = format!("--discovery-srv-resolver={}", discovery::testing::name_server(&records));
+    cluster.iter_mut().for_each(|member| member.set_flag(&resolver));
+    cluster.start().await?;
+    is_one(&cluster).await?;
+
+    let stranger = cluster.prepare_member(server_binary())?;
+    is_refused(&mut cluster[stranger], &[&resolver], "cannot find local etcd member").await?;
+    is_refused(&mut cluster[stranger], &["--discovery-srv-name=west"], "no such host").await
+}
+
+#[tokio::test]
+async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
+    let mut cluster = Plan::of(2).peer_tls().prepare()?;
+    let (authority, dir) = (Authority::new(), cluster.dir().display().to_string());
+    std::fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
+    // Nobody is let in with the certificate that members listen with.
+    authority
+        .identity_with("peer", |params| params.serial_number = Some(7.into()))
+        .write(cluster.dir(), "peer");
+    std::fs::write(cluster.dir().join("revoked"), authority.revocations(&[7]))?;
+    authority.identity("dialer").write(cluster.dir(), "dialer");
+    let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
+    let key = format!("--peer-client-key-file={dir}/dialer.key");
+    for name in ["missing", "peer"] {
+        let why = "--peer-client-cert-file and --peer-client-key-file";
+        is_refused(&mut cluster[0], &[&certificate(name), &key], why).await?;
+        assert!(!cluster[0].data_dir().exists());
+    }
+    for member in cluster.iter_mut() {
+        member.set_flag(&certificate("dialer"));
+        member.set_flag(&key);
+        member.set_flag(&format!("--peer-crl-file={dir}/revoked"));
+    }
+    cluster.start().await?;
+    is_one(&cluster).await
+}
+
+#[tokio::test]
+async fn members_meet_at_a_discovery_service() -> Result<()> {
+    meet(server_binary(), Plan::of(3)).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd: a step of tests/compat/run"]
+async fn members_of_both_kinds_meet_at_a_service_of_either_kind() -> Result<()> {
+    let (graven, etcd) = (server_binary(), &etcd()?);
+    meet(etcd, Plan::mix(&[graven, graven, etcd])).await?;
+    meet(graven, Plan::mix(&[graven, etcd, etcd])).await
+}
+
+/// Over TLS, with a password, and with an endpoint that is down.
+async fn meet(service: &Path, plan: Plan) -> Result<()> {
+    let (mut service, secure, nobody) =
+        (Plan::mix(&[service]).prepare()?, Port::reserve()?, Port::reserve()?);
+    let (authority, dir) = (Authority::new(), service.dir().display().to_string());
+    std::fs::write(service.dir().join("ca.crt"), authority.pem())?;
+    authority.identity("service").write(service.dir(), "service");
+    let listen = format!("--listen-client-urls={},https://{}", service[0].client_url(), secure.address());
+    for flag in [listen, format!("--cert-file={dir}/service.crt"), format!("--key-file={dir}/service.key")] {
+        service[0].set_flag(&flag);
+    }
+    service[0].set_flag("--bcrypt-cost=4");
+    service.start().await?;
+    service.put("/_etcd/registry/three/_config/size", "3").await?;
+    service.put("/_etcd/registry/bad/_config/size", "many").await?;
+    service.put("/_etcd/registry/garbled/_config/size", "2").await?;
+    service.put("/_etcd/registry/garbled/members/1", "other=nonsense").await?;
+    for words in ["user add root:secret", "auth enable"] {
+        let mut ctl = std::process::Command::new(binary("gravenctl"));
+        ctl.args(["--command-timeout=60s", "--endpoints", &service[0].endpoint()]).args(words.split(' '));
+        ensure!(ctl.output()?.status.success(), "{words}");
+    }
+    let mut cluster = unlisted(plan.flags(&[
+        &format!("--discovery-endpoints=https://{},https://{}", nobody.address(), secure.address()),
+        &format!("--discovery-cacert={dir}/ca.crt"),
+        "--discovery-dial-timeout=30s",
+        "--discovery-token=three",
+        "--discovery-user=root",
+        "--discovery-password=secret",
+    ]))?;
+    // One that stops while it waits keeps its place.
+    cluster[0].start()?;
+    cluster[0].says("waiting for peers from discovery service").await?;
+    cluster[0].terminate().await?;
+    cluster.start().await?;
+    is_one(&cluster).await?;
+
+    let late = cluster.prepare_member(server_binary())?;
+    let late = &mut cluster[late];
+    is_refused(late, &[], "failed to join discovery cluster (discovery: cluster is full)").await?;
+    is_refused(late, &["--discovery-token=none"], "discovery: size key not found").await?;
+    is_refused(late, &["--discovery-token=bad"], "discovery: size key is bad").await?;
+    is_refused(late, &["--discovery-token=garbled"], "discovery: invalid peer URL").await?;
+    is_refused(late, &["--discovery-password=wrong"], "authentication failed").await?;
+    is_refused(late, &[&format!("--discovery-cacert={dir}/none")], "--discovery-cacert").await
+}

@@ -1,0 +1,76 @@
+//! `gravenutl check` on members that their database does not list: not yet, or no more.
+//!
+//! Whether a member has a checkpoint from such a moment is chance, so it is given the leader's. That may not fit its log,
+//! which is another finding than the one looked for.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role};
+use test_support::{binary, server_binary};
+
+use super::restored::checkpoint_has;
+
+const DATABASE: &str = "member/db";
+const FIRST_PEERS: &str = "member/first-peers";
+
+fn check(member: &Member) -> Result<Output> {
+    Ok(Command::new(binary("gravenutl")).arg("check").arg(member.data_dir()).output()?)
+}
+
+fn ensure_sound(member: &Member) -> Result<()> {
+    let output = check(member)?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+/// Gives the member this database, and tells whether it is taken for somebody else's.
+fn is_stranger_to(member: &Member, database: &[u8]) -> Result<bool> {
+    fs::write(member.data_dir().join(DATABASE), database)?;
+    let output = check(member)?;
+    ensure!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?.contains("it does not know member"))
+}
+
+/// Stops the member and returns its database, with all that is committed.
+async fn database_of(member: &mut Member) -> Result<Vec<u8>> {
+    let index = member.client().status().await?.raft_index;
+    checkpoint_has(member, index).await?;
+    member.terminate().await?;
+    Ok(fs::read(member.data_dir().join(DATABASE))?)
+}
+
+/// A voter, a learner that has run once and is stopped, and a database from before the learner.
+async fn joined() -> Result<(Cluster, Vec<u8>)> {
+    let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
+    let before = database_of(&mut cluster[0]).await?;
+    cluster.start().await?;
+    let new = cluster.join(server_binary(), Role::Learner).await?;
+    cluster[new].terminate().await?;
+    Ok((cluster, before))
+}
+
+#[tokio::test]
+async fn a_joining_member_need_not_be_in_its_database() -> Result<()> {
+    let (cluster, before) = joined().await?;
+    ensure_sound(&cluster[1])?;
+    assert!(!is_stranger_to(&cluster[1], &before)?);
+    fs::remove_file(cluster[1].data_dir().join(FIRST_PEERS))?;
+    assert!(is_stranger_to(&cluster[1], &before)?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_removed_member_still_belongs_to_its_database() -> Result<()> {
+    let (mut cluster, before) = joined().await?;
+    // From its second start on it does not count as joining.
+    cluster.start().await?;
+    cluster.remove(1).await?;
+    cluster[1].ended().await?;
+    ensure_sound(&cluster[1])?;
+    let after = database_of(&mut cluster[0]).await?;
+    assert!(!is_stranger_to(&cluster[1], &after)?);
+    assert!(is_stranger_to(&cluster[1], &before)?);
+    Ok(())
+}

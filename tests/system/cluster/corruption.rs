@@ -1,0 +1,112 @@
+//! Each of the three corruption checks finds a member that holds another value under the same revision.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequest};
+use cluster_tests::{Cluster, Plan};
+use test_support::binary;
+
+use super::verdicts::{refused, until, verdict};
+
+const ODD: usize = 2;
+
+async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
+    let source = Plan::of(1).start().await?;
+    source[0].client().put("key", value).await?;
+    let mut parts = source[0].client().maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
+    let mut file = Vec::new();
+    while let Some(part) = parts.message().await? {
+        file.extend(part.blob);
+    }
+    source.close();
+    Ok(file)
+}
+
+/// Three members, one of them restored from another snapshot than the others. Only those run.
+async fn diverged(flags: &[&str]) -> Result<Cluster> {
+    let mut cluster = Plan::of(3).flags(flags).prepare()?;
+    let (right, wrong) = tokio::try_join!(snapshot_with("right"), snapshot_with("wrong"))?;
+    let file = cluster.dir().join("snapshot");
+    for (n, member) in cluster.iter().enumerate() {
+        std::fs::write(&file, if n == ODD { &wrong } else { &right })?;
+        let restored = Command::new(binary("gravenutl"))
+            .args(["snapshot", "restore"])
+            .arg(&file)
+            .arg("--data-dir")
+            .arg(member.data_dir())
+            .args(["--name", &member.name(), "--initial-advertise-peer-urls", &member.peer_url()])
+            .args(["--initial-cluster", &cluster.initial_cluster(0..3)])
+            .output()?;
+        ensure!(restored.status.success(), "{restored:?}");
+    }
+    (0..ODD).try_for_each(|n| cluster[n].start())?;
+    tokio::try_join!(cluster[0].ready(), cluster[1].ready())?;
+    Ok(cluster)
+}
+
+async fn accused(cluster: &Cluster) -> Result<Vec<u64>> {
+    let request = AlarmRequest { alarm: AlarmType::Corrupt as i32, ..AlarmRequest::default() };
+    let found = verdict(async || cluster[0].client().maintenance().alarm(request).await).await??;
+    Ok(found.into_inner().alarms.iter().map(|alarm| alarm.member_id).collect())
+}
+
+/// No alarm after a round of the check without the odd member, and one for it once it runs.
+async fn is_found(mut cluster: Cluster, round: &str) -> Result<()> {
+    until("a round ends", async || Ok(cluster.iter().any(|member| member.log().contains(round)))).await?;
+    assert!(accused(&cluster).await?.is_empty());
+    cluster.start().await?;
+    let odd = cluster[ODD].id().await?;
+    until("the alarm is raised", async || {
+        // The periodic check takes the leader to be right.
+        if cluster.leader().await? == ODD {
+            cluster.move_leader(0).await?;
+        }
+        Ok(accused(&cluster).await?.contains(&odd))
+    })
+    .await?;
+    refused("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
+}
+
+#[tokio::test]
+async fn at_the_start() -> Result<()> {
+    let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
+    cluster[ODD].start()?;
+    assert!(!cluster[ODD].ended().await?.success());
+    cluster[ODD].says("found data inconsistency with peers").await?;
+    let members = verdict(async || cluster[0].client().members().await).await??;
+    assert_eq!(members.iter().filter(|member| member.client_urls.is_empty()).count(), 1, "it never spoke");
+
+    // Beside it, a member starts that a majority agrees with.
+    cluster[ODD].unset_flag("--feature-gates");
+    cluster.start().await?;
+    cluster[0].kill()?;
+    cluster.start().await?;
+    cluster[0].says("found different hash values from remote peer").await
+}
+
+#[tokio::test]
+async fn at_the_start_of_a_member_that_missed_a_compaction() -> Result<()> {
+    let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
+    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
+    _ = verdict(async || cluster[0].client().kv().compact(request).await).await?;
+    cluster.put("after", "the compaction").await?;
+    cluster.converged().await?;
+    cluster[ODD].start()?;
+    assert!(!cluster[ODD].ended().await?.success());
+    cluster[ODD].says("found data inconsistency with peers").await
+}
+
+#[tokio::test]
+async fn periodically() -> Result<()> {
+    is_found(diverged(&["--corrupt-check-time=200ms"]).await?, "finished peer corruption check").await
+}
+
+#[tokio::test]
+async fn after_a_compaction() -> Result<()> {
+    let cluster =
+        diverged(&["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"]).await?;
+    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
+    _ = verdict(async || cluster[0].client().kv().compact(request).await).await?;
+    is_found(cluster, "failed hash kv request").await
+}

@@ -1,0 +1,37 @@
+//! The names that peers are allowed to have hold for those that a member dials, too.
+
+use std::fs;
+
+use anyhow::Result;
+use cluster_tests::{Plan, Role};
+use test_support::server_binary;
+use tls::testing::Authority;
+
+/// A member that joins dials before it accepts anybody, so no refusal here is its listener's.
+async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> Result<()> {
+    let mut cluster = Plan::of(1).peer_tls().prepare()?;
+    let authority = Authority::new();
+    fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
+    authority.identity_at("common", &["host.test", "127.0.0.1"]).write(cluster.dir(), "peer");
+    cluster.start().await?;
+    let new = cluster.add(server_binary(), Role::Learner).await?;
+
+    cluster[new].set_flag(&format!("{flag}={other}"));
+    cluster[new].start()?;
+    let dial = cluster[0].peer_url().replace("https://", "dial ");
+    cluster[new].says(&format!("{dial}: client certificate authentication failed")).await?;
+    assert_eq!(cluster[new].ended().await?.code(), Some(1));
+
+    cluster[new].set_flag(&format!("{flag}={other},{allowed}"));
+    cluster.start().await
+}
+
+#[tokio::test]
+async fn a_dialed_peer_must_have_an_allowed_common_name() -> Result<()> {
+    joins_only_an_allowed_peer("--peer-cert-allowed-cn", "common", "host.test").await
+}
+
+#[tokio::test]
+async fn a_dialed_peer_must_have_an_allowed_hostname() -> Result<()> {
+    joins_only_an_allowed_peer("--peer-cert-allowed-hostname", "host.test", "common").await
+}

@@ -1,0 +1,129 @@
+//! Clusters that begin with a restore.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use test_support::{binary, server_binary};
+
+use super::snapshots::etcd;
+
+/// Member `n` of the first `tools.len()` is restored with `tools[n]`. Returns what the last tool said.
+async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&str]) -> Result<String> {
+    cluster.iter_mut().try_for_each(Member::kill)?;
+    let (initial, mut said) = (cluster.initial_cluster(0..tools.len()), String::new());
+    for (member, tool) in cluster.iter_mut().zip(tools) {
+        member.wipe()?;
+        let mut command = Command::new(tool);
+        command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir()).args(flags);
+        command.args(["--name", &member.name(), "--initial-cluster", &initial]);
+        let output = command.args(["--initial-advertise-peer-urls", &member.peer_url()]).output()?;
+        said = String::from_utf8(output.stderr)?;
+        ensure!(output.status.success(), "{said}");
+    }
+    cluster.start().await.map(|()| said)
+}
+
+/// Waits until a member with `--snapshot-count=1` has an entry in its database.
+pub(crate) async fn checkpoint_has(member: &Member, index: u64) -> Result<()> {
+    eventually("a checkpoint has the entry", async || {
+        let log = member.log();
+        let line = log.lines().rfind(|line| line.contains("saved snapshot")).unwrap_or_default();
+        ensure!(serde_json::from_str::<serde_json::Value>(line)?["index"].as_u64() >= Some(index), "{line}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
+    let tool = &*binary("gravenutl");
+    let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
+    let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
+    let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
+    checkpoint_has(&cluster[0], index).await?;
+    cluster[0].kill()?;
+    std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
+    let said = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
+    assert!(said.contains("last checkpoint"), "{said}");
+    assert!(cluster.converged().await? >= revision);
+    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_database_of_a_running_member_is_refused() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
+    checkpoint_has(&cluster[0], 1).await?;
+    let (folder, target) = (cluster[0].data_dir().join("member"), cluster.dir().join("restored"));
+    let (database, link) = (folder.join("db"), cluster.dir().join("link"));
+    std::os::unix::fs::symlink(&database, &link)?;
+    let restore_from = |file: &Path| {
+        let mut command = Command::new(binary("gravenutl"));
+        command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
+        command.arg("--data-dir").arg(&target).current_dir(&folder).output()
+    };
+    for file in [database.as_path(), link.as_path(), Path::new("db")] {
+        let output = restore_from(file)?;
+        let said = String::from_utf8(output.stderr)?;
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains("is in use by") && said.contains("stop the member first"), "{said}");
+        assert!(!target.exists());
+    }
+    cluster[0].kill()?;
+    let output = restore_from(&database)?;
+    assert!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+/// The restore that Kubernetes needs leaves a record in etcd's history that only hashes show.
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD, and etcdutl beside it"]
+async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
+    let (etcd, graven, ctl) = (etcd()?, server_binary(), binary("gravenctl"));
+    let tools = [&*etcd.with_file_name("etcdutl"), &*binary("gravenutl")];
+    let mut cluster = Plan::mix(&[&etcd, graven]).flags(&["--strict-reconfig-check=false"]).start().await?;
+    // After each restore etcd leads, with a cluster version that only it knows.
+    cluster[1].set_flag("--election-timeout=20000");
+    cluster[1].set_flag("--initial-election-tick-advance=false");
+    // From the second time on, the snapshot has such a record itself.
+    for from in [0, 1, 0] {
+        cluster.put("key", "saved").await?;
+        cluster.converged().await?;
+        let file = cluster.dir().join("saved");
+        let saved = Command::new(&ctl)
+            .args(["--endpoints", &cluster[from].endpoint(), "snapshot", "save"])
+            .arg(&file)
+            .output()?;
+        ensure!(saved.status.success(), "{saved:?}");
+        let [theirs, ours] = tools.map(|tool| Command::new(tool).arg("hashkv").arg(&file).output());
+        assert_eq!(String::from_utf8(ours?.stdout)?, String::from_utf8(theirs?.stdout)?);
+        restore(
+            &mut cluster,
+            &tools,
+            &file,
+            &["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"],
+        )
+        .await?;
+        // Without a living key, etcd would hash in another way.
+        let delete = DeleteRangeRequest { key: "key".into(), ..Default::default() };
+        eventually("a deletion", async || Ok(cluster[0].client().kv().delete_range(delete.clone()).await?))
+            .await?;
+        cluster.converged().await?;
+    }
+    eventually("a compaction", async || {
+        let revision = cluster.put("key", "compacted").await?;
+        Ok(cluster[0].client().kv().compact(CompactionRequest { revision, physical: true }).await?)
+    })
+    .await?;
+    for (leader, program) in [(0, graven), (1, &etcd)] {
+        cluster.move_leader(leader).await?;
+        let new = cluster.join(program, Role::Learner).await?;
+        cluster.promote(new).await?;
+        cluster.put("key", "joined").await?;
+        cluster.converged().await?;
+    }
+    Ok(())
+}

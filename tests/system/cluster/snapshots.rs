@@ -1,0 +1,248 @@
+//! A member that the log can't bring up to date gets the leader's state, whichever program sends it and whichever takes it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use api::authpb::UserAddOptions;
+use api::etcdserverpb::*;
+use cluster_tests::{Cluster, Plan, Role, eventually};
+use test_support::{binary, server_binary};
+use tonic::{Code, Status};
+
+const SHORT_LOG: &[&str] =
+    &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
+
+/// Both programs say it.
+const RECEIVED: &str = "received and saved database snapshot";
+
+pub(crate) fn etcd() -> Result<PathBuf> {
+    Ok(std::env::var_os("GRAVEN_ETCD").context("GRAVEN_ETCD names no program")?.into())
+}
+
+async fn fill(cluster: &Cluster, keys: usize, value_bytes: usize) -> Result<()> {
+    let (leader, value) = (cluster[cluster.leader().await?].client(), "v".repeat(value_bytes));
+    for key in (0..keys).map(|n| format!("fill/{n}")) {
+        eventually("a put", async || Ok(leader.put(&key, &value).await?)).await?;
+    }
+    Ok(())
+}
+
+/// Something for every bucket. A call may have taken effect although it failed, so the effect is what is asked for.
+async fn change_everything(cluster: &mut Cluster) -> Result<()> {
+    let gone = cluster.add(server_binary(), Role::Learner).await?;
+    cluster.remove(gone).await?;
+    let client = cluster[0].client();
+    eventually("a lease, a user and a compaction", async || {
+        let _ = client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 3600 }).await;
+        client.kv().put(PutRequest { key: "leased".into(), lease: 7, ..Default::default() }).await?;
+        let options = Some(UserAddOptions { no_password: true });
+        let _ = client
+            .auth()
+            .user_add(AuthUserAddRequest { name: "ann".into(), options, ..Default::default() })
+            .await;
+        client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
+        client.put("deleted", "1").await?;
+        let revision = client.put("deleted", "2").await?;
+        client.kv().delete_range(DeleteRangeRequest { key: "deleted".into(), ..Default::default() }).await?;
+        Ok(client.kv().compact(CompactionRequest { revision, physical: true }).await?)
+    })
+    .await?;
+    fill(cluster, 120, 1024).await
+}
+
+/// A leader keeps entries for a follower that has just fallen silent, but not over a restart.
+async fn shorten_logs(cluster: &mut Cluster) -> Result<()> {
+    for n in 0..2 {
+        cluster[n].kill()?;
+        cluster[n].start()?;
+    }
+    cluster.put("after", "the restarts").await.map(drop)
+}
+
+/// Member 2 misses more than the log keeps, gets the state, keeps it over a crash, and leads with it.
+async fn catch_up(mut cluster: Cluster) -> Result<()> {
+    cluster.move_leader(0).await?;
+    cluster[2].kill()?;
+    change_everything(&mut cluster).await?;
+    shorten_logs(&mut cluster).await?;
+    for _ in 0..2 {
+        cluster[2].kill()?;
+        cluster[2].start()?;
+        cluster[2].ready().await?;
+        cluster.converged().await?;
+    }
+    assert!(cluster[2].log().contains(RECEIVED));
+    cluster.move_leader(2).await?;
+    let client = cluster[2].client();
+    eventually("it has all of it", async || {
+        client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
+        ensure!(client.members().await? == cluster[0].client().members().await?);
+        ensure!(
+            client
+                .lease()
+                .lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: true })
+                .await?
+                .get_ref()
+                .keys
+                == ["leased"]
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_follower_that_was_away_gets_the_whole_state() -> Result<()> {
+    catch_up(Plan::of(3).flags(SHORT_LOG).peer_tls().start().await?).await
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
+    let (etcd, graven) = (&*etcd()?, server_binary());
+    let is_old = Command::new(etcd).arg("--version").output()?.stdout.starts_with(b"etcd Version: 3.5.");
+    for programs in [[etcd, etcd, graven], [graven, graven, etcd]] {
+        let mut cluster = Plan::mix(&programs).flags(SHORT_LOG).peer_tls().prepare()?;
+        for member in cluster.iter_mut().filter(|member| is_old && member.program == etcd) {
+            member.unset_flag("--snapshot-catchup-entries");
+            member.set_flag("--experimental-snapshot-catchup-entries=5");
+        }
+        cluster.start().await?;
+        catch_up(cluster).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
+    cluster.move_leader(0).await?;
+    cluster.put("key", "old").await?;
+    cluster.converged().await?;
+    cluster.network().isolate(&[2]);
+    cluster.put("key", "new").await?;
+    fill(&cluster, 30, 32 << 10).await?;
+    shorten_logs(&mut cluster).await?;
+    cluster.network().reset();
+    cluster.network().heal();
+    let client = cluster[2].client();
+    eventually("the new state", async || {
+        let read = client.get_local("key").await;
+        let is_late = |status: &Status| matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
+        assert!(read.as_ref().map_or_else(is_late, Option::is_some), "{read:?}");
+        ensure!(read?.as_deref() == Some("new"));
+        Ok(())
+    })
+    .await?;
+    cluster.converged().await?;
+    cluster[2].says(RECEIVED).await
+}
+
+#[tokio::test]
+async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    fill(&cluster, 32, 256 << 10).await?;
+    let new = cluster.add(server_binary(), Role::Learner).await?;
+    for moment in ["receiving database snapshot", RECEIVED, "installed snapshot"] {
+        cluster[new].start()?;
+        eventually(moment, async || {
+            let log = cluster[new].log();
+            // An earlier crash may have come just before the line.
+            ensure!(log.contains(moment) || log.contains("ready to serve"));
+            Ok(())
+        })
+        .await?;
+        cluster[new].kill()?;
+    }
+    let left = cluster[new].data_dir().join("member/incoming/99");
+    fs::create_dir_all(&left)?;
+    cluster.start().await?;
+    assert!(!left.exists());
+    cluster.promote(new).await?;
+    cluster.converged().await.map(drop)
+}
+
+/// The exit code of a command of gravenutl on a data directory, and its report.
+fn examined(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
+    let output =
+        Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
+    Ok((output.status.code(), serde_json::from_slice(&output.stdout)?))
+}
+
+#[tokio::test]
+async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
+    let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
+    let (data, old) = (cluster[2].data_dir(), cluster.dir().join("old-log"));
+    let log = data.join("member/wal");
+    cluster[2].terminate().await?;
+    ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
+    fill(&cluster, 120, 1024).await?;
+    // A start keeps no entries for a member that has just left.
+    cluster[0].terminate().await?;
+    cluster[1].terminate().await?;
+    cluster.start().await?;
+    cluster.converged().await?;
+    cluster[2].says("installed snapshot").await?;
+    cluster[2].terminate().await?;
+
+    // The new database beside the old log, as a crash in the middle leaves them.
+    fs::remove_dir_all(&log)?;
+    fs::rename(&old, &log)?;
+    let (_, report) = examined("inspect", &data)?;
+    let metas = report["database"]["metas"].as_array().context("no meta pages")?;
+    let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
+    let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
+    for (mark, expected) in [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1)]
+    {
+        fs::write(log.join(mark), "")?;
+        let (code, report) = examined("check", &data)?;
+        assert_eq!(code, Some(expected), "{mark}: {report}");
+        assert!(report["findings"].to_string().contains(mark), "{mark}: {report}");
+    }
+    let mut export = Command::new(binary("gravenutl"));
+    let refused = export
+        .args(["export", "--data-dir"])
+        .arg(&data)
+        .arg("--to")
+        .arg(cluster.dir().join("out"))
+        .output()?;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has lost data"), "{refused:?}");
+    Ok(())
+}
+
+/// Its log has many requests in one entry, of which etcd would die.
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD, and zstd"]
+async fn beside_etcd_a_member_of_the_first_format_takes_a_learner() -> Result<()> {
+    for name in ["young", "killed"] {
+        let mut cluster = Plan::of(1).prepare()?;
+        let archive =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../formats/5a968d9/{name}.tar.zst"));
+        fs::create_dir_all(cluster[0].data_dir())?;
+        let mut unpack = Command::new("tar");
+        ensure!(
+            unpack
+                .args(["--zstd", "--strip-components=1", "-xf"])
+                .arg(archive)
+                .current_dir(cluster[0].data_dir())
+                .status()?
+                .success()
+        );
+        cluster.start().await?;
+        let moved =
+            MemberUpdateRequest { id: cluster[0].id().await?, peer_urls: vec![cluster[0].peer_url()] };
+        eventually("its new peer URL", async || {
+            Ok(cluster[0].client().cluster().member_update(moved.clone()).await?)
+        })
+        .await?;
+        let learner = cluster.join(&etcd()?, Role::Learner).await?;
+        cluster[learner].says(RECEIVED).await?;
+        cluster.promote(learner).await?;
+        cluster.put("after", "the upgrade").await?;
+        cluster.converged().await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! `gravenctl lock`, `elect` and `make-mirror` against members: who holds what, what is run meanwhile, and what is copied.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+
+use rustix::process::{Pid, Signal, kill_process};
+use test_support::{Server, TIMEOUT, binary, wait_until};
+
+fn command(server: &Server, words: &[&str]) -> Command {
+    let mut command = Command::new(binary("gravenctl"));
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    command.args(["--endpoints", &server.endpoint()]).args(super::TIMEOUTS).args(words).stdin(Stdio::null());
+    command
+}
+
+fn run(server: &Server, words: &[&str]) -> Output {
+    command(server, words).output().expect("it runs")
+}
+
+fn value(server: &Server, key: &str) -> String {
+    String::from_utf8(run(server, &["get", key, "--print-value-only"]).stdout).expect("text")
+}
+
+/// A program that goes on until it is told to end.
+struct Running {
+    child: Child,
+    lines: Receiver<String>,
+}
+
+impl Running {
+    fn start(server: &Server, words: &[&str]) -> Running {
+        let mut child = command(server, words).stdout(Stdio::piped()).spawn().expect("it starts");
+        let out = BufReader::new(child.stdout.take().expect("a pipe"));
+        let (sender, lines) = channel();
+        std::thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Running { child, lines }
+    }
+
+    fn line(&self) -> String {
+        self.lines.recv_timeout(TIMEOUT).expect("it says something")
+    }
+
+    /// What it still says, and its exit code.
+    fn end(mut self, signal: Signal) -> (Vec<String>, Option<i32>) {
+        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+        self.wait()
+    }
+
+    fn wait(&mut self) -> (Vec<String>, Option<i32>) {
+        let mut rest = Vec::new();
+        loop {
+            match self.lines.recv_timeout(TIMEOUT) {
+                Ok(line) => rest.push(line),
+                Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Timeout) => panic!("it does not end, and said {rest:?}"),
+            }
+        }
+        (rest, self.child.wait().expect("it ends").code())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn a_lock_has_one_holder_and_is_given_back() {
+    let server = Server::start(&[]).expect("a member");
+    let first = Running::start(&server, &["lock", "l"]);
+    let key = first.line();
+    assert!(key.starts_with("l/") && first.line().is_empty(), "{key}");
+    let script = "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 3";
+    let mut second = Running::start(&server, &["lock", "l", "--", "sh", "-c", script]);
+    wait_until("its key waits behind the first", || {
+        let keys = run(&server, &["get", "--prefix", "l/", "--print-value-only"]).stdout;
+        keys == b"\n\n"
+    });
+    assert_eq!(first.end(Signal::TERM), (Vec::new(), Some(0)));
+    let (said, code) = second.wait();
+    let said = said.concat();
+    let (held, revision) = said.split_once(' ').expect("a key and its revision");
+    assert!(held.starts_with("l/") && held != key && revision.parse::<i64>().is_ok(), "{said}");
+    assert_eq!(code, Some(3), "the command's");
+    assert_eq!(run(&server, &["get", "--prefix", "l/"]).stdout, b"");
+    assert_eq!(run(&server, &["lease", "list"]).stdout, b"found 0 leases\n");
+}
+
+#[test]
+fn a_command_ends_with_its_lock() {
+    let server = Server::start(&[]).expect("a member");
+    let script = "trap 'echo told; exit 0' TERM; echo in; while kill -0 $PPID; do sleep 0.01; done";
+    let words = ["lock", "l", "--ttl", "15", "--", "sh", "-c", script];
+    let mut holder = Running::start(&server, &words);
+    assert_eq!(holder.line(), "in");
+    let leases = String::from_utf8(run(&server, &["lease", "list"]).stdout).expect("text");
+    let lease = leases.lines().nth(1).expect("the lock's");
+    assert!(run(&server, &["lease", "revoke", lease]).status.success());
+    let (said, code) = holder.wait();
+    assert_eq!((said, code), (vec!["told".to_owned()], Some(1)), "what it did counts for nothing");
+}
+
+#[test]
+fn observers_hear_of_each_leader() {
+    let server = Server::start(&[]).expect("a member");
+    let observer = Running::start(&server, &["elect", "-l", "e"]);
+    for proposal in ["one", "two"] {
+        let leader = Running::start(&server, &["elect", "e", proposal]);
+        let key = leader.line();
+        assert_eq!(leader.line(), proposal);
+        assert_eq!((observer.line(), observer.line()), (key, proposal.to_owned()));
+        assert_eq!(leader.end(Signal::INT), (Vec::new(), Some(0)));
+    }
+    assert_eq!(observer.end(Signal::INT), (Vec::new(), Some(0)));
+    let output = run(&server, &["elect", "e", "three", "--", "sh", "-c", "echo $ETCD_ELECTION_KEY"]);
+    assert!(output.status.success() && output.stdout.starts_with(b"e/"), "{output:?}");
+}
+
+#[test]
+fn a_mirror_has_what_was_there_and_what_changes() {
+    let (source, destination) =
+        (Server::start(&[]).expect("a member"), Server::start(&[]).expect("a member"));
+    // More than a page, and more than a transaction takes.
+    let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
+    for part in script.collect::<Vec<_>>().chunks(100) {
+        let mut child =
+            command(&source, &["txn"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it runs");
+        let text = format!("\n{}\n\n", part.concat());
+        child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("it reads");
+        assert!(child.wait().expect("it ends").success());
+    }
+    run(&source, &["put", "b", "not of the prefix"]);
+    let address = destination.endpoint();
+    let words = ["make-mirror", "--prefix", "a/", "--dest-prefix", "m/", &address];
+    let mirror = Running::start(&source, &words);
+    let wait = |key: &str, expected: &str| wait_until(key, || value(&destination, key) == expected);
+    wait("m/1099", "v1099");
+    let count = run(&destination, &["get", "--prefix", "", "--count-only", "-w", "fields"]).stdout;
+    assert!(String::from_utf8(count).expect("text").ends_with("\"Count\" : 1100\n"));
+    run(&source, &["del", "a/0000"]);
+    run(&source, &["put", "a/0001", "new"]);
+    wait("m/0001", "new");
+    assert_eq!(value(&destination, "m/0000"), "", "changes come in their order");
+    drop(mirror);
+    // From a revision on, the prefix stays what it is.
+    let _mirror = Running::start(&source, &["make-mirror", "--prefix", "a/", "--rev", "2", &address]);
+    wait("a/0001", "new");
+    assert_eq!(value(&destination, "0001"), "");
+}

@@ -1,0 +1,70 @@
+//! `gravenctl` by its own name against a member: what people type, and files as they have them.
+
+mod long_running;
+mod tls;
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use test_support::{Server, binary};
+
+/// gravenctl's default timeouts are too short for a busy machine.
+const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];
+
+/// stdout, stderr, exit code.
+fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8>, String, i32) {
+    let mut command = Command::new(program);
+    command.env_clear().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
+    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the program was built");
+    // It may have refused before it read.
+    _ = child.stdin.take().expect("a pipe").write_all(stdin);
+    let output = child.wait_with_output().expect("it ends");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    (output.stdout, stderr, output.status.code().unwrap_or(-1))
+}
+
+#[test]
+fn what_people_have_is_stored_as_they_mean_it() {
+    let server = Server::start(&[]).expect("a member");
+    let run = |words: &[&str], stdin: &[u8]| run(&binary("gravenctl"), &server, words, stdin);
+    let value = |key: &str| run(&["get", key, "--print-value-only"], b"").0;
+
+    // A file comes back byte for byte, whatever it ends with.
+    for file in [&b"\0\xff\r\n binary"[..], b"text\n", b"\n"] {
+        assert_eq!(run(&["put", "file"], file).2, 0);
+        assert_eq!(value("file"), file);
+    }
+    assert_eq!(run(&["get", "--prefix", "file", "--print-value-only"], b"").0, b"\n\n", "a line for each");
+
+    // A value whose quotes were forgotten is not cut short.
+    assert_eq!(run(&["put", "words", "hello", "world"], b"").2, 128);
+    assert_ne!(run(&["txn"], b"\nput words hello world\n\n\n").2, 0);
+    assert_eq!(value("words"), b"");
+
+    let script = "mod(\"KEY\") = \"0\"\n\nput KEY \"one\ntwo\"\n\nget KEY";
+    for (name, encode) in [
+        ("plain", (|text| text.as_bytes().to_vec()) as fn(&str) -> Vec<u8>),
+        ("marked", |text| [b"\xef\xbb\xbf", text.as_bytes()].concat()),
+        ("windows", |text| text.replace('\n', "\r\n").into_bytes()),
+        ("utf16", |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()),
+    ] {
+        let (_, stderr, code) = run(&["txn"], &encode(&script.replace("KEY", name)));
+        assert_eq!((code, value(name).as_slice()), (0, &b"one\ntwo"[..]), "{name}: {stderr}");
+    }
+}
+
+#[test]
+fn scripts_learn_that_a_lease_is_gone() {
+    let server = Server::start(&[]).expect("a member");
+    let folder = tempfile::tempdir().expect("a folder");
+    let etcdctl = folder.path().join("etcdctl");
+    std::os::unix::fs::symlink(binary("gravenctl"), &etcdctl).expect("a link");
+    let gone = b"lease 0000000000000001 already expired\n".to_vec();
+    let question = ["lease", "timetolive", "1"];
+    assert_eq!(run(&binary("gravenctl"), &server, &question, b""), (gone.clone(), String::new(), 1));
+    assert_eq!(run(&etcdctl, &server, &question, b""), (gone, String::new(), 0));
+    assert_eq!(run(&binary("gravenctl"), &server, &["lease", "keep-alive", "1"], b"").2, 1);
+    assert_eq!(run(&etcdctl, &server, &["lease", "keep-alive", "1"], b"").2, 0);
+}

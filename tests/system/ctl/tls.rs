@@ -1,0 +1,112 @@
+//! `gravenctl` against a member that wants certificates.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use test_support::binary;
+use tls::testing::Authority;
+
+use crate::member::{Member, graven};
+
+/// Starts a member that serves only TLS. Returns it with its HOST:PORT.
+fn start(folder: &Path, flags: &[&str]) -> (Member, String) {
+    let mut command = graven(Path::new("data"));
+    command.args(["--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"]);
+    command.args(flags).current_dir(folder);
+    let mut member = Member::start(command);
+    let address = member.address().to_string();
+    (member, address)
+}
+
+/// Expects a command to fail with `error`. gravenctl retries until its timeout, which therefore starts short, and grows
+/// while no handshake has finished in time.
+fn fails_with(folder: &Path, words: &[&str], error: &str) {
+    let mut stderr = String::new();
+    let is_reported = ["500ms", "5s", "60s"].iter().any(|timeout| {
+        let code;
+        (_, stderr, code) = run(folder, &[words, &["--command-timeout", timeout]].concat());
+        assert_ne!(code, 0, "{words:?}");
+        stderr.contains(error)
+    });
+    assert!(is_reported, "{words:?}: {stderr}");
+}
+
+/// stdout, stderr, exit code.
+fn run(folder: &Path, words: &[&str]) -> (String, String, i32) {
+    let mut command = Command::new(binary("gravenctl"));
+    let output = command
+        .env_clear()
+        .current_dir(folder)
+        .args(super::TIMEOUTS)
+        .args(words)
+        .stdin(Stdio::null())
+        .output();
+    let output = output.expect("the program was built");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    (text(&output.stdout), text(&output.stderr), output.status.code().unwrap_or(-1))
+}
+
+/// Two authorities, and for each name a certificate that the first has signed.
+fn certificates(folder: &Path) {
+    let (ours, others) = (Authority::new(), Authority::new());
+    std::fs::write(folder.join("ours.pem"), ours.pem()).expect("a file");
+    std::fs::write(folder.join("others.pem"), others.pem()).expect("a file");
+    for name in ["server", "client"] {
+        ours.identity(name).write(folder, name);
+    }
+}
+
+#[test]
+fn certificates_decide_who_is_let_in() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    certificates(folder);
+    let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
+    let (_member, address) = start(folder, &[&flags[..], &["--client-cert-auth"]].concat());
+    let endpoint = format!("https://{address}");
+    let run = |words: &[&str]| run(folder, &[&["--endpoints", &endpoint][..], words].concat());
+
+    let known = ["--cacert", "ours.pem", "--cert", "client.crt", "--key", "client.key"];
+    let (stdout, stderr, code) = run(&[&known[..], &["put", "a", "1"]].concat());
+    assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
+    let check = ["check", "datascale", "--load", "s"];
+    let (stdout, stderr, code) = run(&[&known[..], &check].concat());
+    assert!(code == 0 && stdout.contains("PASS: Approximate system memory used"), "{stdout}{stderr}");
+
+    for (words, why) in [
+        (&["--cacert", "others.pem"][..], "x509: certificate signed by unknown authority"),
+        (&["--cacert", "ours.pem"], "remote error: tls: certificate required"),
+        (&["--cacert", "ours.pem", "--cert", "client.crt"], "KeyFile and CertFile must both be present"),
+    ] {
+        // A put is not repeated once a server may have seen it: here none has.
+        fails_with(folder, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), why);
+    }
+    assert_eq!(run(&[&known[..], &["get", "a"]].concat()).0, "a\n1\n");
+}
+
+/// Whoever has any certificate of a trusted authority could else be taken for the server.
+#[test]
+fn s11_a_server_must_be_the_one_that_was_asked_for() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (folder, authority) = (folder.path(), Authority::new());
+    std::fs::write(folder.join("ours.pem"), authority.pem()).expect("a file");
+    authority.identity_at("server", &["elsewhere.example", "127.0.0.9"]).write(folder, "server");
+    let (_member, address) = start(folder, &["--cert-file", "server.crt", "--key-file", "server.key"]);
+    let endpoint = format!("https://{address}");
+    let put = ["--endpoints", &endpoint, "--cacert", "ours.pem", "put", "a", "1"];
+    fails_with(folder, &put, "x509: certificate is valid for 127.0.0.9, not 127.0.0.1");
+    let (stdout, stderr, code) = run(folder, &[&put[..], &["--insecure-skip-tls-verify"]].concat());
+    assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
+}
+
+/// What `--auto-tls` makes is trusted by who is given it, as by etcdctl.
+#[test]
+fn a_member_with_a_certificate_of_its_own_making_is_known_by_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_member, address) = start(folder.path(), &["--auto-tls"]);
+    for trust in [&["--cacert", "data/fixtures/client/cert.pem"][..], &["--insecure-skip-tls-verify"]] {
+        let words = [&["--endpoints", &address, "put", "a", "1"][..], trust].concat();
+        let (stdout, stderr, code) = run(folder.path(), &words);
+        assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{trust:?}: {stderr}");
+    }
+}

@@ -1,0 +1,257 @@
+//! What README and docs say of the product, held to the product: flags and metrics are taken from the program itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use test_support::{Server, http, server_binary};
+
+/// Of a line of prose: what an editor shows without scrolling.
+const WIDTH: usize = 120;
+
+/// The page that lists flags and metrics.
+const MANUAL: &str = "docs/RUNNING.md";
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+}
+
+/// README and docs, as paths below the root with their text.
+fn pages() -> Vec<(String, String)> {
+    let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().file_name());
+    let docs = docs.map(|name| format!("docs/{}", name.to_str().unwrap()));
+    let mut names: Vec<String> = docs.filter(|name| name.ends_with(".md")).collect();
+    names.push("README.md".to_owned());
+    names.sort();
+    names.into_iter().map(|name| (name.clone(), fs::read_to_string(root().join(name)).unwrap())).collect()
+}
+
+fn manual() -> String {
+    fs::read_to_string(root().join(MANUAL)).unwrap()
+}
+
+/// The lines outside of code blocks, with their numbers.
+fn prose(text: &str) -> Vec<(usize, &str)> {
+    let mut in_code = false;
+    let lines = (1..).zip(text.lines()).filter(|(_, line)| {
+        let fence = line.trim_start().starts_with("```");
+        in_code ^= fence;
+        !in_code && !fence
+    });
+    lines.collect()
+}
+
+/// What stands between backticks outside of code blocks. It may go over the end of a line.
+fn code(text: &str) -> Vec<String> {
+    let lines: Vec<&str> = prose(text).into_iter().map(|(_, line)| line).collect();
+    lines.join(" ").split('`').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+/// The first column of the table below a heading, without its backticks.
+fn rows(text: &str, heading: &str) -> BTreeSet<String> {
+    let below = prose(text).into_iter().skip_while(|(_, line)| *line != heading).skip(1);
+    let section = below.take_while(|(_, line)| !line.starts_with('#'));
+    let cells = section.filter_map(|(_, line)| line.strip_prefix("| `")?.split('`').next());
+    cells.map(str::to_owned).collect()
+}
+
+/// The flags of `--help`: all, and those that etcd does not have.
+fn flags(help: &str) -> (BTreeSet<String>, BTreeSet<String>) {
+    let lines: Vec<&str> = help.lines().collect();
+    let named = lines.windows(2).filter(|pair| pair[0].starts_with("  --"));
+    let named = named.map(|pair| (pair[0].split_whitespace().next().unwrap().to_owned(), pair[1]));
+    let (own, etcds): (Vec<_>, Vec<_>) = named.partition(|(_, help)| help.ends_with("(not in etcd)"));
+    let own: BTreeSet<String> = own.into_iter().map(|(name, _)| name).collect();
+    (etcds.into_iter().map(|(name, _)| name).chain(own.iter().cloned()).collect(), own)
+}
+
+/// The families that a member serves.
+fn families(metrics: &str) -> BTreeSet<String> {
+    let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    types.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_manual_has_the_flags_of_the_program() {
+    let help = Command::new(server_binary()).arg("--help").output().unwrap();
+    let (all, own) = flags(&String::from_utf8(help.stdout).unwrap());
+    assert!(!own.is_empty() && own.len() < all.len());
+    let manual = manual();
+    assert_eq!(rows(&manual, "### Flags that etcd does not have"), own, "left: {MANUAL}, right: the program");
+    // A span that begins with a flag is of the server; those of other programs begin with their names.
+    let mut named = code(&manual);
+    named.retain(|span| span.starts_with("--"));
+    named.retain(|span| !all.contains(span.split([' ', '=']).next().unwrap()));
+    assert!(named.is_empty(), "{MANUAL} names {named:?}, which the program does not have");
+}
+
+#[test]
+fn the_manual_has_the_metrics_of_a_member() {
+    let server = Server::start(&["--metrics=extensive"]).unwrap();
+    let all = families(&http::get(server.endpoint(), "/metrics").unwrap().body);
+    let own: BTreeSet<String> = all.iter().filter(|name| name.starts_with("graven_")).cloned().collect();
+    let manual = manual();
+    assert_eq!(rows(&manual, "### Metrics that etcd does not have"), own, "left: {MANUAL}, right: a member");
+    let mut named = code(&manual);
+    named.retain(|span| ["etcd_", "graven_", "grpc_"].iter().any(|start| span.starts_with(start)));
+    named.retain(|span| !all.contains(span));
+    assert!(named.is_empty(), "{MANUAL} names {named:?}, which a member does not serve");
+}
+
+/// Where the links of a page lead, with the numbers of their lines.
+fn links(text: &str) -> Vec<(usize, &str)> {
+    let of_line = |(number, line)| {
+        let targets = <str>::split(line, "](").skip(1).filter_map(|rest| rest.split(')').next());
+        targets.map(move |target| (number, target))
+    };
+    prose(text).into_iter().flat_map(of_line).collect()
+}
+
+/// The anchors that GitHub gives to the headings of a page.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let mut anchors = BTreeSet::new();
+    for (_, line) in prose(text).into_iter().filter(|(_, line)| line.starts_with('#')) {
+        let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        let anchor: String = title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect();
+        let again = (1..).map(|number| format!("{anchor}-{number}"));
+        let free = std::iter::once(anchor.clone()).chain(again).find(|name| !anchors.contains(name));
+        anchors.insert(free.unwrap());
+    }
+    anchors
+}
+
+/// What is wrong with a link on the page `from`, if anything is.
+fn fault(root: &Path, from: &str, target: &str) -> Option<String> {
+    if target.starts_with("https://") || target.starts_with("http://") {
+        return None;
+    }
+    let (file, anchor) = target.split_once('#').map_or((target, None), |(file, anchor)| (file, Some(anchor)));
+    let page = root.join(from);
+    let path = if file.is_empty() { page } else { page.parent().unwrap().join(file) };
+    if !path.exists() {
+        return Some(format!("there is no {file}"));
+    }
+    let anchor = anchor?;
+    let found = anchors(&fs::read_to_string(path).unwrap()).contains(anchor);
+    (!found).then(|| format!("{file} has no heading #{anchor}"))
+}
+
+#[test]
+fn links_lead_to_files_and_headings() {
+    let (mut followed, mut broken) = (0, Vec::new());
+    for (name, text) in pages() {
+        for (line, target) in links(&text) {
+            followed += 1;
+            broken.extend(fault(&root(), &name, target).map(|fault| format!("{name}:{line}: {fault}")));
+        }
+    }
+    assert!(followed > 10, "only {followed} links were found");
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// Lines of prose that are too long. Tables can't be wrapped, nor can the address of a link.
+fn too_long(text: &str) -> Vec<usize> {
+    let width = |line: &str| {
+        let mut parts = line.split("](");
+        let first = parts.next().unwrap_or_default().chars().count();
+        let after = |part: &str| part.split_once(')').map_or(0, |(_, rest)| rest.chars().count());
+        // The brackets stay: "]()".
+        first + parts.map(|part| 3 + after(part)).sum::<usize>()
+    };
+    let lines = prose(text).into_iter().filter(|(_, line)| !line.starts_with('|') && width(line) > WIDTH);
+    lines.map(|(number, _)| number).collect()
+}
+
+#[test]
+fn prose_is_wrapped() {
+    let long: Vec<_> = pages()
+        .into_iter()
+        .flat_map(|(name, text)| too_long(&text).into_iter().map(move |line| format!("{name}:{line}")))
+        .collect();
+    assert!(long.is_empty(), "longer than {WIDTH} characters: {}", long.join(", "));
+}
+
+/// The packages of the workspace, each with the programs that its manifest names.
+fn packages() -> BTreeMap<String, BTreeSet<String>> {
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let members = workspace.split_once("\nmembers = [").and_then(|(_, rest)| rest.split(']').next()).unwrap();
+    let package = |member: &str| {
+        let manifest = fs::read_to_string(root().join(member).join("Cargo.toml")).unwrap();
+        let names = |section: &str| {
+            let sections =
+                manifest.split("\n[").filter(|text| text.trim_start_matches('[').starts_with(section));
+            let lines =
+                sections.filter_map(|text| text.lines().find_map(|line| line.strip_prefix("name = ")));
+            lines.map(|name| name.trim_matches('"').to_owned()).collect::<BTreeSet<_>>()
+        };
+        (names("package]").pop_first().unwrap(), names("bin]"))
+    };
+    members.split('"').skip(1).step_by(2).map(package).collect()
+}
+
+/// What a page names and the sources don't have: packages after `-p`, programs after `--bin`, files and folders.
+fn missing(text: &str, packages: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    let words: Vec<&str> = text.split([' ', '\n', '`']).collect();
+    let commands = words.windows(4).filter(|words| words[0] == "-p" && words[1].starts_with("graven"));
+    let commands = commands.filter(|words| {
+        let programs = packages.get(words[1]);
+        programs.is_none_or(|programs| words[2] == "--bin" && !programs.contains(words[3]))
+    });
+    let commands = commands.map(|words| words.join(" "));
+    let code = code(text);
+    let paths = code.iter().flat_map(|span| span.split(' ')).filter(|word| {
+        let top = word.split_once('/').map(|(top, _)| top);
+        top.is_some_and(|top| !["", "..", "target"].contains(&top) && root().join(top).is_dir())
+    });
+    commands.chain(paths.filter(|path| !root().join(path).exists()).map(str::to_owned)).collect()
+}
+
+#[test]
+fn commands_and_paths_name_what_is_there() {
+    let packages = packages();
+    for (page, text) in pages() {
+        assert_eq!(missing(&text, &packages), [] as [String; 0], "{page}");
+    }
+}
+
+/// Each of the checks above finds what it is there for.
+#[test]
+fn what_is_wrong_is_found() {
+    let text = "# A page: `x`, twice\n| `--a` | 1 |\n## Flags\n\n| flag |\n|---|\n| `--b` | `--c` |\n\
+                ```sh\n# no heading `d`\n```\n| `--e` |\n## Flags\n| `--f` |\n";
+    assert_eq!(rows(text, "## Flags"), ["--b", "--e"].map(str::to_owned).into());
+    assert_eq!(code(text), ["x", "--a", "--b", "--c", "--e", "--f"]);
+    assert_eq!(anchors(text), ["a-page-x-twice", "flags", "flags-1"].map(str::to_owned).into());
+
+    let help = "Flags:\n\n  --a '1'\n    First.\n  --b ''\n    Second. (not in etcd)\n";
+    let (all, own) = flags(help);
+    assert_eq!((all.len(), own), (2, ["--b".to_owned()].into()));
+
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("docs")).unwrap();
+    fs::write(dir.path().join("docs/ONE.md"), text).unwrap();
+    for target in ["ONE.md", "ONE.md#flags-1", "#flags", "https://example.com/nothing"] {
+        assert_eq!(fault(dir.path(), "docs/ONE.md", target), None, "{target}");
+    }
+    for target in ["TWO.md", "docs/ONE.md", "ONE.md#no-heading-d", "#flags-2"] {
+        assert!(fault(dir.path(), "docs/ONE.md", target).is_some(), "{target}");
+    }
+    assert_eq!(links("[a](b) and ![c](d#e)\n```\n[f](g)\n```\n"), [(1, "b"), (1, "d#e")]);
+
+    let packages = BTreeMap::from([("graven-a".to_owned(), ["b".to_owned()].into())]);
+    let good = "`-p graven-a --bin b` and `.ci/run`, `docs/` and `target/none`\n";
+    assert_eq!(missing(good, &packages), [] as [String; 0]);
+    let bad = "`-p graven-a --bin c`, `-p graven-c --release -- x` and `docs/none\ndocs/run`\n";
+    assert_eq!(
+        missing(bad, &packages),
+        ["-p graven-a --bin c", "-p graven-c --release --", "docs/none", "docs/run"]
+    );
+
+    let (fits, long) = ("x".repeat(WIDTH), "x".repeat(WIDTH + 1));
+    let address = format!("[{}](https://{long})", "x".repeat(WIDTH - 4));
+    assert_eq!(
+        too_long(&format!("{fits}\n{long}\n| {long}\n{address}\n{address}.\n```\n{long}\n```\n")),
+        [2, 5]
+    );
+}

@@ -1,0 +1,117 @@
+//! Streams in JSON: lines over HTTP, messages over a websocket.
+
+use std::io::{BufRead, Read};
+
+use serde_json::Value;
+use test_support::{Server, http, is_graven};
+
+use super::call;
+
+/// The next line of a chunked answer, without the lengths around it.
+fn next(reader: &mut impl BufRead) -> Value {
+    loop {
+        let mut line = String::new();
+        assert_ne!(reader.read_line(&mut line).unwrap(), 0, "the stream ended");
+        if line.starts_with('{') {
+            return serde_json::from_str(&line).unwrap();
+        }
+    }
+}
+
+/// As APISIX watches its configuration: all keys below a prefix, from a revision on, over a connection that it reads line by line.
+#[test]
+fn a_watch_tells_what_was_and_what_comes() {
+    let server = Server::start(&[]).unwrap();
+    let put = |value: &str| {
+        let body = format!(r#"{{"key":"L2FwaXNpeC9yb3V0ZXMvMQ==","value":"{value}"}}"#);
+        assert_eq!(call(&server, "POST", "/v3/kv/put", &body).status, 200);
+    };
+    put("MQ==");
+    let create = r#"{"create_request":{"key":"L2FwaXNpeC8=","range_end":"L2FwaXNpeDA=","start_revision":2,"prev_kv":true,"progress_notify":true}}"#;
+    let mut watch = http::Connection::open(server.endpoint()).unwrap();
+    watch.send(http::request("POST", "/v3/watch", &[], create)).unwrap();
+    let answer = watch.read_head().unwrap();
+    assert_eq!((answer.status, answer.header("transfer-encoding")), (200, Some("chunked")));
+    assert_eq!(next(watch.stream())["result"]["created"], true);
+    let event = next(watch.stream())["result"]["events"][0].clone();
+    assert_eq!((&event["kv"]["value"], &event["kv"]["mod_revision"]), (&"MQ==".into(), &"2".into()));
+    put("Mg==");
+    let event = next(watch.stream())["result"]["events"][0].clone();
+    assert_eq!((&event["kv"]["value"], &event["prev_kv"]["value"]), (&"Mg==".into(), &"MQ==".into()));
+}
+
+/// A client's end of a websocket, for messages of less than 64 KiB.
+struct WebSocket(http::Connection);
+
+impl WebSocket {
+    fn open(endpoint: &str, path: &str, headers: &[(&str, &str)]) -> WebSocket {
+        let upgrade = [
+            ("Connection", "Upgrade"),
+            ("Upgrade", "websocket"),
+            ("Sec-WebSocket-Version", "13"),
+            ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
+        ];
+        let mut connection = http::Connection::open(endpoint).unwrap();
+        let answer =
+            connection.exchange(http::request("GET", path, &[&upgrade, headers].concat(), "")).unwrap();
+        assert_eq!(answer.status, 101);
+        assert_eq!(answer.header("sec-websocket-accept"), Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
+        let offered = headers.iter().any(|(name, _)| *name == "Sec-WebSocket-Protocol");
+        assert_eq!(answer.header("sec-websocket-protocol"), offered.then_some("Bearer"));
+        WebSocket(connection)
+    }
+
+    /// A masked frame: text is 1, a ping 9.
+    fn send(&mut self, kind: u8, text: &str) {
+        let length = u16::try_from(text.len()).unwrap().to_be_bytes();
+        let mut frame = vec![0x80 | kind, 0x80 | 126, length[0], length[1], 1, 2, 3, 4];
+        if text.len() < 126 {
+            frame = vec![0x80 | kind, 0x80 | length[1], 1, 2, 3, 4];
+        }
+        frame.extend(text.bytes().zip([1, 2, 3, 4].into_iter().cycle()).map(|(byte, mask)| byte ^ mask));
+        self.0.send(frame).unwrap();
+    }
+
+    fn receive(&mut self) -> (u8, String) {
+        let mut read = |count: usize| {
+            let mut bytes = vec![0; count];
+            self.0.stream().read_exact(&mut bytes).unwrap();
+            bytes
+        };
+        let begun = read(2);
+        let length = match begun[1] {
+            126 => usize::from(u16::from_be_bytes(read(2).try_into().unwrap())),
+            short => usize::from(short),
+        };
+        (begun[0] & 0x0f, String::from_utf8(read(length)).unwrap())
+    }
+
+    fn next(&mut self) -> Value {
+        let (kind, text) = self.receive();
+        assert_eq!(kind, 1, "no text: {text}");
+        serde_json::from_str(&text).unwrap()
+    }
+}
+
+#[test]
+fn a_websocket_goes_both_ways() {
+    let server = Server::start(&[]).unwrap();
+    let mut socket =
+        WebSocket::open(&server.endpoint(), "/v3/watch", &[("Sec-WebSocket-Protocol", "Bearer, some.token")]);
+    socket.send(1, r#"{"create_request":{"key":"Zm9v","watch_id":3}}"#);
+    assert_eq!(socket.next()["result"]["created"], true);
+    socket.send(9, "still there?");
+    assert_eq!(socket.receive(), (10, "still there?".to_owned()));
+    call(&server, "POST", "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#);
+    assert_eq!(socket.next()["result"]["events"][0]["kv"]["value"], "YmFy");
+    socket.send(1, r#"{"cancel_request":{"watch_id":3}}"#);
+    assert_eq!(socket.next()["result"]["canceled"], true);
+
+    // etcd waits for more requests where there is only one.
+    if is_graven() {
+        let mut socket = WebSocket::open(&server.endpoint(), "/v3/kv/range", &[]);
+        socket.send(1, r#"{"key":"Zm9v"}"#);
+        assert_eq!(socket.next()["count"], "1");
+        assert_eq!(socket.receive().0, 8, "it closes the socket");
+    }
+}

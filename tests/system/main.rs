@@ -1,0 +1,25 @@
+//! Whole-process tests. They see a server as a client or an operator does: flags, a data directory, ports and a log.
+//!
+//! Each module is a suite: `cargo test -p graven-tests --test system kill9::` selects one. `GRAVEN_BIN` replaces the
+//! server under test, so that `bad_input` and `gateway` can verify their expectations against etcd.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests fail by panicking, and print their seeds"
+)]
+
+mod background_tasks;
+mod backup;
+mod bad_input;
+mod cluster;
+mod ctl;
+mod damage;
+mod docs;
+mod gateway;
+mod import_export;
+mod kill9;
+mod member;
+mod parsers;
+mod process;
+mod security;

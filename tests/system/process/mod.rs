@@ -1,0 +1,111 @@
+//! The program as those see it who start and stop it: systemd, a shell, the runtime of a container.
+
+mod kubeadm;
+mod listeners;
+mod secure;
+mod settings;
+mod traces;
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
+use std::process::Command;
+
+use rustix::process::{Pid, kill_process};
+use test_support::{Signal, TIMEOUT};
+
+use crate::member::{Member, graven, wrapped};
+
+const TERMINATED: i32 = 128 + 15;
+
+#[test]
+fn systemd_is_told_when_clients_are_served_that_it_lives_and_that_it_stops() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let heard = || {
+        let mut buffer = [0; 64];
+        let bytes = systemd.recv(&mut buffer).unwrap();
+        String::from_utf8_lossy(&buffer[..bytes]).into_owned()
+    };
+    let mut command = graven(&dir.path().join("data"));
+    command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "30000");
+    let mut member = Member::start(command);
+    assert_eq!(heard(), "READY=1");
+    TcpStream::connect(member.address()).unwrap();
+    assert_eq!([heard(), heard(), heard()], ["WATCHDOG=1"; 3]);
+    member.signal(Signal::TERM).unwrap();
+    let last = std::iter::repeat_with(heard).find(|state| state != "WATCHDOG=1");
+    assert_eq!(last.as_deref(), Some("STOPPING=1"));
+    assert_eq!(member.exit_code(), TERMINATED);
+}
+
+/// A start that hangs: it reads a pipe that nobody writes to.
+#[test]
+fn a_signal_ends_a_member_that_is_still_starting() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path();
+    fs::create_dir(data.join("member")).unwrap();
+    fs::write(data.join("GRAVEN"), "graven data directory\nformat 1\n").unwrap();
+    assert!(Command::new("mkfifo").arg(data.join("member/wal-method")).status().unwrap().success());
+    for (signal, code) in [(Signal::TERM, TERMINATED), (Signal::INT, 128 + 2)] {
+        let mut member = Member::start(graven(data));
+        member.line("starting an etcd server");
+        member.signal(signal).unwrap();
+        assert_eq!(member.exit_code(), code, "{}", member.log());
+    }
+}
+
+/// An HTTP/2 connection with the head of a unary call, whose message never comes, and a ping behind it.
+const UNFINISHED_CALL: &[&[u8]] = &[
+    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    b"\0\0\0\x04\0\0\0\0\0",
+    b"\0\0\x3d\x01\x04\0\0\0\x01\x83\x86",
+    b"\x04\x16/etcdserverpb.KV/Range",
+    b"\x01\x01x\x0f\x10\x10application/grpc\0\x02te\x08trailers",
+    b"\0\0\x08\x06\0\0\0\0\0-answer-",
+];
+
+#[test]
+fn a_second_signal_does_not_wait_for_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = graven(dir.path());
+    // Clients would be waited for longer than this test waits.
+    command.args(["--election-timeout", "50000"]);
+    let mut member = Member::start(command);
+    let mut client = TcpStream::connect(member.address()).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    client.write_all(&UNFINISHED_CALL.concat()).unwrap();
+    let mut answers = Vec::new();
+    while !answers.ends_with(b"-answer-") {
+        let mut byte = [0];
+        client.read_exact(&mut byte).unwrap();
+        answers.extend(byte);
+    }
+    member.signal(Signal::INT).unwrap();
+    member.line("received signal; shutting down");
+    member.signal(Signal::TERM).unwrap();
+    assert_eq!(member.exit_code(), TERMINATED, "{}", member.log());
+    assert!(!member.log().contains("closed etcd server"), "{}", member.log());
+}
+
+/// In a container the member is the first process, which no signal ends by itself.
+#[test]
+fn the_first_process_of_a_container_ends_with_success() {
+    let dir = tempfile::tempdir().unwrap();
+    let unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
+    let possible = wrapped(&unshare, &Command::new("true")).status();
+    if !possible.is_ok_and(|status| status.success()) {
+        println!("not tried: no namespace of its own can be made here");
+        return;
+    }
+    let mut member = Member::start(wrapped(&unshare, &graven(dir.path())));
+    member.address();
+    let children = format!("/proc/{0}/task/{0}/children", member.pid());
+    let child = fs::read_to_string(children).unwrap();
+    kill_process(Pid::from_raw(child.trim().parse().unwrap()).unwrap(), Signal::TERM).unwrap();
+    assert_eq!(member.exit_code(), 0, "{}", member.log());
+    assert!(member.log().contains("closed etcd server"));
+}

@@ -1,0 +1,55 @@
+//! TLS and unix sockets, as the flags switch them on.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::{ClientConnection, StreamOwned};
+use test_support::http;
+
+use crate::member::{Member, graven};
+
+/// For somebody who knows no certificate, as users of `--auto-tls`.
+fn under_tls(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
+    let mut config = tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
+    config.alpn_protocols.clear();
+    let name = "localhost".try_into().unwrap();
+    StreamOwned::new(ClientConnection::new(Arc::new(config), name).unwrap(), socket)
+}
+
+fn is_healthy(stream: impl Read + Write) -> bool {
+    let response = http::Connection::new(stream).exchange("GET /health HTTP/1.0\r\n\r\n").unwrap();
+    response.body.contains("{\"health\":\"true\"")
+}
+
+fn start(folder: &Path) -> Member {
+    let urls = format!("https://127.0.0.1:0,http://127.0.0.1:0,unix://{}/socket", folder.display());
+    let mut command = graven(&folder.join("data"));
+    command.args(["--auto-tls", "--listen-client-urls", &urls]);
+    Member::start(command)
+}
+
+#[test]
+fn a_member_makes_a_certificate_once_and_serves_with_tls_and_without() {
+    let dir = tempfile::tempdir().unwrap();
+    let made = dir.path().join("data/fixtures/client");
+    let mut first = Vec::new();
+    for _ in 0..2 {
+        let mut member = start(dir.path());
+        let address = member.address();
+        member.line("serving client traffic securely");
+        assert!(is_healthy(under_tls(TcpStream::connect(address).unwrap())));
+        assert!(is_healthy(TcpStream::connect(address).unwrap()));
+        assert!(is_healthy(UnixStream::connect(dir.path().join("socket")).unwrap()));
+        let certificate = fs::read(made.join("cert.pem")).unwrap();
+        assert!(first.is_empty() || first == certificate);
+        first = certificate;
+        // Leaves its socket behind, which does not keep the next one from starting.
+        member.kill().unwrap();
+    }
+    assert_eq!(fs::metadata(made.join("key.pem")).unwrap().permissions().mode() & 0o777, 0o600);
+}

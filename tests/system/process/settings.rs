@@ -1,0 +1,72 @@
+//! A member that has its settings from a file, and where its log goes.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use test_support::{Signal, server_binary};
+
+use crate::member::{Member, graven};
+
+fn with_file(path: &Path) -> Member {
+    let mut command = Command::new(server_binary());
+    command.arg("--config-file").arg(path).env("ETCD_NAME", "ignored");
+    Member::start(command)
+}
+
+#[test]
+fn a_file_has_all_settings_and_the_log_goes_to_several_places() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, log) = (dir.path().join("graven.yml"), dir.path().join("logs/graven.log"));
+    let settings = format!(
+        "name: m1\ndata-dir: {}\nlisten-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0\n\
+         log-outputs: [stderr, {}]\nenable-log-rotation: true\n",
+        dir.path().join("data").display(),
+        log.display()
+    );
+    fs::write(&file, &settings).unwrap();
+    let mut member = with_file(&file);
+    assert!(member.line("settings beside the configuration file are ignored").contains("ETCD_NAME"));
+    assert!(member.line("starting an etcd server").contains(r#""name":"m1""#));
+    member.address();
+    member.signal(Signal::TERM).unwrap();
+    assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());
+    assert_eq!(fs::read_to_string(&log).unwrap(), member.log());
+    for line in member.log().lines() {
+        serde_json::from_str::<serde_json::Value>(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+    }
+
+    fs::write(&file, settings + "snapshot-count: many\n").unwrap();
+    let member = with_file(&file);
+    assert_eq!(member.exit_code(), 1);
+    assert!(
+        member.log().contains("graven.yml:7: snapshot-count: must be a whole number"),
+        "{}",
+        member.log()
+    );
+}
+
+/// Whether the system permits it depends on who runs this: either it is done, or the member says why it does not start.
+#[test]
+fn the_database_stays_in_memory_or_the_member_does_not_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = graven(dir.path());
+    command.arg("--memory-mlock");
+    let mut member = Member::start(command);
+    let line =
+        member.find_line(&["ready to serve client requests", "failed to start or run"]).unwrap().unwrap();
+    if line.contains("failed") {
+        assert!(line.contains("CAP_IPC_LOCK"), "{line}");
+        return;
+    }
+    assert_ne!(member.proc_status("VmLck"), "0 kB");
+}
+
+/// There is no Go runtime to look into, but a command line that was written for etcd has to work.
+#[test]
+fn a_member_starts_with_enable_pprof() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = graven(dir.path());
+    command.arg("--enable-pprof");
+    Member::start(command).line("ready to serve client requests");
+}

@@ -1,0 +1,322 @@
+//! What a collector of traces gets to hear, and that nobody has to wait for it.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, channel};
+
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::{PutRequest, RangeRequest};
+use bytes::Bytes;
+use test_support::Signal;
+use tonic::transport::Channel;
+use tonic::{Code, Request};
+
+use crate::member::{Member, graven};
+
+const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const CALLER: &str = "00f067aa0ba902b7";
+
+/// Field numbers are those of opentelemetry-proto's trace.proto.
+#[derive(Debug)]
+struct Told {
+    name: String,
+    trace: String,
+    id: String,
+    parent: String,
+    kind: u64,
+    times: [u64; 2],
+    attributes: BTreeMap<String, String>,
+    events: Vec<String>,
+    /// That of a failure.
+    status: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Field<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Field<'a> {
+    fn number(self) -> u64 {
+        match self {
+            Field::Number(number) => number,
+            Field::Bytes(bytes) => panic!("no number: {bytes:?}"),
+        }
+    }
+
+    fn bytes(self) -> &'a [u8] {
+        match self {
+            Field::Bytes(bytes) => bytes,
+            Field::Number(number) => panic!("no bytes: {number}"),
+        }
+    }
+
+    fn text(self) -> String {
+        String::from_utf8(self.bytes().to_vec()).unwrap()
+    }
+
+    fn hex(self) -> String {
+        self.bytes().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+}
+
+/// A message of protobuf, field by field.
+fn fields(mut bytes: &[u8]) -> Vec<(u64, Field<'_>)> {
+    fn varint(bytes: &mut &[u8]) -> u64 {
+        let length = 1 + bytes.iter().position(|byte| byte & 0x80 == 0).unwrap();
+        let digits;
+        (digits, *bytes) = bytes.split_at(length);
+        digits.iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f))
+    }
+    fn take<'a>(bytes: &mut &'a [u8], length: usize) -> &'a [u8] {
+        let taken;
+        (taken, *bytes) = bytes.split_at(length);
+        taken
+    }
+    let little = |bytes: &[u8]| bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
+    let mut found = Vec::new();
+    while !bytes.is_empty() {
+        let key = varint(&mut bytes);
+        let field = match key & 7 {
+            0 => Field::Number(varint(&mut bytes)),
+            1 => Field::Number(little(take(&mut bytes, 8))),
+            2 => {
+                let length = varint(&mut bytes) as usize;
+                Field::Bytes(take(&mut bytes, length))
+            }
+            5 => Field::Number(little(take(&mut bytes, 4))),
+            other => panic!("wire type {other}"),
+        };
+        found.push((key >> 3, field));
+    }
+    found
+}
+
+/// The fields of that number.
+fn all<'a>(message: &'a [u8], number: u64) -> impl Iterator<Item = Field<'a>> {
+    fields(message).into_iter().filter(move |(found, _)| *found == number).map(|(_, field)| field)
+}
+
+fn one(message: &[u8], number: u64) -> Option<Field<'_>> {
+    all(message, number).next()
+}
+
+fn attributes(message: &[u8], number: u64) -> BTreeMap<String, String> {
+    let attribute = |field: Field<'_>| {
+        let name = one(field.bytes(), 1).unwrap().text();
+        let value = match fields(one(field.bytes(), 2).unwrap().bytes())[..] {
+            [(1, text)] => text.text(),
+            [(2, switch)] => (switch.number() == 1).to_string(),
+            [(3, number)] => number.number().cast_signed().to_string(),
+            [(4, measure)] => f64::from_bits(measure.number()).to_string(),
+            ref other => panic!("{name}: {other:?}"),
+        };
+        (name, value)
+    };
+    all(message, number).map(attribute).collect()
+}
+
+fn told(span: &[u8]) -> Told {
+    let text = |number| one(span, number).map(Field::text).unwrap_or_default();
+    let hex = |number| one(span, number).map(Field::hex).unwrap_or_default();
+    let number = |number| one(span, number).unwrap().number();
+    let status = one(span, 15).map(Field::bytes).filter(|status| one(status, 3).is_some());
+    Told {
+        name: text(5),
+        trace: hex(1),
+        id: hex(2),
+        parent: hex(4),
+        kind: number(6),
+        times: [number(7), number(8)],
+        attributes: attributes(span, 9),
+        events: all(span, 11).map(|event| one(event.bytes(), 2).unwrap().text()).collect(),
+        status: status.map(|status| one(status, 2).map(Field::text).unwrap_or_default()),
+    }
+}
+
+/// A collector: every request that it is sent, without its gRPC prefix.
+fn collect() -> (SocketAddr, Receiver<Bytes>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    let (send, requests) = channel();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            let (socket, _) = tokio::net::TcpListener::from_std(listener).unwrap().accept().await.unwrap();
+            let mut connection = h2::server::handshake(socket).await.unwrap();
+            while let Some(Ok((request, mut respond))) = connection.accept().await {
+                assert_eq!(
+                    request.uri().path(),
+                    "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
+                );
+                let send = send.clone();
+                tokio::spawn(async move {
+                    let (mut body, mut message) = (request.into_body(), Vec::new());
+                    while let Some(chunk) = body.data().await {
+                        let chunk = chunk.unwrap();
+                        body.flow_control().release_capacity(chunk.len()).unwrap();
+                        message.extend(chunk);
+                    }
+                    let head = http::Response::builder().header("content-type", "application/grpc");
+                    let mut answer = respond.send_response(head.body(()).unwrap(), false).unwrap();
+                    answer.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
+                    let status =
+                        http::HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
+                    answer.send_trailers(status).unwrap();
+                    // Nobody listens any more once the test has seen enough.
+                    let _ = send.send(Bytes::from(message.split_off(5)));
+                });
+            }
+        });
+    });
+    (address, requests)
+}
+
+fn traced(data: &Path, collector: SocketAddr) -> Member {
+    let mut command = graven(data);
+    command
+        .args(["--enable-distributed-tracing", "--distributed-tracing-address", &collector.to_string()])
+        .args(["--distributed-tracing-service-name", "store", "--distributed-tracing-instance-id", "m1"]);
+    Member::start(command)
+}
+
+/// Has a client of its own at work, which is gone afterwards: a member that stops waits for those that are connected.
+fn with_client(member: &mut Member, work: impl AsyncFnOnce(KvClient<Channel>)) {
+    let address = format!("http://{}", member.address());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        work(KvClient::new(Channel::from_shared(address).unwrap().connect().await.unwrap())).await;
+    });
+}
+
+/// A request of a client that follows its own trace, or does not.
+fn followed<T>(request: T, flags: &str) -> Request<T> {
+    let mut request = Request::new(request);
+    let parent = format!("00-{TRACE}-{CALLER}-{flags}");
+    request.metadata_mut().insert("traceparent", parent.parse().unwrap());
+    request
+}
+
+fn put(key: &'static [u8]) -> PutRequest {
+    PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() }
+}
+
+/// Stops the member, which sends what it still has.
+fn spans_at_the_end(member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
+    member.signal(Signal::TERM).unwrap();
+    member.exit_code();
+
+    let requests: Vec<Bytes> = requests.try_iter().collect();
+    let resources: Vec<&[u8]> =
+        requests.iter().flat_map(|request| all(request, 1).map(Field::bytes)).collect();
+    let mut spans = Vec::new();
+    for resource in resources {
+        let about = attributes(one(resource, 1).unwrap().bytes(), 1);
+        let expected = [("service.name", "store"), ("service.instance.id", "m1")];
+        assert_eq!(about, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        spans.extend(all(resource, 2).flat_map(|scope| all(scope.bytes(), 2).map(|span| told(span.bytes()))));
+    }
+    assert!(spans.iter().all(|span| span.trace == TRACE), "{spans:#?}");
+    spans
+}
+
+/// Calls the JSON gateway and returns the response body.
+fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -> String {
+    test_support::http::call(address, "POST", &format!("/v3/{path}"), headers, body).unwrap().body
+}
+
+#[test]
+fn s22_no_password_token_or_value_reaches_the_collector() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let (address, parent) = (member.address(), format!("00-{TRACE}-{CALLER}-01"));
+    let root = r#"{"name":"root","user":"root","role":"root","password":"canary"}"#;
+    let [.., login] = ["auth/user/add", "auth/user/grant", "auth/enable", "auth/authenticate"]
+        .map(|path| post(address, path, &[("traceparent", &parent)], root));
+    let token = login.split_once(r#""token":""#).expect(&login).1.trim_end_matches(['"', '}']);
+    // The value is "canary" too.
+    post(
+        address,
+        "kv/put",
+        &[("traceparent", &parent), ("Authorization", token)],
+        r#"{"key":"aw==","value":"Y2FuYXJ5"}"#,
+    );
+    let told = format!("{:?}", spans_at_the_end(member, &requests));
+    assert!(told.contains("Auth/Authenticate") && told.contains("\"put\""), "{told}");
+    assert!(!told.contains("canary") && !told.contains(token), "{told}");
+}
+
+#[test]
+fn calls_through_the_gateway_are_told_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let (collector, requests) = collect();
+    let mut member = traced(dir.path(), collector);
+    let address = member.address();
+    for name in ["Grpc-Metadata-Traceparent", "traceparent", "unrelated"] {
+        post(address, "kv/put", &[(name, &format!("00-{TRACE}-{CALLER}-01"))], r#"{"key":"aw=="}"#);
+    }
+    let spans = spans_at_the_end(member, &requests);
+    let (calls, work): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span.parent == CALLER);
+    assert_eq!((calls.len(), work.len()), (2, 2), "{spans:#?}");
+    for call in calls {
+        assert_eq!(call.name, "etcdserverpb.KV/Put");
+        assert_eq!(call.attributes["rpc.response.status_code"], "OK");
+        assert_eq!(call.attributes["server.port"], address.port().to_string());
+        assert!(work.iter().any(|work| work.name == "put" && work.parent == call.id), "{spans:#?}");
+    }
+}
+
+#[test]
+fn a_put_is_told_as_a_part_of_its_callers_trace() {
+    let dir = tempfile::tempdir().unwrap();
+    let (address, requests) = collect();
+    let mut member = traced(dir.path(), address);
+    with_client(&mut member, async |mut kv| {
+        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
+        kv.put(put(b"silent")).await.unwrap();
+        kv.put(followed(put(b"silent"), "00")).await.unwrap();
+        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
+        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+    });
+    let spans = spans_at_the_end(member, &requests);
+    let named = |name: &str| spans.iter().filter(move |span| span.name == name).collect::<Vec<_>>();
+    let [work] = named("put")[..] else { panic!("one put has come to its handler: {spans:#?}") };
+    let calls = named("etcdserverpb.KV/Put");
+    assert_eq!((calls.len(), spans.len()), (2, 3), "{spans:#?}");
+    let call = calls.iter().find(|call| call.id == work.parent).expect("the call is the parent of its work");
+    assert_eq!((&*call.parent, call.kind, work.kind), (CALLER, 2, 1));
+    assert_eq!(work.attributes, BTreeMap::from([("key".to_owned(), "k\u{fffd}".to_owned())]));
+    assert!(call.times[0] <= work.times[0] && work.times[1] <= call.times[1], "{spans:#?}");
+    let mut parts = work.events.clone();
+    parts.sort_unstable();
+    assert_eq!(parts, ["Receive raft result", "Send raft proposal", "apply", "queue", "sync"]);
+    let mut codes =
+        calls.iter().map(|call| &*call.attributes["rpc.response.status_code"]).collect::<Vec<_>>();
+    codes.sort_unstable();
+    assert_eq!(codes, ["INVALID_ARGUMENT", "OK"]);
+    assert!(calls.iter().all(|call| call.status.is_none()), "the caller is to blame: {calls:#?}");
+}
+
+/// There are more spans than may wait, and the collector hangs up each time.
+#[test]
+fn a_collector_that_fails_costs_spans_and_no_call() {
+    let dir = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    let mut member = traced(dir.path(), address);
+    with_client(&mut member, async |mut kv| {
+        for _ in 0..2000 {
+            let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+            kv.range(followed(range, "01")).await.unwrap();
+        }
+    });
+    member.signal(Signal::TERM).unwrap();
+    assert_eq!(member.exit_code(), 128 + 15);
+    assert!(member.log().contains("traces don't reach the collector"), "{}", member.log());
+}

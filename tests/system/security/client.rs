@@ -1,0 +1,185 @@
+//! Calls of etcd's API over any stream, with whatever of the answer a test looks at.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use api::etcdserverpb::{PutRequest, PutResponse};
+use bytes::{Buf, Bytes, BytesMut};
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, Request};
+use prost::Message;
+use rustls::ClientConfig;
+use test_support::TIMEOUT;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+
+/// A connection for calls.
+#[derive(Clone)]
+pub(crate) struct Client(SendRequest<Bytes>);
+
+/// Why there is no answer: the code and text of gRPC, or what happened below it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refused(pub(crate) String);
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl From<h2::Error> for Refused {
+    fn from(error: h2::Error) -> Refused {
+        Refused(format!("HTTP/2: {error}"))
+    }
+}
+
+impl Client {
+    pub(crate) async fn connect(address: SocketAddr) -> Client {
+        Client::over(TcpStream::connect(address).await.unwrap()).await.unwrap()
+    }
+
+    pub(crate) async fn over(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<Client, Refused> {
+        Client::with_window(stream, 4 << 20).await
+    }
+
+    /// Takes so much of each answer before it is read, and four times that of all together.
+    pub(crate) async fn with_window(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        window: u32,
+    ) -> Result<Client, Refused> {
+        let mut builder = h2::client::Builder::new();
+        builder.initial_window_size(window).initial_connection_window_size(4 * window);
+        let (send, connection) = within(builder.handshake(stream)).await?;
+        tokio::spawn(connection);
+        Ok(Client(send))
+    }
+
+    /// One message, one answer.
+    pub(crate) async fn call<A: Message + Default>(
+        &self,
+        path: &str,
+        message: &impl Message,
+    ) -> Result<A, Refused> {
+        let answer = self.send(path, &[], framed(message)).await?;
+        Ok(A::decode(answer).unwrap())
+    }
+
+    /// The bytes as they are, whatever the method makes of them.
+    pub(crate) async fn send(
+        &self,
+        path: &str,
+        headers: &[(&'static str, &str)],
+        body: Bytes,
+    ) -> Result<Bytes, Refused> {
+        let (mut messages, mut sending) = self.open(path, headers).await?;
+        sending.send_data(body, true)?;
+        messages.next().await?.ok_or_else(|| Refused("no message".to_owned()))
+    }
+
+    pub(crate) async fn open(
+        &self,
+        path: &str,
+        headers: &[(&'static str, &str)],
+    ) -> Result<(Messages, SendStream<Bytes>), Refused> {
+        let mut request = Request::post(format!("http://member{path}"))
+            .header("te", "trailers")
+            .header("content-type", "application/grpc");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let mut send = within(self.0.clone().ready()).await?;
+        let (response, body) = send.send_request(request.body(()).unwrap(), false)?;
+        Ok((Messages { response: Some(response), body: None, buffer: BytesMut::new() }, body))
+    }
+
+    pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Refused> {
+        let request = PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            ..PutRequest::default()
+        };
+        let answer: PutResponse = self.call(PUT, &request).await?;
+        Ok(answer.header.unwrap().revision)
+    }
+}
+
+/// A message with gRPC's five bytes before it.
+pub(crate) fn framed(message: &impl Message) -> Bytes {
+    let message = message.encode_to_vec();
+    let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+    [&[0][..], &length, &message].concat().into()
+}
+
+/// What comes back on one stream.
+pub(crate) struct Messages {
+    response: Option<h2::client::ResponseFuture>,
+    body: Option<RecvStream>,
+    buffer: BytesMut,
+}
+
+impl Messages {
+    /// `None` after the last one of a call that went well.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
+        if let Some(response) = self.response.take() {
+            let response = within(response).await?;
+            verdict(response.headers())?;
+            if response.status() != 200 {
+                return Err(Refused(format!("HTTP {}", response.status().as_u16())));
+            }
+            self.body = Some(response.into_body());
+        }
+        let body = self.body.as_mut().unwrap();
+        loop {
+            if self.buffer.len() >= 5 {
+                let length = u32::from_be_bytes(self.buffer[1..5].try_into().unwrap()) as usize;
+                if self.buffer.len() >= 5 + length {
+                    self.buffer.advance(5);
+                    return Ok(Some(self.buffer.split_to(length).freeze()));
+                }
+            }
+            match within(body.data()).await {
+                Some(chunk) => {
+                    let chunk = chunk?;
+                    body.flow_control().release_capacity(chunk.len())?;
+                    self.buffer.extend_from_slice(&chunk);
+                }
+                None => {
+                    let trailers = within(body.trailers()).await?;
+                    return trailers.as_ref().map_or(Ok(()), verdict).map(|()| None);
+                }
+            }
+        }
+    }
+}
+
+fn verdict(headers: &HeaderMap) -> Result<(), Refused> {
+    let text = |name| headers.get(name).map_or("", |value| value.to_str().unwrap());
+    match text("grpc-status") {
+        "" | "0" => Ok(()),
+        code => Err(Refused(format!("{code} {}", text("grpc-message")))),
+    }
+}
+
+/// A connection under TLS.
+pub(crate) async fn shake(
+    address: SocketAddr,
+    config: Arc<ClientConfig>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    within(TlsConnector::from(config).connect("127.0.0.1".try_into().unwrap(), socket)).await
+}
+
+pub(crate) async fn within<F: Future>(future: F) -> F::Output {
+    timeout(TIMEOUT, future).await.expect("an answer")
+}

@@ -1,0 +1,102 @@
+//! Who may read what a member stores, and a member that may do little itself.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use api::etcdserverpb::{RangeRequest, RangeResponse};
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+use test_support::Signal;
+
+use super::client::{Client, RANGE};
+use crate::member::{Member, graven, wrapped};
+
+/// Whatever lies below a folder, with its mode.
+fn modes(folder: &Path) -> Vec<(PathBuf, u32)> {
+    let mut found = vec![(folder.to_owned(), fs::metadata(folder).unwrap().permissions().mode() & 0o7777)];
+    if folder.is_dir() {
+        for entry in fs::read_dir(folder).unwrap() {
+            found.extend(modes(&entry.unwrap().path()));
+        }
+    }
+    found
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s24_only_the_owner_reads_what_is_stored() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
+    let mut plain = graven(&data);
+    plain.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
+    plain.arg("--wal-dir").arg(&wal);
+    // Whoever starts it cares for no modes.
+    let mut member = Member::start(wrapped(&["sh", "-c", "umask 0 && exec \"$@\"", "sh"], &plain));
+    Client::connect(member.address()).await.put("k", "v").await.unwrap();
+    member.signal(Signal::TERM).unwrap();
+    member.exit_code();
+    for (path, mode) in [&data, &wal].into_iter().flat_map(|path| modes(path)) {
+        let expected = match path.is_dir() {
+            true => 0o700,
+            // A certificate is for everybody.
+            false if path.ends_with("cert.pem") => 0o644,
+            false => 0o600,
+        };
+        assert_eq!(format!("{mode:o}"), format!("{expected:o}"), "{}", path.display());
+    }
+
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut member = Member::start(graven(&data));
+    assert!(member.line("open to group or others").contains("\"mode\":\"0755\""));
+}
+
+/// `nobody`, where there is one.
+const NOBODY: u32 = 65534;
+/// `io_uring_setup`, the same on all architectures.
+const IO_URING_SETUP: i64 = 425;
+const EPERM: u32 = 1;
+
+/// As in most containers: not root, and no io_uring.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    fs::create_dir(&data).unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();
+    let plain = graven(&data);
+    // Where it was built others may not look.
+    let program = dir.path().join("graven");
+    // Not `fs::copy`: a child that another test forks would inherit the open file, and the start would fail with ETXTBSY.
+    assert!(Command::new("cp").arg(plain.get_program()).arg(&program).status().unwrap().success());
+    let mut command = Command::new(&program);
+    command.args(plain.get_args()).current_dir(dir.path());
+    if rustix::process::geteuid().is_root() {
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        chown(&data, Some(NOBODY), Some(NOBODY)).unwrap();
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    let filter = SeccompFilter::new(
+        BTreeMap::from([(IO_URING_SETUP, Vec::new())]),
+        SeccompAction::Allow,
+        SeccompAction::Errno(EPERM),
+        TargetArch::try_from(std::env::consts::ARCH).unwrap(),
+    );
+    let filter: BpfProgram = filter.unwrap().try_into().unwrap();
+    let start = move || {
+        seccompiler::apply_filter(&filter).unwrap();
+        Member::start(command)
+    };
+    // What a thread may not do, the processes that it starts may not either.
+    let mut member = std::thread::spawn(start).join().unwrap();
+    let client = Client::connect(member.address()).await;
+    client.put("k", "v").await.unwrap();
+    let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+    let found: RangeResponse = client.call(RANGE, &range).await.unwrap();
+    assert_eq!(found.kvs[0].value, "v");
+    assert!(member.proc_status("Uid").split('\t').all(|uid| uid != "0"));
+    assert_eq!(member.proc_status("Seccomp"), "2");
+    member.signal(Signal::TERM).unwrap();
+    assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());
+}

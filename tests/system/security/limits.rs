@@ -1,0 +1,286 @@
+//! Limits where they lie: what just fits is taken, one more is refused in etcd's words, and nothing of it is kept.
+
+use std::io::Read;
+use std::net::{SocketAddr, TcpStream};
+
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
+};
+use prost::Message;
+use test_support::{TIMEOUT, http, wait_until};
+
+use super::client::{Client, PUT, RANGE, Refused, framed};
+use crate::member::{Member, graven, wrapped};
+
+/// `--max-request-bytes` and etcd's allowance for gRPC.
+const REQUEST: usize = 1536 << 10;
+const MESSAGE: usize = REQUEST + (512 << 10);
+
+fn put(bytes: usize) -> PutRequest {
+    PutRequest { key: "k".into(), value: vec![b'v'; bytes].into(), ..PutRequest::default() }
+}
+
+fn txn(puts: usize) -> TxnRequest {
+    let put = |number: usize| {
+        let put = PutRequest { key: format!("k{number}").into(), ..PutRequest::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    TxnRequest { success: (0..puts).map(put).collect(), ..TxnRequest::default() }
+}
+
+/// The largest size that passes, of those from `low`, which does, to `high`, which does not.
+async fn largest(mut low: usize, mut high: usize, mut passes: impl AsyncFnMut(usize) -> bool) -> usize {
+    while high - low > 1 {
+        let middle = usize::midpoint(low, high);
+        if passes(middle).await { low = middle } else { high = middle }
+    }
+    low
+}
+
+#[tokio::test]
+async fn s16_requests_are_measured_to_the_byte() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let client = Client::connect(member.address()).await;
+
+    // A proposal is the request with a few bytes around it.
+    let too_large = Refused("3 etcdserver: request is too large".to_owned());
+    let fits = largest(REQUEST - 100, REQUEST, async |bytes| {
+        let answer: Result<PutResponse, _> = client.call(PUT, &put(bytes)).await;
+        answer.inspect_err(|refused| assert_eq!(*refused, too_large)).is_ok()
+    });
+    assert!((REQUEST - 60..REQUEST - 10).contains(&fits.await));
+
+    // The message as a whole, before any of it is looked at.
+    let around = put(MESSAGE - 100).encoded_len() - (MESSAGE - 100);
+    let answer: Result<PutResponse, _> = client.call(PUT, &put(MESSAGE - around)).await;
+    assert_eq!(answer.unwrap_err(), too_large);
+    let answer: Result<PutResponse, _> = client.call(PUT, &put(MESSAGE - around + 1)).await;
+    let text = format!("8 grpc: received message larger than max ({} vs. {MESSAGE})", MESSAGE + 1);
+    assert_eq!(answer.unwrap_err(), Refused(text));
+
+    for (puts, passes) in [(128, true), (129, false)] {
+        let answer: Result<TxnResponse, _> = client.call("/etcdserverpb.KV/Txn", &txn(puts)).await;
+        assert_eq!(answer.is_ok(), passes, "{puts} operations: {answer:?}");
+    }
+    for (ttl, passes) in [(9_000_000_000, true), (9_000_000_001, false)] {
+        let grant = LeaseGrantRequest { ttl, id: 0 };
+        let answer: Result<LeaseGrantResponse, _> =
+            client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await;
+        assert_eq!(answer.is_ok(), passes, "{ttl} s: {answer:?}");
+    }
+}
+
+/// Headers count as HTTP/2 counts them: 32 bytes for each besides name and value.
+#[tokio::test]
+async fn s16_heads_of_calls_have_a_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let client = Client::connect(member.address()).await;
+    let range = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
+    let fits = largest(0, 65 << 10, async |bytes| {
+        let token = "t".repeat(bytes);
+        client.send(RANGE, &[("token", &token)], range.clone()).await.is_ok()
+    });
+    let fits = fits.await;
+    assert!(((63 << 10)..(64 << 10)).contains(&fits), "{fits}");
+}
+
+/// Sends what may be refused before all of it was read, and returns the status.
+fn status(address: SocketAddr, request: &[u8]) -> Option<u16> {
+    http::Connection::open(address).unwrap().exchange(request).ok().map(|response| response.status)
+}
+
+#[test]
+fn s16_heads_and_bodies_of_pages_have_a_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let address = member.address();
+    let head = |bytes: usize| {
+        let around = "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: \r\n\r\n".len();
+        let long = "x".repeat(bytes - around);
+        format!("GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: {long}\r\n\r\n")
+    };
+    let headers = |count: usize| {
+        let more = "X: y\r\n".repeat(count - 2);
+        format!("GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{more}\r\n")
+    };
+    let body = |bytes: usize| {
+        let head = format!(
+            "POST /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {bytes}\r\n\r\n"
+        );
+        head + &"b".repeat(bytes)
+    };
+    for (request, expected) in [
+        (head(64 << 10), 200),
+        (head((64 << 10) + 1), 431),
+        (headers(100), 200),
+        (headers(101), 431),
+        (body(8 << 20), 405),
+    ] {
+        let shown = request.len();
+        assert_eq!(status(address, request.as_bytes()), Some(expected), "{shown} bytes");
+    }
+    // Refused from its head alone: nobody sends the rest.
+    let (head, _) =
+        body((8 << 20) + 1).split_once("\r\n\r\n").map(|(head, _)| (format!("{head}\r\n\r\n"), ())).unwrap();
+    assert_eq!(status(address, head.as_bytes()), Some(413));
+}
+
+/// Clients can't take the descriptors that the log and the database need.
+#[tokio::test]
+async fn s16_connections_leave_descriptors_for_storage() {
+    let dir = tempfile::tempdir().unwrap();
+    super::raise_open_file_limit();
+    let command = wrapped(&["sh", "-c", "ulimit -n 200 && exec \"$@\"", "sh"], &graven(dir.path()));
+    let mut member = Member::start(command);
+    let address = member.address();
+    let client = Client::connect(address).await;
+    client.put("before", "1").await.unwrap();
+    let idle: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(address).unwrap()).collect();
+    for number in 0..50 {
+        client.put("meanwhile", &number.to_string()).await.unwrap();
+    }
+    assert!(member.open_files() < 200, "{}", member.open_files());
+    // The rest of them it turns away, as soon as it has got to them.
+    while idle.iter().filter(|stream| is_ended(stream)).count() < 400 - (200 - 64) {
+        client.put("meanwhile", "v").await.unwrap();
+    }
+    drop(idle);
+    // There is room again as soon as the member has noticed.
+    wait_until("a new connection is served", || {
+        status(address, b"GET /version HTTP/1.0\r\n\r\n") == Some(200)
+    });
+}
+
+/// Whether the member has closed it. One that is open says nothing.
+fn is_ended(mut stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    !matches!(stream.read(&mut [0]), Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
+}
+
+/// Many clients at once with the dearest requests that are allowed: memory stays within bounds, and others are served.
+#[tokio::test]
+async fn s16_dear_transactions_do_not_add_up() {
+    const CLIENTS: usize = 100;
+    const ROUNDS: usize = 2;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let address = member.address();
+    let other = Client::connect(address).await;
+    other.put("k", &"v".repeat(1 << 20)).await.unwrap();
+    let before = member.resident_bytes();
+
+    // The same megabyte eight times, and transactions in each other as deep as operations last.
+    let range = || Request::RequestRange(RangeRequest { key: "k".into(), ..RangeRequest::default() });
+    let reads = (0..8).map(|_| RequestOp { request: Some(range()) }).collect();
+    let reads = framed(&TxnRequest { success: reads, ..TxnRequest::default() });
+    let deep = (0..127).fold(txn(1), |inner, _| TxnRequest {
+        success: vec![RequestOp { request: Some(Request::RequestTxn(inner)) }],
+        ..TxnRequest::default()
+    });
+    let deep = framed(&deep);
+    let mut greedy = tokio::task::JoinSet::new();
+    for _ in 0..CLIENTS {
+        let (reads, deep) = (reads.clone(), deep.clone());
+        greedy.spawn(async move {
+            let client = Client::connect(address).await;
+            for _ in 0..ROUNDS {
+                for request in [&reads, &deep] {
+                    let answer = client.send("/etcdserverpb.KV/Txn", &[], request.clone()).await;
+                    // Or it is refused for now, in etcd's words.
+                    let refused = answer.err().map(|refused| refused.0).unwrap_or_default();
+                    assert!(refused.is_empty() || refused.contains(" etcdserver: "), "{refused}");
+                }
+            }
+        });
+    }
+    let (mut most, mut served) = (0, 0);
+    while !greedy.is_empty() {
+        served += usize::from(other.put("other", "1").await.is_ok());
+        most = most.max(member.resident_bytes().saturating_sub(before));
+        while let Some(ended) = greedy.try_join_next() {
+            ended.unwrap();
+        }
+    }
+    other.put("other", "after").await.unwrap();
+    println!("{} MiB more than before, {served} puts of somebody else", most >> 20);
+    assert!(served > 0);
+    assert!(most < 2 << 30, "{} MiB more than before", most >> 20);
+}
+
+/// Clients that ask for everything and read nothing: what waits for them is bounded, and they are let go in the end.
+#[tokio::test]
+async fn s16_answers_that_nobody_reads_do_not_add_up() {
+    const CLIENTS: usize = 60;
+    const VALUES: usize = 8;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let address = member.address();
+    let other = Client::connect(address).await;
+    for number in 0..VALUES {
+        other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+    }
+    let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
+    let before = member.resident_bytes();
+    let mut greedy = Vec::new();
+    let (mut most, mut refused) = (0, 0);
+    for _ in 0..CLIENTS {
+        let socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        let client = Client::with_window(socket, 65_535).await.unwrap();
+        for _ in 0..3 {
+            let (answer, mut sending) = client.open(RANGE, &[]).await.unwrap();
+            sending.send_data(framed(&all), true).unwrap();
+            greedy.push((client.clone(), answer));
+        }
+        // Whoever asks for little is served meanwhile; whoever asks for much may be refused, in clear words.
+        other.put("other", "1").await.unwrap();
+        let answer: Result<RangeResponse, _> = other.call(RANGE, &all).await;
+        match answer {
+            Ok(answer) => assert_eq!(answer.count, VALUES as i64),
+            Err(Refused(why)) => {
+                assert!(why.starts_with("8 etcdserver: no memory for the answer"), "{why}");
+                refused += 1;
+            }
+        }
+        most = most.max(member.resident_bytes().saturating_sub(before));
+    }
+    println!("{} MiB more than before, {refused} of {CLIENTS} refused", most >> 20);
+    assert!(refused > 0);
+    assert!(most < 768 << 20, "{} MiB more than before", most >> 20);
+    // They are still there, and keep nobody from reading for long.
+    member.line("closing the connection of a client that does not read its answers");
+    let begun = std::time::Instant::now();
+    while other.call::<RangeResponse>(RANGE, &all).await.is_err() {
+        assert!(begun.elapsed() < TIMEOUT);
+        tokio::task::yield_now().await;
+    }
+    drop(greedy);
+}
+
+/// One watcher costs little and a client may have many, but not so many that no memory is left.
+#[tokio::test]
+async fn s16_a_stream_that_only_creates_watchers_is_answered_one_by_one() {
+    const WATCHERS: i64 = 20_000;
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let client = Client::connect(member.address()).await;
+    let before = member.resident_bytes();
+    let (mut answers, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
+    let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
+    let request = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
+    let request = framed(&request);
+    for _ in 0..WATCHERS {
+        sending.send_data(request.clone(), false).unwrap();
+    }
+    for number in 0..WATCHERS {
+        let answer = WatchResponse::decode(answers.next().await.unwrap().unwrap()).unwrap();
+        assert_eq!((answer.watch_id, answer.created, answer.canceled), (number, true, false));
+    }
+    let each = member.resident_bytes().saturating_sub(before) / WATCHERS.unsigned_abs();
+    assert!(each < 4 << 10, "{each} bytes for each watcher");
+    let _: RangeResponse =
+        client.call(RANGE, &RangeRequest { key: "k".into(), ..RangeRequest::default() }).await.unwrap();
+}

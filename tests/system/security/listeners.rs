@@ -1,0 +1,200 @@
+//! TLS: what is spoken, who gets in on each listener, and what the log says of those who don't.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::sync::Arc;
+
+use rcgen::{SanType, date_time_ymd};
+use rustls::DEFAULT_VERSIONS;
+use test_support::TIMEOUT;
+use tls::testing::{Authority, Identity, config};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::client::{shake, within};
+use crate::member::{Member, address_in, graven};
+
+const REVOKED: u64 = 66;
+
+/// Each caller with what the log says of it; nothing of who gets in.
+fn callers(authority: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6] {
+    const VERIFY: &str = "tls: failed to verify certificate: x509: certificate";
+    let adjusted =
+        |adjust: fn(&mut rcgen::CertificateParams)| Some(authority.identity_with("caller", adjust));
+    [
+        ("good", Some(authority.identity("caller")), ""),
+        ("without a certificate", None, "tls: client didn't provide a certificate"),
+        (
+            "of another authority",
+            Some(Authority::new().identity("caller")),
+            const_format(VERIFY, " signed by unknown authority"),
+        ),
+        (
+            "expired",
+            adjusted(|params| params.not_after = date_time_ymd(2020, 1, 1)),
+            const_format(VERIFY, " has expired or is not yet valid"),
+        ),
+        (
+            "revoked",
+            adjusted(|params| params.serial_number = Some(REVOKED.into())),
+            "transport: certificate serial 42 revoked",
+        ),
+        (
+            "not allowed",
+            adjusted(|params| params.subject_alt_names = vec![SanType::IpAddress([127, 0, 0, 9].into())]),
+            "client certificate authentication failed",
+        ),
+    ]
+}
+
+/// A text that lives as long as the test.
+fn const_format(begin: &str, end: &str) -> &'static str {
+    format!("{begin}{end}").leak()
+}
+
+/// A member that speaks TLS only, and only with callers that are allowed: for clients, their HTTP, metrics and peers.
+fn guarded(dir: &Path, authority: &Authority) -> Member {
+    authority.identity("server").write(dir, "server");
+    fs::write(dir.join("ca.crt"), authority.pem()).unwrap();
+    fs::write(dir.join("crl"), authority.revocations(&[REVOKED])).unwrap();
+    let path = |name: &str| dir.join(name).display().to_string();
+    let mut command = graven(&dir.join("data"));
+    for listener in ["client", "client-http", "metrics", "peer"] {
+        command.args([format!("--listen-{listener}-urls"), "https://127.0.0.1:0".to_owned()]);
+    }
+    command.args(["--initial-advertise-peer-urls", "https://127.0.0.1:1", "--client-crl-file", &path("crl")]);
+    command.args(["--peer-crl-file", &path("crl"), "--client-cert-allowed-hostname", "127.0.0.1"]);
+    command.args(["--peer-cert-allowed-hostname", "127.0.0.1"]);
+    for prefix in ["", "peer-"] {
+        command.arg(format!("--{prefix}client-cert-auth"));
+        for (flag, file) in [("cert", "server.crt"), ("key", "server.key"), ("trusted-ca", "ca.crt")] {
+            command.args([format!("--{prefix}{flag}-file"), path(file)]);
+        }
+    }
+    Member::start(command)
+}
+
+/// Whether a caller gets an answer: gRPC's first frame, or a page.
+async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Identity>, page: &str) -> bool {
+    let mut config = config(&[authority], caller, DEFAULT_VERSIONS);
+    let (protocol, says) = match page {
+        "" => ("h2", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_owned()),
+        page => ("http/1.1", format!("GET {page} HTTP/1.0\r\n\r\n")),
+    };
+    config.alpn_protocols = vec![protocol.into()];
+    let Ok(mut stream) = shake(address, Arc::new(config)).await else { return false };
+    let mut answer = [0; 12];
+    // With TLS 1.3 a client hears that it was refused when it reads.
+    let written = stream.write_all(says.as_bytes()).await;
+    written.is_ok()
+        && within(stream.read_exact(&mut answer)).await.is_ok()
+        && (answer[3] == 4 || answer.ends_with(b" 200"))
+}
+
+/// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation holds on each of them.
+#[tokio::test]
+async fn s12_every_listener_asks_callers_for_the_same() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let mut member = guarded(dir.path(), &authority);
+    let mut listener = |serves, page| (address_in(&member.line(serves)), page);
+    let listeners = [
+        listener("serving peer traffic", "/members"),
+        listener("serving metrics", "/metrics"),
+        listener("serving client traffic securely", ""),
+        listener("serving client traffic securely", "/health"),
+    ];
+    for (who, identity, refusal) in callers(&authority) {
+        for (address, page) in listeners {
+            let gets_in = gets_in(address, &authority, identity.as_ref(), page).await;
+            assert_eq!(gets_in, refusal.is_empty(), "{who}, {page:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn s23_the_log_says_who_was_refused_and_why() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let mut member = guarded(dir.path(), &authority);
+    let address = member.address();
+    for (who, identity, refusal) in
+        callers(&authority).into_iter().filter(|(.., refusal)| !refusal.is_empty())
+    {
+        assert!(!gets_in(address, &authority, identity.as_ref(), "").await);
+        let line = member.line("rejected connection on client endpoint");
+        assert!(line.contains(&format!("\"error\":\"{refusal}")), "{who}: {line}");
+        assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{who}: {line}");
+    }
+    let mut plain = TcpStream::connect(address).unwrap();
+    plain.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+    let caller = plain.local_addr().unwrap().to_string();
+    let line = member.line("rejected connection on client endpoint");
+    assert!(
+        line.contains("first record does not look like a TLS handshake") && line.contains(&caller),
+        "{line}"
+    );
+}
+
+/// A hello of TLS 1.2 and before, for one suite, with what goes with elliptic curves.
+fn hello(version: u16, suite: u16) -> Vec<u8> {
+    const EXTENSIONS: &[u8] = b"\0\x0a\0\x04\0\x02\0\x1d\0\x0b\0\x02\x01\0\0\x0d\0\x04\0\x02\x04\x03";
+    let sized = |bytes: &[u8]| [&u16::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
+    let body = [
+        &version.to_be_bytes()[..],
+        &[7; 32],
+        &[0],
+        &sized(&suite.to_be_bytes()),
+        &[1, 0],
+        &sized(EXTENSIONS),
+    ];
+    let message = [&[1, 0][..], &sized(&body.concat())].concat();
+    [&[0x16, 3, 1][..], &sized(&message)].concat()
+}
+
+#[test]
+fn s10_old_versions_and_weak_suites_are_not_spoken() {
+    const TLS12: u16 = 0x0303;
+    const ECDHE_ECDSA_AES128_GCM: u16 = 0xc02b;
+    const ECDHE_ECDSA_AES256_GCM: u16 = 0xc02c;
+    let only_256 = ["--cipher-suites", "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"];
+    let only_13 = ["--tls-min-version", "TLS1.3"];
+    type Hellos<'a> = &'a [(u16, u16, bool)];
+    let cases: [(&[&str], Hellos<'_>); 3] = [
+        (
+            &[],
+            &[
+                (TLS12, ECDHE_ECDSA_AES128_GCM, true),
+                (TLS12, ECDHE_ECDSA_AES256_GCM, true),
+                // TLS 1.1, 1.0 and SSL 3.
+                (0x0302, ECDHE_ECDSA_AES128_GCM, false),
+                (0x0301, ECDHE_ECDSA_AES128_GCM, false),
+                (0x0300, ECDHE_ECDSA_AES128_GCM, false),
+                // CBC with SHA-1, RSA without forward secrecy, RC4, 3DES, and no encryption at all.
+                (TLS12, 0xc009, false),
+                (TLS12, 0x009c, false),
+                (TLS12, 0xc007, false),
+                (TLS12, 0x000a, false),
+                (TLS12, 0x0002, false),
+            ],
+        ),
+        (&only_256, &[(TLS12, ECDHE_ECDSA_AES128_GCM, false), (TLS12, ECDHE_ECDSA_AES256_GCM, true)]),
+        (&only_13, &[(TLS12, ECDHE_ECDSA_AES128_GCM, false)]),
+    ];
+    for (flags, hellos) in cases {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = graven(&dir.path().join("data"));
+        command.args(["--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"]).args(flags);
+        let mut member = Member::start(command);
+        let address = member.address();
+        for (version, suite, spoken) in hellos {
+            let mut socket = TcpStream::connect(address).unwrap();
+            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+            socket.write_all(&hello(*version, *suite)).unwrap();
+            let mut answer = [0];
+            socket.read_exact(&mut answer).unwrap();
+            let (handshake, alert) = ([0x16], [0x15]);
+            let expected = if *spoken { handshake } else { alert };
+            assert_eq!(answer, expected, "{flags:?}: version {version:#x}, suite {suite:#x}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Pages over HTTP: what is not there for everybody, and that looking at one changes nothing.
+
+use std::net::SocketAddr;
+
+use api::etcdserverpb::{RangeRequest, RangeResponse};
+use test_support::http;
+
+use super::client::{Client, RANGE, framed};
+use crate::member::{Member, address_in, graven};
+
+fn start(dir: &std::path::Path, flags: &[&str]) -> (Member, [SocketAddr; 3]) {
+    let mut command = graven(dir);
+    command.args(["--listen-metrics-urls", "http://127.0.0.1:0"]).args(flags);
+    let mut member = Member::start(command);
+    let [peers, metrics, clients] = ["serving peer traffic", "serving metrics", "serving client traffic"]
+        .map(|line| address_in(&member.line(line)));
+    (member, [clients, metrics, peers])
+}
+
+#[test]
+fn s25_what_helps_to_debug_is_not_served_unasked() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_member, addresses) = start(dir.path(), &[]);
+    for address in addresses {
+        for path in ["/debug/pprof", "/debug/pprof/", "/debug/pprof/heap", "/debug/requests", "/failpoints"] {
+            assert_eq!(http::get(address, path).unwrap().status, 404, "{address} {path}");
+        }
+    }
+}
+
+/// A page of somebody else, open in a browser on the same machine, may send requests here.
+#[tokio::test]
+async fn s26_no_page_changes_anything_or_lets_others_read_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = ["--cors", "http://console.example:80", "--host-whitelist", "x"];
+    let (_member, addresses) = start(dir.path(), &flags);
+    let client = Client::connect(addresses[0]).await;
+    let put = client.put("k", "v").await.unwrap();
+    let from = [("Host", "x"), ("Origin", "http://elsewhere.example"), ("Content-Type", "text/plain")];
+    for address in addresses {
+        for path in ["/metrics", "/health", "/livez", "/readyz", "/version", "/members", "/v3/kv/put", "/"] {
+            for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS"] {
+                let answer = http::call(address, method, path, &from, "").unwrap().head.to_ascii_lowercase();
+                assert!(!answer.contains("access-control-allow"), "{method} {path}: {answer}");
+            }
+        }
+    }
+    let allowed = [("Host", "x"), ("Origin", "http://console.example:80")];
+    let response = http::call(addresses[0], "GET", "/health", &allowed, "").unwrap();
+    assert_eq!(response.header("access-control-allow-origin"), Some("http://console.example:80"));
+    // A name that somebody else's DNS server lets point here.
+    let rebound = http::call(addresses[0], "POST", "/v3/kv/put", &[("Host", "rebound.example")], "").unwrap();
+    assert_eq!(rebound.status, 421, "{rebound:?}");
+
+    let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+    let after: RangeResponse = client.call(RANGE, &range).await.unwrap();
+    assert_eq!(after.header.unwrap().revision, put);
+}
+
+/// Only the exact path is served, so that whoever compares paths before the member sees what it will do.
+#[tokio::test]
+async fn s06_paths_that_resemble_a_method_reach_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_member, [address, ..]) = start(dir.path(), &[]);
+    let client = Client::connect(address).await;
+    let range = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
+    client.send(RANGE, &[], range.clone()).await.unwrap();
+    for path in [
+        "/etcdserverpb.KV/range",
+        "/etcdserverpb.kv/Range",
+        "/ETCDSERVERPB.KV/RANGE",
+        "/etcdserverpb.KV/Range/",
+        "//etcdserverpb.KV/Range",
+        "/./etcdserverpb.KV/Range",
+        "/etcdserverpb.KV//Range",
+        "/etcdserverpb.KV%2fRange",
+        "/etcdserverpb.KV/%52ange",
+        "/etcdserverpb.KV/Range?x=y",
+        "/x/../etcdserverpb.KV/Range",
+    ] {
+        let refused = client.send(path, &[], range.clone()).await.unwrap_err();
+        assert!(refused.0.starts_with("12 "), "{path}: {refused}");
+    }
+}

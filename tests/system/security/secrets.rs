@@ -1,0 +1,106 @@
+//! Secrets that a member is given are planted here, and then looked for wherever it writes.
+
+use std::fs;
+use std::path::Path;
+
+use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest};
+use test_support::Signal;
+use tls::testing::{Authority, config};
+
+use super::client::{Client, framed, shake};
+use crate::member::{Member, address_in, graven};
+
+/// The files below a folder that hold one of the secrets.
+fn leaks(folder: &Path, secrets: &[&str]) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(leaks(&path, secrets));
+            continue;
+        }
+        let bytes = fs::read(&path).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        let holds = |secret: &&&str| text.contains(**secret);
+        found.extend(secrets.iter().filter(holds).map(|secret| format!("{secret} in {}", path.display())));
+    }
+    found
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s22_secrets_are_written_nowhere() {
+    const PASSWORD: &str = "planted-password";
+    const TOKEN: &str = "planted-token";
+    const VALUE: &str = "planted-value";
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let identity = authority.identity("server");
+    identity.write(dir.path(), "server");
+    let mut command = graven(&dir.path().join("data"));
+    command
+        .args(["--listen-client-urls", "https://127.0.0.1:0", "--log-level", "debug"])
+        .args(["--wal-segment-bytes", "4194304"])
+        // Every request is too slow, and is described.
+        .args(["--warning-apply-duration", "1ns", "--warning-unary-request-duration", "1ns"])
+        .arg("--cert-file")
+        .arg(dir.path().join("server.crt"))
+        .arg("--key-file")
+        .arg(dir.path().join("server.key"))
+        // What images and tools around etcd have in their environment.
+        .env("ETCD_ROOT_PASSWORD", PASSWORD);
+    let mut member = Member::start(command);
+    let address = address_in(&member.line("serving client traffic securely"));
+    let trusting = config(&[&authority], None, rustls::DEFAULT_VERSIONS);
+    let client = Client::over(shake(address, trusting.into()).await.unwrap()).await.unwrap();
+
+    let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
+    let add = AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
+    let change = AuthUserChangePasswordRequest {
+        name: name.clone(),
+        password: password.clone(),
+        ..Default::default()
+    };
+    let headers = [("token", TOKEN), ("authorization", TOKEN)];
+    for (method, message) in [
+        ("UserAdd", framed(&add)),
+        ("Authenticate", framed(&AuthenticateRequest { name, password })),
+        ("UserChangePassword", framed(&change)),
+    ] {
+        // Refused or not: what was said must not be repeated.
+        let _ = client.send(&format!("/etcdserverpb.Auth/{method}"), &headers, message).await;
+    }
+    client.put("k", VALUE).await.unwrap();
+    // The put is described, by the size of its value.
+    member.line("value_size");
+    member.signal(Signal::TERM).unwrap();
+    member.exit_code();
+
+    let of_key: Vec<&str> = identity.key.lines().filter(|line| !line.starts_with("--")).collect();
+    for secret in of_key.iter().chain(&[PASSWORD, TOKEN, VALUE]) {
+        assert!(!member.log().contains(secret), "{secret} is in the log:\n{}", member.log());
+    }
+    let secrets = [&of_key[..], &[PASSWORD, TOKEN]].concat();
+    assert_eq!(leaks(&dir.path().join("data"), &secrets), [] as [String; 0]);
+    // The search finds what is there.
+    assert!(!leaks(&dir.path().join("data"), &[VALUE]).is_empty());
+}
+
+/// Settings that are refused are shown, but for the secrets in them.
+#[test]
+fn s22_refusals_of_settings_keep_passwords() {
+    const PASSWORD: &str = "planted-password";
+    for (flag, url) in [
+        ("--advertise-client-urls", "http://user:planted-password@127.0.0.1:1"),
+        ("--listen-client-urls", "http://user:planted-password@127.0.0.1:0"),
+        ("--listen-client-urls", "ftp://user:planted-password@127.0.0.1:0"),
+        ("--initial-advertise-peer-urls", "http://user:planted-password@127.0.0.1:1/path"),
+        ("--initial-cluster", "default=http://user:planted-password@127.0.0.1:1"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = graven(&dir.path().join("data"));
+        command.args([flag, url]);
+        let member = Member::start(command);
+        assert_ne!(member.exit_code(), 0);
+        assert!(member.log().contains("127.0.0.1"), "{flag} {url}: {}", member.log());
+        assert!(!member.log().contains(PASSWORD), "{flag} {url}: {}", member.log());
+    }
+}

@@ -1,0 +1,148 @@
+//! Clients that connect and then say nothing, or too little, or don't read: they cost little, they are let go, and
+//! nobody else notices them.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use super::client::Client;
+use crate::member::{Member, address_in, graven};
+
+/// As many as one member has to stand. What it has no descriptors for, it turns away.
+const SILENT: usize = 20_000;
+/// Connections of one client process: fewer than the usual limit of descriptors.
+const A_CROWD: usize = 1000;
+/// Makes this test program such a process; holds the member's addresses.
+const CROWD: &str = "GRAVEN_TEST_CROWD";
+const CONNECTED: &str = "all are connected";
+/// Clients that take no answer hold a whole buffer of the kernel each.
+const UNREAD: usize = 50;
+
+/// Ports of one address don't suffice, and others on this machine need them too: loopback has many addresses.
+fn connect(number: usize, to: SocketAddr) -> TcpStream {
+    let from = Ipv4Addr::new(127, 0, 14, 1 + (number % 200) as u8);
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from((from, 0)).into()).unwrap();
+    socket.connect(&to.into()).unwrap();
+    socket.into()
+}
+
+/// How a client begins, and stops.
+#[derive(Clone, Copy, Debug)]
+struct Beginning {
+    under_tls: bool,
+    says: &'static [u8],
+}
+
+const BEGINNINGS: [Beginning; 7] = [
+    Beginning { under_tls: false, says: b"" },
+    Beginning { under_tls: true, says: b"" },
+    // The first half of a record with a hello.
+    Beginning { under_tls: true, says: b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" },
+    Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n" },
+    // The preface, and no settings.
+    Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
+    Beginning { under_tls: false, says: b"GET /health HTTP/1.1\r\nHost: x\r\nX-" },
+    // A body that never comes.
+    Beginning { under_tls: false, says: b"POST /health HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n" },
+];
+
+/// A process whose connections are all made, and stay until its stdin is closed.
+fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["s14_silent_connections", "--nocapture"]).env(CROWD, format!("{plain} {secure}"));
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().ends_with(CONNECTED)));
+    child
+}
+
+#[expect(clippy::print_stdout, reason = "the test that started this process reads it")]
+fn be_a_crowd(addresses: &str) {
+    let (plain, secure) = addresses.split_once(' ').unwrap();
+    let begin = |number: usize| {
+        let Beginning { under_tls, says } = BEGINNINGS[number % BEGINNINGS.len()];
+        let mut client = connect(number, if under_tls { secure } else { plain }.parse().unwrap());
+        // It may have been turned away already.
+        let _ = client.write_all(says);
+        client
+    };
+    let _silent: Vec<_> = (0..A_CROWD).map(begin).collect();
+    println!("{CONNECTED}");
+    std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
+}
+
+/// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a handshake has a deadline too.
+#[tokio::test]
+async fn s14_silent_connections_cost_little_and_are_let_go() {
+    if let Ok(addresses) = std::env::var(CROWD) {
+        return be_a_crowd(&addresses);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = graven(&dir.path().join("data"));
+    command.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
+    let mut member = Member::start(command);
+    let plain = address_in(&member.line("serving client traffic insecurely"));
+    let secure = address_in(&member.line("serving client traffic securely"));
+    let good = Client::connect(plain).await;
+    good.put("k", "before").await.unwrap();
+    let (files, held) = (member.open_files(), member.resident_bytes());
+
+    let (mut crowds, mut most, mut more) = (Vec::new(), 0, 0);
+    for _ in 0..SILENT / A_CROWD {
+        crowds.push(crowd(plain, secure));
+        good.put("k", "meanwhile").await.unwrap();
+        most = member.open_files().saturating_sub(files).max(most);
+        more = member.resident_bytes().saturating_sub(held).max(more);
+    }
+    println!("{most} of {SILENT} connections at once, in {} MiB", more >> 20);
+    assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
+
+    // The member ends them all by itself, and serves meanwhile.
+    while member.open_files() > files + 5 {
+        good.put("k", "meanwhile").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for mut crowd in crowds {
+        assert!(crowd.wait().unwrap().success());
+    }
+    good.put("k", "after").await.unwrap();
+}
+
+/// A byte now and then does not keep a connection, and neither does asking for answers without reading them.
+#[tokio::test]
+async fn s14_slow_heads_and_unread_answers_are_let_go() {
+    super::raise_open_file_limit();
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(graven(dir.path()));
+    let address = member.address();
+    let good = Client::connect(address).await;
+    good.put("k", "before").await.unwrap();
+    let (files, held) = (member.open_files(), member.resident_bytes());
+
+    let mut slow: Vec<TcpStream> = (0..500).map(|number| connect(number, address)).collect();
+    let head = b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: ";
+    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
+    let unread: Vec<TcpStream> = (0..UNREAD).map(|number| connect(number, address)).collect();
+    for mut client in &unread {
+        client.write_all(&request).unwrap();
+    }
+    let mut said = head.iter().chain(std::iter::repeat(&b'x'));
+    while member.open_files() > files + 5 {
+        let byte = [*said.next().unwrap()];
+        // An error is what they wait for.
+        slow.retain_mut(|client| client.write_all(&byte).is_ok());
+        good.put("k", "meanwhile").await.unwrap();
+        assert!(member.resident_bytes().saturating_sub(held) < 200 << 20);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    // What was sent before the end is still there to be read.
+    for mut client in unread {
+        let mut first = [0; 12];
+        client.read_exact(&mut first).unwrap();
+        assert_eq!(&first, b"HTTP/1.1 200");
+    }
+}
