@@ -1,20 +1,34 @@
-//! Connections, gRPC and HTTP as etcd's clients speak them.
+//! The client-facing network layer: listeners, TLS, gRPC and HTTP, compatible with etcd's clients.
 //!
-//! This crate knows etcd's RPCs by name only. What they do is behind [`grpc::Services`], which it is given.
+//! This crate knows etcd's RPCs by name only. The caller implements them behind [`grpc::Services`].
+//!
+//! Each module uses only the modules to its left:
+//!
+//! ```text
+//!   net < tls < listener < call < http1, http2 < loops
+//! ```
+//!
+//! [`grpc`] and [`http`] export the public part of `call`.
 
-mod counters;
+mod call;
+#[rustfmt::skip]
+mod deprecated;
 pub mod grpc;
 pub mod http;
+mod http1;
+mod http2;
+mod listener;
 mod log_limit;
 pub mod loops;
+mod net;
 #[cfg(feature = "testing")]
 pub mod parsers;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod tls;
-mod unsent;
-mod wire;
 
-pub use counters::Counters;
-pub use log_limit::LogLimit;
-pub use wire::{Arrival, Wire};
+pub use call::Counters;
+pub use deprecated::root::*;
+pub use listener::IncomingConnection;
+pub use log_limit::LogRateLimiter;
+pub use net::NetStream;

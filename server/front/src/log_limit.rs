@@ -8,7 +8,7 @@ const LINES_A_PERIOD: u32 = 20;
 
 /// Bounds the lines of one kind.
 #[derive(Debug, Default)]
-pub struct LogLimit(Mutex<Period>);
+pub struct LogRateLimiter(Mutex<Period>);
 
 #[derive(Debug, Default)]
 struct Period {
@@ -17,9 +17,9 @@ struct Period {
     untold: u32,
 }
 
-impl LogLimit {
+impl LogRateLimiter {
     /// Whether there may be another line; then also how many there were not since the last one.
-    pub fn line(&self, now: Instant) -> Option<u32> {
+    pub fn allow_line(&self, now: Instant) -> Option<u32> {
         let period = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if period.began.is_none_or(|began| now.duration_since(began) >= PERIOD) {
             (period.began, period.lines) = (Some(now), 0);
@@ -39,10 +39,10 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_and_not_told() {
-        let (limit, begin) = (LogLimit::default(), Instant::now());
-        let told = (0..100).filter_map(|_| limit.line(begin)).collect::<Vec<_>>();
+        let (limit, begin) = (LogRateLimiter::default(), Instant::now());
+        let told = (0..100).filter_map(|_| limit.allow_line(begin)).collect::<Vec<_>>();
         assert_eq!(told, [0; LINES_A_PERIOD as usize]);
-        assert_eq!(limit.line(begin + PERIOD), Some(100 - LINES_A_PERIOD));
-        assert_eq!(limit.line(begin + PERIOD), Some(0));
+        assert_eq!(limit.allow_line(begin + PERIOD), Some(100 - LINES_A_PERIOD));
+        assert_eq!(limit.allow_line(begin + PERIOD), Some(0));
     }
 }

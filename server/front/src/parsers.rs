@@ -6,11 +6,12 @@ use bytes::Bytes;
 use http::request::Parts;
 pub use spans::is_trace_parent;
 
-use crate::grpc::{Code, Deframer, Encoding, Services, parse_head};
+use crate::call::{Code, Services};
+use crate::http2::{Deframer, Encoding, parse_head};
 
 /// How long the head of an HTTP/1 request is, if all of it is there, or with which status it is refused.
 pub fn http_head(bytes: &[u8]) -> Result<Option<usize>, u16> {
-    crate::http::length_of_head(bytes)
+    crate::http1::length_of_head(bytes)
 }
 
 /// The messages of a stream that comes in such pieces, and how it is refused if it is.

@@ -1,17 +1,18 @@
 //! The front end without threads and sockets, for tests of the services behind it.
 //!
-//! A loop that is prepared and never started keeps what it is sent ([`answers`]); a [`StreamEnd`] does for one stream
+//! A loop that is prepared and never started keeps what it is sent ([`take_completions`]); a [`FakeStreamClient`] does for one stream
 //! by hand what its connection would do.
 
-use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::BytesMut;
 
-use crate::grpc::{CallId, Frame, Status, StreamOut, StreamState, StreamWaker};
-use crate::loops::{Contents, LoopId, Parcel, Prepared, WakeTarget};
+use crate::call::{CallId, Contents, Frame, LoopId, Status, StreamOut, StreamState, StreamWaker, WakeTarget};
+use crate::loops::PreparedLoops;
+
+pub use crate::deprecated::testing::*;
 
 /// A call of the first loop. Calls differ by `number`.
 pub fn call(number: u32) -> CallId {
@@ -19,35 +20,24 @@ pub fn call(number: u32) -> CallId {
 }
 
 /// The answers that came for calls of the first loop since the last look.
-pub fn answers(loops: &Prepared) -> Vec<(CallId, Result<Frame, Status>)> {
+pub fn take_completions(loops: &PreparedLoops) -> Vec<(CallId, Result<Frame, Status>)> {
     let mut contents = Contents::default();
     loops.inboxes[0].take(&mut contents);
     contents.completions
 }
 
-/// What was posted to the first loop since the last look; answers are dropped.
-pub fn posts(loops: &Prepared) -> Vec<Arc<dyn Any + Send + Sync>> {
-    let mut contents = Contents::default();
-    loops.inboxes[0].take(&mut contents);
-    let posted = |parcel| match parcel {
-        Parcel::Post(item) => Some(item),
-        _ => None,
-    };
-    contents.parcels.into_iter().filter_map(posted).collect()
-}
-
 /// The connection's end of one stream on the first loop.
-pub struct StreamEnd {
+pub struct FakeStreamClient {
     waker: StreamWaker,
     state: StreamState,
 }
 
-impl StreamEnd {
+impl FakeStreamClient {
     /// An open stream that is full with `bound` bytes unsent.
-    pub fn new(bound: usize) -> StreamEnd {
-        let target = WakeTarget { inbox: Arc::default(), id: call(0), called: AtomicBool::new(false) };
+    pub fn new(bound: usize) -> FakeStreamClient {
+        let target = WakeTarget::new(Arc::default(), call(0));
         let state = StreamState { bound, ..StreamState::default() };
-        StreamEnd { waker: StreamWaker { target: Arc::new(target) }, state }
+        FakeStreamClient { waker: StreamWaker { target }, state }
     }
 
     /// What the stream's handler is given.
@@ -55,7 +45,7 @@ impl StreamEnd {
         self.waker.clone()
     }
 
-    /// Whether the waker was called since the last [`StreamEnd::run`].
+    /// Whether the waker was called since the last [`FakeStreamClient::run`].
     pub fn is_woken(&self) -> bool {
         self.waker.target.called.load(Ordering::SeqCst)
     }

@@ -5,50 +5,32 @@
 //! only through its `inbox`: answers of pending calls ([`Completions`]), items for the service ([`LoopInbox`]),
 //! stream wake-ups ([`crate::grpc::StreamWaker`]).
 
-use std::any::Any;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use crate::counters::Counters;
-use crate::grpc::{CallId, Frame, Services, Status};
+use crate::call::{CallId, Completion, Counters, Frame, Inbox, Parcel, Services, Status};
 
-mod event_loop;
-mod inbox;
-mod listener;
-mod options;
+mod post;
 mod sniff;
 mod worker;
 
-pub(crate) use event_loop::{EventLoop, Mailbox};
-#[cfg(feature = "testing")]
-pub(crate) use inbox::Contents;
-pub(crate) use inbox::{Completion, Inbox, Parcel};
-pub(crate) use listener::Origin;
-pub use listener::{Bound, Door, Listener, Security, Serves};
-pub use options::Options;
+pub use post::{LoopInbox, PostQueue};
 
-/// Numbers the loops from zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct LoopId(pub u16);
-
-impl LoopId {
-    /// For indexing.
-    pub fn index(self) -> usize {
-        usize::from(self.0)
-    }
-}
+pub use crate::call::{LoopId, Options};
+pub use crate::deprecated::loops::*;
+pub use crate::listener::{Acceptor, BoundSocket, Listener, Security};
+pub use crate::net::Protocols;
 
 /// The loops before they run: what services need of them can be had before the services exist.
-pub struct Prepared {
+pub struct PreparedLoops {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
 }
 
-impl Prepared {
+impl PreparedLoops {
     /// How answers of pending calls get back.
     pub fn completions(&self) -> Completions {
         Completions { inboxes: self.inboxes.clone() }
@@ -96,9 +78,9 @@ pub struct Loops {
 
 impl Loops {
     /// Prepares `threads` loops (at least one); see [`Loops::cores`].
-    pub fn prepare(threads: usize) -> Prepared {
+    pub fn prepare(threads: usize) -> PreparedLoops {
         let threads = threads.clamp(1, usize::from(u16::MAX));
-        Prepared { inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect() }
+        PreparedLoops { inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect() }
     }
 
     /// One loop per core this process may use.
@@ -169,6 +151,7 @@ pub struct CompletionBatch {
 
 impl CompletionBatch {
     /// Adds an answer.
+    #[inline]
     pub fn push(&mut self, id: CallId, answer: Result<Frame, Status>) {
         if let Some(list) = self.pending.get_mut(id.loop_id.index()) {
             list.push((id, answer));
@@ -182,52 +165,5 @@ impl CompletionBatch {
                 inbox.complete(list);
             }
         }
-    }
-}
-
-/// Posts items to loops, from any thread. They arrive in order at `Services::on_post`.
-#[derive(Clone)]
-pub struct LoopInbox {
-    inboxes: Arc<[Arc<Inbox>]>,
-}
-
-impl LoopInbox {
-    /// How many loops there are.
-    pub fn loops(&self) -> usize {
-        self.inboxes.len()
-    }
-
-    /// Posts to one loop.
-    pub fn post(&self, to: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        if let Some(inbox) = self.inboxes.get(to.index()) {
-            inbox.send(Parcel::Post(item));
-        }
-    }
-
-    /// Posts to every loop.
-    pub fn broadcast(&self, item: &Arc<dyn Any + Send + Sync>) {
-        for inbox in self.inboxes.iter() {
-            inbox.send(Parcel::Post(item.clone()));
-        }
-    }
-}
-
-/// Where a `StreamWaker` points.
-pub(crate) struct WakeTarget {
-    pub(crate) inbox: Arc<Inbox>,
-    pub(crate) id: CallId,
-    /// Set between a wake and the stream's turn.
-    pub(crate) called: AtomicBool,
-}
-
-impl WakeTarget {
-    pub(crate) fn wake(&self) {
-        if !self.called.swap(true, Ordering::AcqRel) {
-            self.inbox.send(Parcel::Wake(self.id));
-        }
-    }
-
-    pub(crate) fn loop_id(&self) -> LoopId {
-        self.id.loop_id
     }
 }

@@ -2,17 +2,16 @@
 
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::event_loop::{EventLoop, OpenGuard};
-use super::{Options, Origin, Security};
+use crate::call::{EventLoop, OpenGuard, Options};
+use crate::listener::IncomingConnection;
+use crate::net::{NetStream, Origin};
 use crate::tls::Admitted;
-use crate::wire::{Arrival, Wire};
-use crate::{grpc, http};
+use crate::{http1, http2};
 
 /// What an HTTP/2 client with prior knowledge sends first.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -20,61 +19,31 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The head of the frame with its settings, without which it has not begun: h2 would wait for them for ever.
 const SETTINGS_HEAD: usize = 9;
 
-/// How a TLS connection begins: with a record of the handshake.
-const HANDSHAKE: u8 = 0x16;
-
 /// Room for a usual request of HTTP/1.1. Those who begin and don't go on cost no more.
 const FIRST_BYTES: usize = 1 << 10;
 
 /// Serves one connection to its end.
-pub(crate) async fn serve(event_loop: Rc<EventLoop>, arrival: Arrival, guard: OpenGuard) {
+pub(crate) async fn serve(event_loop: Rc<EventLoop>, arrival: IncomingConnection, guard: OpenGuard) {
     let serves = arrival.serves;
     let head_timeout = event_loop.options.head_timeout;
-    let Some(Admitted { wire, common_name }) = admit(arrival, head_timeout).await else { return };
+    let Some(Admitted { wire, common_name }) = arrival.open(head_timeout).await else { return };
     let deadline = Instant::now() + head_timeout;
     let (wire, first) = match timeout_at(deadline, begin(wire, &event_loop.options)).await {
         Ok(Ok(begun)) => begun,
         Ok(Err(error)) => return tracing::debug!(%error, "connection ended before it began"),
         Err(_) => return tracing::debug!("connection said nothing in time"),
     };
-    let address = wire.caller().map(|caller| caller.ip().to_canonical());
-    let origin = Origin { serves, secure: matches!(wire, Wire::Tls(_)), common_name, address };
+    let address = wire.peer_addr().map(|caller| caller.ip().to_canonical());
+    let place = event_loop.options.tracer.as_ref().and_then(|_| wire.place());
+    let origin = Origin { serves, secure: matches!(wire, NetStream::Tls(_)), common_name, address, place };
     if is_preface(&first) {
         if serves.grpc {
-            Box::pin(grpc::serve(event_loop, wire, first, deadline, origin)).await;
+            Box::pin(http2::serve(event_loop, wire, first, deadline, origin)).await;
         }
     } else if serves.http {
-        Box::pin(http::serve(event_loop, wire, first, deadline, origin)).await;
+        Box::pin(http1::serve(event_loop, wire, first, deadline, origin)).await;
     }
     drop(guard);
-}
-
-impl Arrival {
-    /// Opens it with the checks of its listener, for a server of another protocol. `None` if the caller was turned away.
-    pub async fn admit(self, patience: Duration) -> Option<Wire> {
-        Some(admit(self, patience).await?.wire)
-    }
-}
-
-/// Opens the connection, with a handshake if it is under TLS.
-async fn admit(arrival: Arrival, patience: Duration) -> Option<Admitted> {
-    let wire = match Wire::open(arrival.socket) {
-        Ok(wire) => wire,
-        Err(error) => {
-            tracing::debug!(%error, "connection ended before it began");
-            return None;
-        }
-    };
-    match arrival.security {
-        Security::Plain => Some(Admitted { wire, common_name: None }),
-        // Boxed, as what follows: its state is large, and the task of a connection that says nothing would have room for it.
-        Security::Tls(tls) => Box::pin(tls.admit(wire, arrival.serves)).await,
-        Security::Either(tls) => match timeout(patience, wire.first_byte()).await {
-            Ok(Ok(Some(HANDSHAKE))) => Box::pin(tls.admit(wire, arrival.serves)).await,
-            Ok(Ok(Some(_))) => Some(Admitted { wire, common_name: None }),
-            _ => None,
-        },
-    }
 }
 
 fn is_preface(first: &[u8]) -> bool {
@@ -82,7 +51,7 @@ fn is_preface(first: &[u8]) -> bool {
 }
 
 /// Reads until the first bytes differ from the preface, or are it and the beginning of what has to follow.
-async fn begin(mut wire: Wire, options: &Options) -> io::Result<(Wire, BytesMut)> {
+async fn begin(mut wire: NetStream, options: &Options) -> io::Result<(NetStream, BytesMut)> {
     // Who says nothing gets no buffer either.
     wire.readable().await?;
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
@@ -95,17 +64,19 @@ async fn begin(mut wire: Wire, options: &Options) -> io::Result<(Wire, BytesMut)
         }
     }
     if is_preface(&first) {
-        wire.give_up_after(options.keepalive_timeout)?;
+        wire.set_user_timeout(options.keepalive_timeout)?;
     }
     Ok((wire, first))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use socket2::SockRef;
 
     use super::*;
-    use crate::wire::{Accepted, LONGEST_USER_TIMEOUT};
+    use crate::net::{Accepted, LONGEST_USER_TIMEOUT};
 
     #[tokio::test]
     async fn the_kernel_looks_for_clients_that_have_vanished() {
@@ -121,7 +92,7 @@ mod tests {
             std::io::Write::write_all(&mut client, first).unwrap();
             let options = Options { keepalive_timeout: timeout, ..Options::default() };
             let socket = Accepted::Tcp(listener.accept().await.unwrap().0.into_std().unwrap());
-            let (wire, read) = begin(Wire::open(socket).unwrap(), &options).await.unwrap();
+            let (wire, read) = begin(NetStream::open(socket).unwrap(), &options).await.unwrap();
             assert_eq!(read, first);
             let socket = SockRef::from(&wire);
             assert!(socket.tcp_nodelay().unwrap());

@@ -11,12 +11,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
-use super::event_loop::EventLoop;
-use super::inbox::Inbox;
-use super::listener::{Listener, accept};
-use super::{LoopId, Options, sniff};
-use crate::counters::Counters;
-use crate::grpc::Services;
+use super::sniff;
+use crate::call::{Counters, EventLoop, Inbox, LoopId, Options, Parcel, Services};
+use crate::listener::{Acceptor, Listener};
 
 /// What connections get to flush their last words after the grace period.
 const LAST_WORDS: Duration = Duration::from_millis(500);
@@ -95,5 +92,14 @@ async fn run(plan: Plan, inbox: Arc<Inbox>) {
                 let _ = timeout_at(hard.into(), inbox.rung()).await;
             }
         }
+    }
+}
+
+/// Accepts until the loop stops.
+async fn accept(event_loop: Rc<EventLoop>, inboxes: Arc<[Arc<Inbox>]>, listener: Listener) {
+    let Some(door) = Acceptor::open(listener) else { return };
+    while !event_loop.is_stopping() {
+        let arrival = door.next().await;
+        inboxes[event_loop.next_turn(inboxes.len())].send(Parcel::Connection(arrival));
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
-use super::{Allowed, Suite, TlsError, Version, rejections, suites};
-use crate::wire::Wire;
+use super::{AllowedNames, Suite, TlsError, Version, rejections, suites};
+use crate::net::NetStream;
 
 /// Whom to trust and what to show. The files are read for each connection, which is rare between members; while they are
 /// broken, as in the middle of a rotation, the last good ones count.
@@ -27,10 +27,10 @@ impl Connector {
     /// Shakes hands with a server that has to be `host`, and to have a name that is allowed. HTTP/1.1 is offered.
     pub async fn connect(
         self: Arc<Self>,
-        wire: Wire,
+        wire: NetStream,
         host: &str,
-        allowed: &Allowed,
-    ) -> Result<Wire, TlsError> {
+        allowed: &AllowedNames,
+    ) -> Result<NetStream, TlsError> {
         // The files may lie on a disk that stalls.
         let read = tokio::task::spawn_blocking(move || self.config()).await;
         let config = read.map_err(|error| TlsError(error.to_string()))??;
@@ -39,7 +39,7 @@ impl Connector {
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         allowed
             .check(shown.ok_or_else(|| TlsError("tls: the server has shown no certificate".to_owned()))?)?;
-        Ok(Wire::Tls(Box::new(stream.into())))
+        Ok(NetStream::Tls(Box::new(stream.into())))
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {

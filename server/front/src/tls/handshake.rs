@@ -9,27 +9,24 @@ use rustls::server::Acceptor;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::{Tls, address, callers};
-use crate::loops::Serves;
-use crate::wire::Wire;
+use super::{Tls, address, verifier};
+use crate::net::NetStream;
+use crate::net::Protocols;
 
 /// As in etcd.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// A connection under TLS.
-pub(crate) type TlsStream = tokio_rustls::TlsStream<Wire>;
-
 /// Who may go on.
 pub(crate) struct Admitted {
-    pub(crate) wire: Wire,
+    pub(crate) wire: NetStream,
     /// The caller's common name, if it is to be passed on.
     pub(crate) common_name: Option<Arc<str>>,
 }
 
 impl Tls {
     /// `None` if it came to nothing; the log knows why.
-    pub(crate) async fn admit(&self, wire: Wire, serves: Serves) -> Option<Admitted> {
-        let caller = wire.caller();
+    pub(crate) async fn admit(&self, wire: NetStream, serves: Protocols) -> Option<Admitted> {
+        let caller = wire.peer_addr();
         let mut server_name = String::new();
         let shaken = match timeout(LIMIT, self.shake(wire, serves, caller, &mut server_name)).await {
             Ok(shaken) => shaken,
@@ -40,8 +37,8 @@ impl Tls {
 
     async fn shake(
         &self,
-        wire: Wire,
-        serves: Serves,
+        wire: NetStream,
+        serves: Protocols,
         caller: Option<SocketAddr>,
         server_name: &mut String,
     ) -> io::Result<Admitted> {
@@ -51,13 +48,13 @@ impl Tls {
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let mut common_name = None;
         if let (Some(rules), Some(certificate)) = (&self.settings.callers, shown) {
-            let parsed = callers::parse(certificate).map_err(io::Error::other)?;
+            let parsed = verifier::parse(certificate).map_err(io::Error::other)?;
             if let (true, Some(caller)) = (rules.check_address, caller) {
                 address::check(&parsed, caller.ip()).await.map_err(io::Error::other)?;
             }
             common_name =
                 (rules.tell_name && !parsed.common_name.is_empty()).then(|| parsed.common_name.into());
         }
-        Ok(Admitted { wire: Wire::Tls(Box::new(stream.into())), common_name })
+        Ok(Admitted { wire: NetStream::Tls(Box::new(stream.into())), common_name })
     }
 }

@@ -16,13 +16,13 @@
 //! good for nothing at once. Files that change end all sessions: their tickets are sealed with a key of the `ServerConfig`.
 
 mod address;
-mod callers;
 mod connector;
-mod files;
+mod crl;
 mod handshake;
 mod rejections;
-mod revoked;
+mod reload;
 mod suites;
+mod verifier;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,17 +33,18 @@ use rustls::crypto::ring::Ticketer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use callers::{Authorities, Verifier};
-use files::Kept;
+use crl::Revoked;
 use rejections::Rejections;
-use revoked::Revoked;
+use reload::Kept;
+use verifier::{Authorities, Verifier};
 
-use crate::loops::Serves;
+use crate::net::Protocols;
 
-pub use callers::Shown;
+pub use crate::deprecated::tls::*;
 pub use connector::Connector;
-pub(crate) use handshake::{Admitted, TlsStream};
+pub(crate) use handshake::Admitted;
 pub use suites::{Suite, SuiteError, Version};
+pub use verifier::PeerCertificate;
 
 /// What can't be used, and why, in Go's words where etcd's users know them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,7 +76,7 @@ pub struct Settings {
     /// The certificate's key, in PEM form.
     pub key: PathBuf,
     /// What callers must show; nothing if `None`.
-    pub callers: Option<Callers>,
+    pub callers: Option<ClientAuth>,
     /// Suites of TLS 1.2 to choose from; all if empty. Those of TLS 1.3 are not chosen.
     pub suites: Vec<Suite>,
     /// The lowest version and the highest.
@@ -84,13 +85,13 @@ pub struct Settings {
 
 /// What certificates callers must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Callers {
+pub struct ClientAuth {
     /// Who must have signed them, in PEM form; the system's authorities if `None`.
     pub authorities: Option<PathBuf>,
     /// Those that don't count any more, as a revocation list in DER or PEM form.
     pub revoked: Option<PathBuf>,
     /// What they must say.
-    pub allowed: Allowed,
+    pub allowed: AllowedNames,
     /// If they name hosts, the caller's address must be one of these.
     pub check_address: bool,
     /// Pass the common name on with calls.
@@ -99,7 +100,7 @@ pub struct Callers {
 
 /// What a caller's certificate must say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Allowed {
+pub enum AllowedNames {
     /// Anything.
     #[default]
     Anyone,
@@ -153,7 +154,7 @@ impl Tls {
     }
 
     /// For a connection that begins now. Clients are only offered what they get: HTTP/2 is where gRPC is served.
-    fn config(&self, serves: Serves) -> Arc<ServerConfig> {
+    fn config(&self, serves: Protocols) -> Arc<ServerConfig> {
         let mut material = self.material.lock().unwrap_or_else(PoisonError::into_inner);
         let Material { certified, authorities, revoked, config } = &mut *material;
         // Each for itself: a broken certificate must not keep a revocation from counting.
@@ -171,7 +172,7 @@ impl Tls {
 }
 
 /// Whether a certificate and a key can be read, and belong together.
-pub fn check_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
+pub fn check_key_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
     certified(&[certificate.to_owned(), key.to_owned()]).map(drop)
 }
 

@@ -7,17 +7,17 @@ use std::time::Instant;
 use rustls::{CertificateError, Error};
 
 use super::Endpoint;
-use crate::LogLimit;
+use crate::log_limit::LogRateLimiter;
 
 #[derive(Debug)]
 pub(super) struct Rejections {
     endpoint: Endpoint,
-    limit: LogLimit,
+    limit: LogRateLimiter,
 }
 
 impl Rejections {
     pub(super) fn new(endpoint: Endpoint) -> Rejections {
-        Rejections { endpoint, limit: LogLimit::default() }
+        Rejections { endpoint, limit: LogRateLimiter::default() }
     }
 
     /// Logs why a caller was turned away. `server_name` is whom it wanted to reach.
@@ -31,7 +31,7 @@ impl Rejections {
         // Checks of load balancers open a connection and close it again.
         if error == "EOF" {
             tracing::debug!(remote_addr = caller, server_name, error, "{message}");
-        } else if let Some(untold) = self.limit.line(Instant::now()) {
+        } else if let Some(untold) = self.limit.allow_line(Instant::now()) {
             match untold {
                 0 => tracing::warn!(remote_addr = caller, server_name, error, "{message}"),
                 untold => tracing::warn!(remote_addr = caller, server_name, error, untold, "{message}"),

@@ -190,7 +190,7 @@ async fn a_lost_connection_ends_its_calls() {
 #[tokio::test]
 async fn large_messages_both_ways() {
     let server =
-        Server::with(|options| options.max_receive_bytes = 20 << 20, front::loops::Serves::EVERYTHING);
+        Server::with(|options| options.max_receive_bytes = 20 << 20, front::loops::Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     // More than both windows: the server has to give credit while it reads.
     let message = vec![b'q'; 19 << 20];
@@ -203,12 +203,24 @@ async fn large_messages_both_ways() {
 
 #[tokio::test]
 async fn posts_reach_every_loop_in_order() {
+    assert_posts_arrive_in_order(|server, number| {
+        (0..2).for_each(|id| server.echo.posts.post(front::loops::LoopId(id), number))
+    })
+    .await;
+}
+
+#[tokio::test]
+#[expect(deprecated, reason = "released programs still post untyped items")]
+async fn untyped_posts_reach_every_loop_in_order() {
+    assert_posts_arrive_in_order(|server, number| {
+        server.inbox.broadcast(&(std::sync::Arc::new(number) as _))
+    })
+    .await;
+}
+
+async fn assert_posts_arrive_in_order(broadcast: impl Fn(&Server, usize)) {
     let mut server = Server::start();
-    for number in 0..100usize {
-        server
-            .inbox
-            .broadcast(&(std::sync::Arc::new(number) as std::sync::Arc<dyn std::any::Any + Send + Sync>));
-    }
+    (0..100).for_each(|number| broadcast(&server, number));
     let mut next = [0usize; 2];
     for _ in 0..200 {
         match server.event().await {
@@ -227,7 +239,8 @@ async fn a_client_that_does_not_read_gets_no_more_answers_made() {
     use std::sync::atomic::Ordering;
 
     let buffer = 256 << 10;
-    let server = Server::with(|options| options.connection_buffer = buffer, front::loops::Serves::EVERYTHING);
+    let server =
+        Server::with(|options| options.connection_buffer = buffer, front::loops::Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(65_535).initial_connection_window_size(8 << 20);
     let mut client = Client::with(server.address, &builder).await;
@@ -277,7 +290,7 @@ async fn a_method_may_be_served_on_one_listener_only() {
         (MOVE_LEADER, (2, "MoveLeader")),
         (MOVE_LEADER + 1, (12, "unknown method MoveLeader for service etcdserverpb.Maintenance")),
     ] {
-        let server = Server::with(|_| {}, front::loops::Serves::EVERYTHING.tagged(listener));
+        let server = Server::with(|_| {}, front::loops::Protocols::EVERYTHING.tagged(listener));
         let reply = Client::open(server.address).await.unary(path, b"").await;
         assert_eq!((reply.code, reply.text.as_str()), expected);
     }

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes, BytesMut};
 use front::Counters;
 use front::grpc::{
-    Call, CallId, Code, Frame, Metadata, Method, Outcome, PERMISSION_DENIED, Patience, Services, Status,
-    Stream, StreamOut, StreamWaker, TIMEOUT,
+    Call, CallId, Code, Frame, Metadata, Method, Outcome, PERMISSION_DENIED, Services, Status, Stream,
+    StreamOut, StreamWaker, TIMEOUT, Timeout,
 };
-use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
+use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::{
-    CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, Security, Serves,
+    CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, Protocols, Security,
 };
 use prost::Message;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -45,14 +45,14 @@ pub(crate) enum Event {
 
 impl Server {
     pub(crate) fn start() -> Server {
-        Server::with(|_| {}, Serves::EVERYTHING)
+        Server::with(|_| {}, Protocols::EVERYTHING)
     }
 
-    pub(crate) fn with(adjust: impl FnOnce(&mut Options), serves: Serves) -> Server {
+    pub(crate) fn with(adjust: impl FnOnce(&mut Options), serves: Protocols) -> Server {
         Server::under(Security::Plain, adjust, serves)
     }
 
-    pub(crate) fn under(security: Security, adjust: impl FnOnce(&mut Options), serves: Serves) -> Server {
+    pub(crate) fn under(security: Security, adjust: impl FnOnce(&mut Options), serves: Protocols) -> Server {
         let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("bound");
         let prepared = Loops::prepare(2);
@@ -60,6 +60,7 @@ impl Server {
         let counters = Arc::new(Counters::new(2));
         let (tell, events) = unbounded_channel();
         let echo = Arc::new(Echo {
+            posts: PostQueue::new(&inbox),
             tell,
             driver: Mutex::new(Driver::start(completions.clone())),
             calls: AtomicUsize::new(0),
@@ -135,6 +136,7 @@ pub(crate) fn raw(message: &[u8], buffer: &mut BytesMut) -> Frame {
 }
 
 pub(crate) struct Echo {
+    pub(crate) posts: PostQueue<usize>,
     tell: UnboundedSender<Event>,
     driver: Mutex<Driver>,
     /// Unary calls that came through.
@@ -157,7 +159,7 @@ impl Services for Echo {
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        let later = |limit| Outcome::Pending(Patience { limit, late: TIMEOUT });
+        let later = |limit| Outcome::Pending(Timeout { limit, late: TIMEOUT });
         match call.method {
             // Answered on the spot.
             Method::Range => raw(&request, call.buffer).into(),
@@ -231,33 +233,38 @@ impl Services for Echo {
         }))
     }
 
-    fn rpc(&self, head: &HttpRequest) -> Option<Rpc> {
+    fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         let (method, metadata) = (Method::Watch, Metadata::default());
-        (head.path == "/lines").then(|| Rpc { method, metadata, form: Box::new(Lines), headers: Vec::new() })
+        (head.path == "/lines").then(|| GatewayRpc {
+            method,
+            metadata,
+            form: Box::new(Lines),
+            headers: Vec::new(),
+        })
     }
 
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         if request.method != "GET" && request.method != "HEAD" && request.path != "/body" {
-            return HttpAnswer::method_not_allowed().into();
+            return HttpResponse::method_not_allowed().into();
         }
         match request.path.as_str() {
-            "/health" => HttpAnswer::json(r#"{"health":"true","reason":""}"#).into(),
-            "/listener" => HttpAnswer::text(200, request.listener.to_string()).into(),
+            "/health" => HttpResponse::json(r#"{"health":"true","reason":""}"#).into(),
+            "/listener" => HttpResponse::text(200, request.listener.to_string()).into(),
             "/name" => {
-                HttpAnswer::text(200, request.common_name.as_deref().unwrap_or_default().to_owned()).into()
+                HttpResponse::text(200, request.common_name.as_deref().unwrap_or_default().to_owned()).into()
             }
-            "/body" => HttpAnswer::text(200, request.body).into(),
+            "/body" => HttpResponse::text(200, request.body).into(),
             "/later" => {
                 let _ = self.tell.send(Event::Held(request.id));
                 let limit = if request.query == "soon" { 30 } else { 60_000 };
-                let patience = Patience { limit: Duration::from_millis(limit), late: TIMEOUT };
+                let patience = Timeout { limit: Duration::from_millis(limit), late: TIMEOUT };
                 let page = |answer: Result<Frame, Status>| match answer {
-                    Ok(frame) => HttpAnswer::text(200, frame.message()),
-                    Err(status) => HttpAnswer::text(503, status.to_string()),
+                    Ok(frame) => HttpResponse::text(200, frame.message()),
+                    Err(status) => HttpResponse::text(503, status.to_string()),
                 };
                 HttpOutcome::Pending(patience, Box::new(page))
             }
-            _ => HttpAnswer::not_found().into(),
+            _ => HttpResponse::not_found().into(),
         }
     }
 
@@ -265,9 +272,15 @@ impl Services for Echo {
         self.started.lock().unwrap().push(id);
     }
 
+    fn drain_posts(&self, id: LoopId) {
+        self.posts.drain(id, |number| drop(self.tell.send(Event::Posted(id, number))));
+    }
+
     fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        let number = *item.downcast_ref::<usize>().expect("tests post numbers");
-        let _ = self.tell.send(Event::Posted(id, number));
+        match item.downcast_ref::<usize>() {
+            Some(&number) => drop(self.tell.send(Event::Posted(id, number))),
+            None => self.drain_posts(id),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use front::loops::Serves;
+use front::loops::Protocols;
 
 use crate::client::{Client, Inbound, frame, reply, within};
 use crate::echo::Server;
@@ -70,7 +70,7 @@ async fn a_client_that_answers_no_ping_is_dropped() {
     let short = Duration::from_millis(20);
     let server = Server::with(
         |options| (options.keepalive_interval, options.keepalive_timeout) = (short, short),
-        Serves::GRPC,
+        Protocols::GRPC,
     );
     let mut socket = connect(&server);
     let seen = tokio::task::spawn_blocking(move || frames(&mut socket)).await.expect("no panic");
@@ -82,7 +82,7 @@ async fn a_client_that_answers_pings_stays() {
     let short = Duration::from_millis(20);
     let server = Server::with(
         |options| (options.keepalive_interval, options.keepalive_timeout) = (short, short * 50),
-        Serves::GRPC,
+        Protocols::GRPC,
     );
     let mut client = Client::open(server.address).await;
     let (response, mut body) = client.start("/etcdserverpb.Watch/Watch").await;
@@ -170,7 +170,7 @@ async fn heads_without_a_path_are_refused_one_by_one_and_a_flood_of_them_ends_th
 
 #[tokio::test]
 async fn too_large_heads_are_refused() {
-    let server = Server::with(|options| options.max_header_bytes = 8 << 10, Serves::EVERYTHING);
+    let server = Server::with(|options| options.max_header_bytes = 8 << 10, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     let value = vec![b'a'; 12 << 10];
     let call = crate::client::request("/etcdserverpb.KV/Range", &[("token", &value)]);
@@ -185,7 +185,7 @@ async fn too_large_heads_are_refused() {
 
 #[tokio::test]
 async fn as_many_streams_as_configured() {
-    let mut server = Server::with(|options| options.max_concurrent_streams = 3, Serves::EVERYTHING);
+    let mut server = Server::with(|options| options.max_concurrent_streams = 3, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     // The client knows the limit once the first answer is there.
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);

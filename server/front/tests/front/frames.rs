@@ -9,7 +9,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const MAX: usize = 1000;
 
 fn server() -> Server {
-    Server::with(|options| options.max_receive_bytes = MAX, front::loops::Serves::EVERYTHING)
+    Server::with(|options| options.max_receive_bytes = MAX, front::loops::Protocols::EVERYTHING)
 }
 
 /// How the client's side ends.

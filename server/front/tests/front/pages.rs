@@ -1,7 +1,7 @@
 //! The plain pages over HTTP/2.
 
 use bytes::BytesMut;
-use front::loops::Serves;
+use front::loops::Protocols;
 use http::{Method, Request};
 
 use crate::client::{Client, within};
@@ -66,7 +66,7 @@ async fn pages_are_answered_over_http_2_as_over_http_1() {
 
 #[tokio::test]
 async fn a_listener_for_grpc_has_no_pages() {
-    let server = Server::with(|_| {}, Serves::GRPC);
+    let server = Server::with(|_| {}, Protocols::GRPC);
     let mut client = Client::open(server.address).await;
     let request = Request::get("http://localhost/health").body(()).expect("a request");
     client.ready().await;

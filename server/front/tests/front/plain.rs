@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::TIMEOUT;
-use front::loops::Serves;
+use front::loops::Protocols;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -116,7 +116,7 @@ async fn an_answer_that_comes_too_late_is_not_taken_for_the_next() {
 
 #[tokio::test]
 async fn limits() {
-    let server = Server::with(|options| options.max_http_body = 10, Serves::EVERYTHING);
+    let server = Server::with(|options| options.max_http_body = 10, Protocols::EVERYTHING);
     let long = format!("GET /{} HTTP/1.1\r\nHost: x\r\n", "a".repeat(70 << 10));
     let many = format!("GET / HTTP/1.1\r\nHost: x\r\n{}\r\n", "a: b\r\n".repeat(200));
     let cases = [
@@ -140,7 +140,7 @@ async fn limits() {
 #[tokio::test]
 async fn whoever_says_too_little_is_dropped() {
     let short = Duration::from_millis(30);
-    let server = Server::with(|options| options.head_timeout = short, Serves::EVERYTHING);
+    let server = Server::with(|options| options.head_timeout = short, Protocols::EVERYTHING);
     for input in ["", "P", "PRI * HTTP/2.0\r\n", "GET / HTTP/1.1\r\nHost:"] {
         assert_eq!(talk(server.address, input.as_bytes()).await, "", "{input}");
     }
@@ -150,9 +150,9 @@ async fn whoever_says_too_little_is_dropped() {
 
 #[tokio::test]
 async fn listeners_serve_what_they_are_told() {
-    let grpc = Server::with(|_| {}, Serves::GRPC);
+    let grpc = Server::with(|_| {}, Protocols::GRPC);
     assert_eq!(talk(grpc.address, b"GET /health HTTP/1.0\r\n\r\n").await, "");
-    let http = Server::with(|_| {}, Serves::HTTP);
+    let http = Server::with(|_| {}, Protocols::HTTP);
     assert!(talk(http.address, b"GET /health HTTP/1.0\r\n\r\n").await.contains("200 OK"));
     assert_eq!(talk(http.address, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await, "");
 }

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use front::loops::{Security, Serves};
-use front::tls::{Allowed, Callers, Endpoint, Settings, Tls, Version};
+use front::loops::{Protocols, Security};
+use front::tls::{AllowedNames, ClientAuth, Endpoint, Settings, Tls, Version};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use rustls::DEFAULT_VERSIONS;
 use rustls::pki_types::CertificateDer;
@@ -23,7 +23,7 @@ use crate::echo::Server;
 
 const REVOKED: u64 = 66;
 
-fn settings(folder: &Path, callers: Option<Callers>) -> Settings {
+fn settings(folder: &Path, callers: Option<ClientAuth>) -> Settings {
     Settings {
         endpoint: Endpoint::Client,
         certificate: folder.join("server.crt"),
@@ -36,7 +36,7 @@ fn settings(folder: &Path, callers: Option<Callers>) -> Settings {
 
 fn start(settings: Settings) -> Server {
     let tls = Arc::new(Tls::open(settings).unwrap());
-    Server::under(Security::Either(tls), |_| {}, Serves::EVERYTHING)
+    Server::under(Security::Either(tls), |_| {}, Protocols::EVERYTHING)
 }
 
 async fn connect(
@@ -85,7 +85,7 @@ async fn a_listener_offers_what_it_serves() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
     authority.identity("server").write(dir.path(), "server");
     let tls = Arc::new(Tls::open(settings(dir.path(), None)).unwrap());
-    let server = Server::under(Security::Tls(tls), |_| {}, Serves::HTTP);
+    let server = Server::under(Security::Tls(tls), |_| {}, Protocols::HTTP);
     assert!(connect(server.address, &authority, None, "h2").await.is_err());
     let stream = connect(server.address, &authority, None, "http/1.1").await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
@@ -97,7 +97,7 @@ async fn callers_are_known_by_their_certificates() {
     authority.identity("server").write(dir.path(), "server");
     fs::write(dir.path().join("ca"), authority.pem()).unwrap();
     fs::write(dir.path().join("crl"), authority.revocations(&[REVOKED])).unwrap();
-    let callers = |allowed| Callers {
+    let callers = |allowed| ClientAuth {
         authorities: Some(dir.path().join("ca")),
         revoked: Some(dir.path().join("crl")),
         allowed,
@@ -128,17 +128,17 @@ async fn callers_are_known_by_their_certificates() {
         ),
         ("the authority itself", Some(authority.itself()), true),
     ];
-    let server = start(settings(dir.path(), Some(callers(Allowed::Anyone))));
+    let server = start(settings(dir.path(), Some(callers(AllowedNames::Anyone))));
     for (what, identity, passes) in &cases {
         let answer = name(server.address, &authority, identity.as_ref()).await;
         assert_eq!(answer.is_ok(), *passes, "{what}: {answer:?}");
     }
     assert_eq!(name(server.address, &authority, Some(&good)).await.unwrap(), "alice");
     for (allowed, passes) in [
-        (Allowed::CommonNames(vec!["bob".into(), "alice".into()]), true),
-        (Allowed::CommonNames(vec!["bob".into()]), false),
-        (Allowed::Hostnames(vec!["localhost".into()]), true),
-        (Allowed::Hostnames(vec!["elsewhere".into()]), false),
+        (AllowedNames::CommonNames(vec!["bob".into(), "alice".into()]), true),
+        (AllowedNames::CommonNames(vec!["bob".into()]), false),
+        (AllowedNames::Hostnames(vec!["localhost".into()]), true),
+        (AllowedNames::Hostnames(vec!["elsewhere".into()]), false),
     ] {
         let server = start(settings(dir.path(), Some(callers(allowed.clone()))));
         let answer = name(server.address, &authority, Some(&good)).await;
@@ -170,10 +170,10 @@ async fn a_revocation_counts_at_once_even_beside_a_broken_certificate() {
     authority.identity("server").write(dir.path(), "server");
     fs::write(dir.path().join("ca"), authority.pem()).unwrap();
     fs::write(dir.path().join("crl"), authority.revocations(&[1])).unwrap();
-    let callers = Callers {
+    let callers = ClientAuth {
         authorities: Some(dir.path().join("ca")),
         revoked: Some(dir.path().join("crl")),
-        ..Callers::default()
+        ..ClientAuth::default()
     };
     let server = start(settings(dir.path(), Some(callers)));
     let alice = authority.identity_with("alice", |c| c.serial_number = Some(REVOKED.into()));

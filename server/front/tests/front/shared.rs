@@ -13,7 +13,8 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Refused calls whose client goes on sending: far more frames than h2 would forgive on streams that it has forgotten.
 #[tokio::test]
 async fn refusals_touch_one_call_only() {
-    let server = Server::with(|options| options.max_receive_bytes = 1000, front::loops::Serves::EVERYTHING);
+    let server =
+        Server::with(|options| options.max_receive_bytes = 1000, front::loops::Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     let piece = Bytes::from(vec![0; 2000]);
     let cases = [
@@ -59,7 +60,7 @@ async fn a_client_that_asks_without_pause_is_kept() {
         (options.head_timeout, options.keepalive_timeout) =
             (Duration::from_secs(60), Duration::from_secs(60));
     };
-    let server = Server::with(adjust, front::loops::Serves::EVERYTHING);
+    let server = Server::with(adjust, front::loops::Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(65_535).initial_connection_window_size(16 << 20);
     builder.max_send_buffer_size(1 << 20);
@@ -88,7 +89,7 @@ async fn what_nobody_reads_is_bounded_over_all_connections() {
     let adjust = |options: &mut front::loops::Options| {
         (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(5));
     };
-    let server = Server::with(adjust, front::loops::Serves::EVERYTHING);
+    let server = Server::with(adjust, front::loops::Protocols::EVERYTHING);
     let mut greedy = Client::with(server.address, &h2::client::Builder::new()).await;
     let (unread, mut body) = greedy.start(COMPACT).await;
     body.send_data(frame(&(2 * BOUND as u32).to_be_bytes()), true).expect("open");

@@ -116,7 +116,7 @@ async fn one_request_is_enough_for_a_server_stream() {
 #[tokio::test]
 async fn a_slow_reader_holds_up_its_stream_and_nothing_else() {
     let bound = 64 << 10;
-    let server = Server::with(|options| options.stream_buffer = bound, front::loops::Serves::EVERYTHING);
+    let server = Server::with(|options| options.stream_buffer = bound, front::loops::Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     let window = 65_535;
     builder.initial_window_size(window).initial_connection_window_size(8 << 20);

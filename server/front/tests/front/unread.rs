@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{Frame, Status};
-use front::http::{Form, HttpAnswer};
-use front::loops::{Options, Serves};
+use front::http::{GatewayCodec, HttpResponse};
+use front::loops::{Options, Protocols};
 use http::Request;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -19,18 +19,18 @@ const FLOOD: &str = "#1000000\n";
 /// A line is a request. Responses grow, so that the first turn alone leaves megabytes unsent: who holds little may stay.
 pub(crate) struct Lines;
 
-impl Form for Lines {
+impl GatewayCodec for Lines {
     fn request(&mut self, input: &mut BytesMut, _: bool) -> Result<Option<Bytes>, Status> {
         let end = input.iter().position(|byte| *byte == b'\n');
         Ok(end.map(|end| input.split_to(end + 1).freeze().slice(..end)))
     }
 
-    fn response(&mut self, message: &Frame) -> HttpAnswer {
-        HttpAnswer::text(200, message.message().repeat(32))
+    fn response(&mut self, message: &Frame) -> HttpResponse {
+        HttpResponse::text(200, message.message().repeat(32))
     }
 
-    fn end(&mut self, status: &Status) -> HttpAnswer {
-        HttpAnswer::text(500, status.to_string())
+    fn end(&mut self, status: &Status) -> HttpResponse {
+        HttpResponse::text(500, status.to_string())
     }
 }
 
@@ -39,7 +39,7 @@ fn short_of_memory() -> Server {
         options.unsent_bytes = 1;
         options.head_timeout = Duration::from_secs(3);
     };
-    Server::with(adjust, Serves::EVERYTHING)
+    Server::with(adjust, Protocols::EVERYTHING)
 }
 
 async fn is_let_go(mut server: Server) {

@@ -1,0 +1,216 @@
+//! The life cycle of a call, shared by gRPC over HTTP/2 and by the JSON gateway over HTTP/1.1, HTTP/2 and WebSocket.
+//!
+//! ```text
+//!   ActiveCall::start -+-> Dispatch::unary -------> Ready, or Pending until a completion or its Expiry -+-> ActiveCall::end
+//!                      +-> Dispatch::open_stream -> StreamHandler::handle, once per StreamEvent --------+
+//! ```
+//!
+//! Only this module calls the services for an RPC and updates its metrics. A transport reads the request messages,
+//! writes the responses, and owns flow control and timers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use spans::{Failure, Span, Tracer, Value};
+
+use super::event_loop::EventLoop;
+use super::frame::{Frame, PREFIX};
+use super::inbox::WakeTarget;
+use super::metadata::Metadata;
+use super::method::Method;
+use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker};
+use super::status::{Code, Status};
+use super::timer::CallTimer;
+use crate::net::{Origin, Place};
+
+/// The status of a call whose client disconnected or reset it.
+pub(crate) const GONE: Status = Status::fixed(Code::Canceled, "context canceled");
+/// The status of a call whose `grpc-timeout` has expired.
+pub(crate) const DEADLINE: Status = Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+
+/// The metrics and the trace span of a call, from its start to its end.
+pub(crate) struct Begun {
+    pub(crate) method: Method,
+    started_at: Instant,
+    span: Option<Span>,
+}
+
+impl Begun {
+    pub(crate) fn start(event_loop: &EventLoop, method: Method, now: Instant, span: Option<Span>) -> Begun {
+        event_loop.grpc().started(method);
+        Begun { method, started_at: now, span }
+    }
+
+    pub(crate) fn count_request(&self, event_loop: &EventLoop, message: &[u8]) {
+        event_loop.grpc().received(self.method, message.len());
+    }
+
+    pub(crate) fn count_response(&self, event_loop: &EventLoop, frame: &Frame) {
+        event_loop.grpc().sent(self.method, frame.len() - PREFIX);
+    }
+
+    pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status) {
+        event_loop.grpc().handled(self.method, status.code, self.started_at);
+        if let Some(span) = &self.span {
+            let code = Value::Text(status.code.canonical_name().to_owned());
+            let failure = is_ours(status.code).then(|| Failure(status.message.to_string()));
+            span.end(vec![("rpc.response.status_code", code)], failure);
+        }
+    }
+}
+
+/// A call that is ready to be passed to the services.
+pub(crate) struct Dispatch<'a> {
+    pub(crate) event_loop: &'a EventLoop,
+    pub(crate) origin: &'a Origin,
+    pub(crate) method: Method,
+    pub(crate) id: CallId,
+    pub(crate) metadata: &'a Metadata,
+    pub(crate) now: Instant,
+}
+
+pub(crate) enum UnaryOutcome {
+    Ready(Result<Frame, Status>),
+    Pending(Expiry),
+}
+
+/// When a pending call fails if no completion arrives, and with which status.
+pub(crate) struct Expiry {
+    pub(crate) at: Instant,
+    pub(crate) status: Status,
+}
+
+impl Dispatch<'_> {
+    /// Runs a unary call. If it stays pending, it expires at the service's timeout or the client's deadline, whichever is
+    /// earlier.
+    #[inline]
+    pub(crate) fn unary(self, request: Bytes, alone: bool, laps: &CallTimer) -> UnaryOutcome {
+        let timeout = match self.with_call(alone, laps, |call| self.event_loop.services.unary(call, request))
+        {
+            Outcome::Ready(response) => return UnaryOutcome::Ready(response),
+            Outcome::Pending(timeout) => timeout,
+        };
+        let at = self.now + timeout.limit;
+        UnaryOutcome::Pending(match self.metadata.deadline {
+            Some(deadline) if deadline < at => Expiry { at: deadline, status: DEADLINE },
+            _ => Expiry { at, status: timeout.late },
+        })
+    }
+
+    pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {
+        let target = WakeTarget::new(self.event_loop.inbox.clone(), self.id);
+        let waker = StreamWaker { target: target.clone() };
+        let stream = self.with_call(false, &CallTimer::default(), |call| {
+            self.event_loop.services.open_stream(call, waker)
+        })?;
+        Ok(StreamHandler { stream, target })
+    }
+
+    #[inline]
+    fn with_call<R>(&self, alone: bool, laps: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
+        let Dispatch { event_loop, origin, method, id, metadata, now } = *self;
+        let (common_name, address) = (origin.common_name.as_deref(), origin.address);
+        let buffer = &mut *event_loop.arena.borrow_mut();
+        run(Call { method, id, metadata, common_name, address, now, alone, laps, buffer })
+    }
+}
+
+/// The service's side of an open stream.
+pub(crate) struct StreamHandler {
+    stream: Box<dyn Stream>,
+    target: Arc<WakeTarget>,
+}
+
+/// The reasons to run a stream's handler.
+pub(crate) enum StreamEvent {
+    Message(Bytes),
+    HalfClosed,
+    Completed(Result<Frame, Status>),
+    /// The stream's `StreamWaker` was called.
+    Woken,
+    /// The client has read enough to end backpressure: see `StreamState::is_drained`.
+    Drained,
+    /// The time set with `StreamOut::wake_at` has come.
+    TimerExpired,
+}
+
+impl StreamHandler {
+    /// Runs the handler, unless the stream has finished. The transport first updates `state.buffered` and `state.bound`,
+    /// and afterwards sends `state.outbox` and `state.finish`.
+    pub(crate) fn handle(
+        &mut self,
+        event: StreamEvent,
+        state: &mut StreamState,
+        event_loop: &EventLoop,
+        now: Instant,
+    ) {
+        match event {
+            StreamEvent::Woken => self.target.called.store(false, Ordering::Release),
+            StreamEvent::Drained => state.starved = false,
+            StreamEvent::TimerExpired => state.wake_at = None,
+            StreamEvent::Message(_) | StreamEvent::HalfClosed | StreamEvent::Completed(_) => {}
+        }
+        if state.finish.is_some() {
+            return;
+        }
+        let out = &mut StreamOut { state, buffer: &mut event_loop.arena.borrow_mut(), now };
+        match event {
+            StreamEvent::Message(message) => self.stream.message(message, out),
+            StreamEvent::HalfClosed => self.stream.half_closed(out),
+            StreamEvent::Completed(result) => self.stream.answered(result, out),
+            StreamEvent::Woken | StreamEvent::Drained | StreamEvent::TimerExpired => self.stream.wake(out),
+        }
+    }
+}
+
+impl StreamState {
+    /// Whether a handler that waits under backpressure can continue, with `unsent` bytes left for the client to read.
+    pub(crate) fn is_drained(&self, unsent: usize) -> bool {
+        self.starved && unsent <= self.bound / 2
+    }
+
+    /// Ends the call because its deadline has expired. Drops the responses that are still queued.
+    pub(crate) fn expire(&mut self) {
+        self.outbox.clear();
+        self.held = 0;
+        self.finish = Some(DEADLINE);
+    }
+}
+
+/// The span of a call, if its trace is followed: as etcd's gRPC library describes it.
+pub(crate) fn start_span(
+    tracer: &Tracer,
+    method: Method,
+    headers: &HeaderMap,
+    place: Option<&Place>,
+    at: Instant,
+) -> Option<Span> {
+    tracer.begin(headers, at, || {
+        let name = format!("{}/{}", method.service(), method.name());
+        let mut attributes = vec![
+            ("rpc.method", Value::Text(name.clone())),
+            ("rpc.system.name", Value::Text("grpc".to_owned())),
+        ];
+        if let Some(place) = place {
+            attributes.push(("server.address", Value::Text(place.host.clone())));
+            attributes.extend(place.port.map(|port| ("server.port", Value::Int(port.into()))));
+        }
+        (name, attributes)
+    })
+}
+
+/// Whether the server is to blame, and the span says that it has failed.
+fn is_ours(code: Code) -> bool {
+    matches!(
+        code,
+        Code::Unknown
+            | Code::DeadlineExceeded
+            | Code::Unimplemented
+            | Code::Internal
+            | Code::Unavailable
+            | Code::DataLoss
+    )
+}

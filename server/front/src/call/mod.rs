@@ -1,0 +1,66 @@
+//! Calls, independent of the HTTP version that carries them, and the state that the connections of one loop share.
+//!
+//! The services see a narrow interface: a [`Call`] and request bytes in, a [`Frame`] or a [`Status`] out.
+//!
+//! ```text
+//!   connection (one task on one loop)
+//!     request --> Services::unary --+--> Outcome::Ready(frame) --> appended to the connection's output
+//!                                   +--> Outcome::Pending . . . .  CompletionBatch::flush (driver thread)
+//!     request --> Services::open_stream --> Box<dyn Stream>        StreamWaker::wake (any thread)
+//!                                             StreamOut: send, finish, ready, wake_at
+//!   end of the iteration: one flush
+//! ```
+//!
+//! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
+
+mod counters;
+mod date;
+pub(crate) mod errors;
+mod event_loop;
+mod frame;
+mod gateway;
+mod gateway_codec;
+mod http_context;
+mod http_message;
+mod inbox;
+mod lifecycle;
+mod metadata;
+mod method;
+mod nested_stream;
+mod options;
+mod service;
+mod single_client;
+mod status;
+pub(crate) mod timeout;
+mod timer;
+mod unsent;
+mod wakers;
+
+pub(crate) use counters::ClientCounter;
+pub use counters::Counters;
+pub(crate) use date::http_date;
+pub(crate) use errors::STOPPED;
+pub(crate) use event_loop::{EventLoop, Mailbox, OpenGuard};
+pub(crate) use frame::PREFIX;
+pub use frame::{Frame, FrameBuilder};
+pub(crate) use gateway::{Exchange, Piece};
+pub use gateway_codec::{GatewayCodec, GatewayRpc};
+pub(crate) use http_context::Asking;
+pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
+pub use inbox::LoopId;
+pub(crate) use inbox::{Completion, Inbox, Parcel};
+#[cfg(feature = "testing")]
+pub(crate) use inbox::{Contents, WakeTarget};
+pub(crate) use lifecycle::{
+    Begun, DEADLINE, Dispatch, Expiry, GONE, StreamEvent, StreamHandler, UnaryOutcome, start_span,
+};
+pub use metadata::Metadata;
+pub use method::{Kind, Method};
+pub use nested_stream::NestedStream;
+pub use options::Options;
+pub(crate) use service::StreamState;
+pub use service::{Call, CallId, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
+pub use status::{Code, Status};
+pub use timer::CallTimer;
+pub(crate) use unsent::{STEP, Unsent};
+pub(crate) use wakers::{ConnectionWaker, SlotWaker};
