@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+pub use crate::deprecated::alarm::*;
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
@@ -13,17 +14,17 @@ use prost::Message;
 
 /// The alarms at one moment, by kind and then by member.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Raised(Vec<AlarmMember>);
+pub struct ActiveAlarms(Vec<AlarmMember>);
 
-impl Raised {
+impl ActiveAlarms {
     /// Reads what the store holds.
-    pub(crate) fn load(contents: Contents<'_>) -> Result<Raised, engine::Error> {
+    pub(crate) fn load(contents: Contents<'_>) -> Result<ActiveAlarms, engine::Error> {
         let stored = contents.system_range(SystemBucket::Alarm)?.into_iter();
         // The page was intact, so the key is what was once written.
         let mut alarms: Vec<AlarmMember> =
             stored.filter_map(|(alarm, _)| AlarmMember::decode(alarm).ok()).collect();
         alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
-        Ok(Raised(alarms))
+        Ok(ActiveAlarms(alarms))
     }
 
     /// All of them.
@@ -54,23 +55,23 @@ pub(crate) fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(),
 
 /// Where every thread finds the newest ones.
 #[derive(Clone, Debug, Default)]
-pub struct Alarms(Arc<ArcSwap<Raised>>);
+pub struct Alarms(Arc<ArcSwap<ActiveAlarms>>);
 
 impl Alarms {
     /// The newest ones.
-    pub fn get(&self) -> Arc<Raised> {
+    pub fn get(&self) -> Arc<ActiveAlarms> {
         self.0.load_full()
     }
 
-    pub(crate) fn set(&self, raised: Arc<Raised>) {
+    pub(crate) fn set(&self, raised: Arc<ActiveAlarms>) {
         self.0.store(raised);
     }
 }
 
 /// The name of a kind of alarm, or its number if it has none: anybody may raise what nobody knows.
-pub(crate) struct Name(pub(crate) i32);
+pub(crate) struct AlarmName(pub(crate) i32);
 
-impl fmt::Display for Name {
+impl fmt::Display for AlarmName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match AlarmType::try_from(self.0) {
             Ok(kind) => f.write_str(kind.as_str_name()),
@@ -80,15 +81,15 @@ impl fmt::Display for Name {
 }
 
 /// An alarm as `Status` tells it: what is 0 is left out.
-pub(crate) struct Told<'a>(pub(crate) &'a AlarmMember);
+pub(crate) struct StatusText<'a>(pub(crate) &'a AlarmMember);
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for StatusText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let AlarmMember { member_id, alarm } = self.0;
         if *member_id != 0 {
             write!(f, "memberID:{member_id} ")?;
         }
-        write!(f, "alarm:{}", Name(*alarm))
+        write!(f, "alarm:{}", AlarmName(*alarm))
     }
 }
 
@@ -97,10 +98,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alarms_are_told_as_etcd_does() {
-        let told = |member_id, alarm| Told(&AlarmMember { member_id, alarm }).to_string();
-        assert_eq!(told(8630161756594109333, 1), "memberID:8630161756594109333 alarm:NOSPACE");
-        assert_eq!(told(0, 2), "alarm:CORRUPT");
-        assert_eq!(told(17, 7), "memberID:17 alarm:7");
+    fn formats_alarms_as_etcd_does() {
+        let reported = |member_id, alarm| StatusText(&AlarmMember { member_id, alarm }).to_string();
+        assert_eq!(reported(8630161756594109333, 1), "memberID:8630161756594109333 alarm:NOSPACE");
+        assert_eq!(reported(0, 2), "alarm:CORRUPT");
+        assert_eq!(reported(17, 7), "memberID:17 alarm:7");
     }
 }

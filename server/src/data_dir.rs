@@ -49,7 +49,7 @@ pub enum DataDirError {
     /// It holds files that are not ours.
     #[error(
         "data directory {path} holds {found} and no {MARKER} file: it belongs to {owner}; {}",
-        advice(path)
+        hint(path)
     )]
     Foreign {
         /// The path given.
@@ -98,7 +98,7 @@ pub enum DataDirError {
 }
 
 /// What can be done about a directory that isn't ours.
-fn advice(path: &Path) -> String {
+fn hint(path: &Path) -> String {
     match path.join("member/snap/db").exists() {
         true => {
             format!("take over what is in it with: gravenutl import --from {} --data-dir NEW", path.display())
@@ -126,12 +126,12 @@ impl DataDir {
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
             Ok(meta) => warn_if_open_to_others(path, meta.mode()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => make_private(path)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => create_private_dir(path)?,
             Err(error) => return Err(failed("open data directory", path)(error)),
         }
         let lock = match OpenOptions::new().read(true).write(true).open(path.join(MARKER)) {
-            Ok(marker) => take_known(path, marker)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => take_fresh(path)?,
+            Ok(marker) => open_existing(path, marker)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => initialize(path)?,
             Err(error) => return Err(failed("open", &path.join(MARKER))(error)),
         };
         let wal = wal_dir.map_or_else(|| files::wal(path), Path::to_owned);
@@ -141,7 +141,7 @@ impl DataDir {
         }
         for private in [dir.path.join("member"), dir.wal.clone()] {
             if !private.is_dir() {
-                make_private(&private)?;
+                create_private_dir(&private)?;
             }
         }
         if wal_dir.is_some() {
@@ -198,7 +198,7 @@ impl DataDir {
 }
 
 /// Whether a member was here before: its log is. Yes where that can't be looked up: opening the directory tells why.
-pub(crate) fn holds_log(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
+pub(crate) fn has_wal(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
     let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
     wal::exists(&wal, &wal::OsIo::new()).unwrap_or(true)
 }
@@ -216,7 +216,7 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
 }
 
 /// The mode goes with the making: file systems without modes refuse to change one.
-fn make_private(path: &Path) -> Result<(), DataDirError> {
+fn create_private_dir(path: &Path) -> Result<(), DataDirError> {
     let absent = |p: &&Path| !p.as_os_str().is_empty() && !p.exists();
     let mut missing: Vec<_> = path.ancestors().take_while(absent).collect();
     fs::DirBuilder::new()
@@ -234,11 +234,11 @@ fn make_private(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn sync_dir(path: &Path) -> Result<(), DataDirError> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(failed("sync directory", path))
+    files::sync_dir(path).map_err(failed("sync directory", path))
 }
 
 /// Logs and sockets are opened before the data directory, and may lie in it.
-fn is_own(file: &Path) -> bool {
+fn is_open_in_this_process(file: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(file) else { return false };
     let is_same = |open: io::Result<fs::DirEntry>| {
         let open = open.and_then(|open| fs::metadata(open.path()));
@@ -248,11 +248,11 @@ fn is_own(file: &Path) -> bool {
 }
 
 /// A directory without a marker: fine when it is empty.
-fn take_fresh(path: &Path) -> Result<File, DataDirError> {
+fn initialize(path: &Path) -> Result<File, DataDirError> {
     let entries = fs::read_dir(path).map_err(failed("list", path))?;
     for entry in entries {
         let name = entry.map_err(failed("list", path))?.file_name().to_string_lossy().into_owned();
-        if name == "lost+found" || is_own(&path.join(&name)) {
+        if name == "lost+found" || is_open_in_this_process(&path.join(&name)) {
             continue;
         }
         let owner = if name == "member" { "etcd, or the file was lost" } else { "something else" };
@@ -285,7 +285,7 @@ fn lock_wal_dir(path: &Path) -> Result<File, DataDirError> {
     Ok(taken)
 }
 
-fn take_known(path: &Path, mut marker: File) -> Result<File, DataDirError> {
+fn open_existing(path: &Path, mut marker: File) -> Result<File, DataDirError> {
     let file = path.join(MARKER);
     lock(path, &file, &marker)?;
     marker.seek(SeekFrom::Start(0)).map_err(failed("read", &file))?;
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn fresh_then_known() {
+    fn creates_and_reopens_a_directory() {
         let tmp = tempfile::tempdir().unwrap();
         let path = tmp.path().join("deep/er");
         drop(DataDir::open(&path, None).unwrap());
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_is_raised_only_when_it_is_asked_for() {
+    fn raises_the_format_only_on_request() {
         let tmp = tempfile::tempdir().unwrap();
         let marker = tmp.path().join(MARKER);
         let text = |format| format!("graven data directory\nformat {format}\n");
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_members_log_and_sockets_may_lie_in_its_directory() {
+    fn accepts_own_log_file_and_sockets_in_the_directory() {
         let tmp = tempfile::tempdir().unwrap();
         let log = fs::File::create(tmp.path().join("graven.log")).unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(tmp.path().join("socket")).unwrap();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_leave_the_directory_as_it_was() {
+    fn a_rejected_directory_is_unchanged() {
         type Prepare = fn(&Path);
         let cases: &[(&str, Prepare, &str)] = &[
             ("etcd's, perhaps", |d| fs::create_dir_all(d.join("member/snap")).unwrap(), "belongs to etcd"),
@@ -407,7 +407,7 @@ mod tests {
 
     /// What Kubernetes makes of an emptyDir and of a volume with fsGroup, and a umask of 0002.
     #[test]
-    fn volumes_are_taken_whatever_their_mode_and_keep_it() {
+    fn accepts_and_keeps_any_directory_mode() {
         for mode in [0o777, 0o1777, 0o2770, 0o2775, 0o775, 0o755] {
             let tmp = tempfile::tempdir().unwrap();
             let set = || fs::set_permissions(tmp.path(), fs::Permissions::from_mode(mode)).unwrap();
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_directory_of_its_own_is_locked_too() {
+    fn a_separate_wal_directory_is_locked_too() {
         let tmp = tempfile::tempdir().unwrap();
         let wal = tmp.path().join("wal");
         let _first = DataDir::open(&tmp.path().join("a"), Some(&wal)).unwrap();

@@ -6,10 +6,10 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Not for connections: the log's segments, the database, the loops' own, and connections that are being turned away.
-const KEPT: u64 = 64;
+const RESERVED: u64 = 64;
 
 /// A peer has a few, and one for each renewal of a lease that it is forwarding.
-const MOST_OF_PEERS: usize = 1024;
+const MAX_PEER_CONNECTIONS: usize = 1024;
 
 /// Raises the soft limit to the hard one, as etcd's runtime does at its start.
 pub fn raise_limit() {
@@ -33,16 +33,16 @@ pub(crate) fn for_connections() -> usize {
 
 /// The same for peers. Clients can't take these, so a flood of them does not cut a member off.
 pub(crate) fn for_peers() -> usize {
-    (for_all() / 8).min(MOST_OF_PEERS)
+    (for_all() / 8).min(MAX_PEER_CONNECTIONS)
 }
 
 fn for_all() -> usize {
-    limit().map_or(usize::MAX, |limit| of_limit(limit, KEPT))
+    limit().map_or(usize::MAX, |limit| of_limit(limit, RESERVED))
 }
 
 /// With few descriptors, half of them.
-fn of_limit(limit: u64, kept: u64) -> usize {
-    usize::try_from(limit.saturating_sub(kept).max(limit / 2)).unwrap_or(usize::MAX)
+fn of_limit(limit: u64, reserved: u64) -> usize {
+    usize::try_from(limit.saturating_sub(reserved).max(limit / 2)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -50,9 +50,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_descriptors_are_kept() {
+    fn reserves_some_descriptors() {
         for (limit, connections) in [(20_000, 19_936), (1024, 960), (100, 50), (0, 0)] {
-            assert_eq!(of_limit(limit, KEPT), connections, "{limit}");
+            assert_eq!(of_limit(limit, RESERVED), connections, "{limit}");
         }
     }
 }

@@ -19,20 +19,24 @@ pub mod compaction;
 mod gateway;
 pub mod kv;
 pub mod lease;
+pub mod maintenance;
 pub mod member;
 mod memory;
 pub mod metrics;
 pub mod services;
-pub mod upkeep;
+pub mod tasks;
 pub mod watch;
 
 mod config;
 mod data_dir;
+#[doc(hidden)]
+#[rustfmt::skip]
+mod deprecated;
+mod arch;
 mod descriptors;
 mod limits;
 mod logging;
 mod os_error;
-mod processor;
 mod run;
 #[cfg(test)]
 mod simulation;
@@ -42,17 +46,18 @@ mod version;
 mod wal_method;
 mod wire;
 
-pub use config::table as flag_table;
+pub use arch::unsupported_arch;
+pub use config::flag_table;
 pub use config::{
-    Address, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Browsers, Clients, Cluster, ClusterOptions,
-    Config, ConfigError, FlagError, Flags, Gate, InitialCluster, InitialMember, JwtOptions, Listener,
-    LogFormat, LogOutput, Logging, MemberSource, Names, Parsed, Remark, Rotation, SHADOWED, Security,
-    SelfSigned, Slow, Storage, Tls, help,
+    Address, AllowList, Auth, AuthTokens, AutoCompaction, Backup, Bootstrap, Clients, Cluster,
+    ClusterOptions, Config, ConfigError, ConfigNote, FeatureGate, FlagError, Flags, HttpOptions,
+    InitialCluster, InitialMember, JwtOptions, Listener, LogFormat, LogOutput, Logging, MemberSource, Parsed,
+    Rotation, SHADOWED, Security, SelfSigned, SlowThresholds, Storage, Tls, help,
 };
 pub use data_dir::{DataDir, DataDirError};
+pub use deprecated::{root::*, upkeep};
 pub use descriptors::raise_limit as raise_descriptor_limit;
-pub use logging::{reasons, start as start_log, start_default as start_default_log};
-pub use processor::refused_processor;
-pub use run::{Removal, Removed, Server, allow_repair};
-pub use systemd::{Pulse, ServiceManager};
+pub use logging::{error_chain, start as start_log, start_default as start_default_log};
+pub use run::{Components, Hooks, Removal, Removed, Server, allow_repair};
+pub use systemd::{LivenessProbe, ServiceManager};
 pub use version::{ETCD_VERSION, version_text};

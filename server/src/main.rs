@@ -15,7 +15,7 @@ use signal_hook::iterator::Signals;
 use tracing::{error, info, warn};
 
 fn main() -> ExitCode {
-    if let Some(arch) = server::refused_processor(std::env::var("ETCD_UNSUPPORTED_ARCH").ok().as_deref()) {
+    if let Some(arch) = server::unsupported_arch(std::env::var("ETCD_UNSUPPORTED_ARCH").ok().as_deref()) {
         server::start_default_log();
         error!(
             arch,
@@ -23,25 +23,25 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(1);
     }
-    let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let args = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     let environment = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
-    let flags = match Flags::parse(words, environment) {
+    let flags = match Flags::parse(args, environment) {
         Ok(Parsed::Run(flags)) => flags,
         Ok(Parsed::Help) => {
             print(&server::help());
             return ExitCode::SUCCESS;
         }
-        Err(error) => return refuse(&error),
+        Err(error) => return reject(&error),
     };
     if flags.asks_for_version() {
         print(&server::version_text());
         return ExitCode::SUCCESS;
     }
     // The log first: as with etcd, it is told what is wrong with the rest.
-    let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(Refusal::from)) {
+    let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(StartError::from)) {
         Ok(config) => config,
-        Err(refusal) => return refusal.tell(),
+        Err(rejection) => return rejection.report(),
     };
     match run(&config) {
         Ok(None) => ExitCode::SUCCESS,
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            error!(error = server::reasons(error.as_ref()), "failed to start or run");
+            error!(error = server::error_chain(error.as_ref()), "failed to start or run");
             ExitCode::from(1)
         }
     }
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
 /// Runs until a signal asks to stop, and says which; or until the cluster removes the member.
 fn run(config: &Config) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
-    config.remarks.iter().for_each(server::Remark::log);
+    config.remarks.iter().for_each(server::ConfigNote::log);
     for notice in &config.notices {
         warn!("{notice}");
     }
@@ -79,7 +79,7 @@ fn run(config: &Config) -> Result<Option<i32>> {
     server::allow_repair(config);
     let server = Server::start(config)?;
     manager.ready();
-    manager.watch(server.pulse()).context("no thread for the init daemon's watchdog")?;
+    manager.watch(server.liveness_probe()).context("no thread for the init daemon's watchdog")?;
     let signal = signals.wait(server.removal()).context("no thread to wait for a removal")?;
     if let Some(signal) = signal {
         let name = if signal == SIGINT { "interrupt" } else { "terminated" };
@@ -93,22 +93,24 @@ fn run(config: &Config) -> Result<Option<i32>> {
 /// The signals that ask a member to stop. One that comes while it starts, or after another, ends the process at once:
 /// everything acknowledged is on disk, and the next start takes it from there.
 struct StopSignals {
-    at_once: Arc<AtomicBool>,
+    exit_immediately: Arc<AtomicBool>,
     signals: Signals,
 }
 
 impl StopSignals {
     fn listen() -> io::Result<StopSignals> {
-        let at_once = Arc::new(AtomicBool::new(true));
+        let exit_immediately = Arc::new(AtomicBool::new(true));
         for signal in [SIGINT, SIGTERM] {
             match is_init() {
-                true => flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&at_once))?,
-                false => flag::register_conditional_default(signal, Arc::clone(&at_once))?,
+                true => {
+                    flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&exit_immediately))?
+                }
+                false => flag::register_conditional_default(signal, Arc::clone(&exit_immediately))?,
             };
             // After the condition was looked at: the first one only sets it.
-            flag::register(signal, Arc::clone(&at_once))?;
+            flag::register(signal, Arc::clone(&exit_immediately))?;
         }
-        Ok(StopSignals { at_once, signals: Signals::new([SIGINT, SIGTERM])? })
+        Ok(StopSignals { exit_immediately, signals: Signals::new([SIGINT, SIGTERM])? })
     }
 
     /// The next signal, of which the member takes care itself; none if it is removed before.
@@ -118,7 +120,7 @@ impl StopSignals {
             removal.wait();
             waiting.close();
         })?;
-        self.at_once.store(false, Ordering::SeqCst);
+        self.exit_immediately.store(false, Ordering::SeqCst);
         Ok(self.signals.forever().next())
     }
 }
@@ -128,10 +130,10 @@ fn is_init() -> bool {
     std::process::id() == 1
 }
 
-fn refuse(error: &FlagError) -> ExitCode {
+fn reject(error: &FlagError) -> ExitCode {
     match error {
         FlagError::Usage(text) => {
-            complain(&format!("{text}\nsee 'graven --help'"));
+            print_error(&format!("{text}\nsee 'graven --help'"));
             ExitCode::from(2)
         }
         FlagError::Shadowed { env } => {
@@ -139,24 +141,24 @@ fn refuse(error: &FlagError) -> ExitCode {
             error!(environment_variable = env, "{}", server::SHADOWED);
             ExitCode::from(1)
         }
-        other => Refusal { reason: other.to_string(), exit_code: 1 }.tell(),
+        other => StartError { reason: other.to_string(), exit_code: 1 }.report(),
     }
 }
 
 /// Why the member does not even try to start.
-struct Refusal {
+struct StartError {
     reason: String,
     exit_code: u8,
 }
 
-impl From<ConfigError> for Refusal {
-    fn from(error: ConfigError) -> Refusal {
-        Refusal { reason: error.to_string(), exit_code: error.exit_code() }
+impl From<ConfigError> for StartError {
+    fn from(error: ConfigError) -> StartError {
+        StartError { reason: error.to_string(), exit_code: error.exit_code() }
     }
 }
 
-impl Refusal {
-    fn tell(self) -> ExitCode {
+impl StartError {
+    fn report(self) -> ExitCode {
         // Where there is no log yet, its settings are what is wrong.
         server::start_default_log();
         error!(error = self.reason, "failed to verify flags");
@@ -164,8 +166,8 @@ impl Refusal {
     }
 }
 
-fn start_log(flags: &Flags) -> Result<(), Refusal> {
-    server::start_log(&Logging::from_flags(flags)?).map_err(|reason| Refusal { reason, exit_code: 1 })
+fn start_log(flags: &Flags) -> Result<(), StartError> {
+    server::start_log(&Logging::from_flags(flags)?).map_err(|reason| StartError { reason, exit_code: 1 })
 }
 
 /// To standard output. A reader that has gone away has read enough.
@@ -174,6 +176,6 @@ fn print(text: &str) {
 }
 
 /// To standard error, for the eyes of who has typed it; there is nobody to tell when that fails.
-fn complain(text: &str) {
+fn print_error(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }

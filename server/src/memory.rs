@@ -21,17 +21,17 @@ fn limit(root: &Path) -> Option<u64> {
             let (controllers, path) = group.split_once(':')?;
             let path = path.trim_start_matches('/');
             if controllers.is_empty() {
-                return least(&mounted, path, "memory.max");
+                return min_limit(&mounted, path, "memory.max");
             }
             let memory = controllers.split(',').any(|controller| controller == "memory");
-            memory.then(|| least(&mounted.join("memory"), path, "memory.limit_in_bytes")).flatten()
+            memory.then(|| min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")).flatten()
         })
         .min()
 }
 
 /// The least figure in `file` of the group `path` and of those around it. Within a container the path may be the
 /// host's, while only what belongs to the container is mounted: then the innermost that exists is the container's own.
-fn least(mounted: &Path, path: &str, file: &str) -> Option<u64> {
+fn min_limit(mounted: &Path, path: &str, file: &str) -> Option<u64> {
     let group: PathBuf = mounted.join(path);
     group
         .ancestors()
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_limit_counts() {
+    fn uses_the_lowest_cgroup_limit() {
         type Files = &'static [(&'static str, &'static str)];
         let cases: &[(Files, Option<u64>)] = &[
             (&[], None),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_some() {
+    fn reads_the_memory_of_this_machine() {
         assert!(bytes() > 16 << 20);
     }
 }

@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_gos() {
+    fn error_texts_match_go() {
         for (code, expected) in [
             (98, "address already in use"),
             (2, "no such file or directory"),

@@ -17,7 +17,7 @@ use front::loops::LoopInbox;
 use tracing::{info, warn};
 
 /// systemd takes what it is told at once, or has a trouble that must not become the member's.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service manager, where one has asked to be told.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl ServiceManager {
     pub fn ready(&self) {
         let Some(socket) = &self.socket else { return };
         info!("notifying init daemon");
-        if tell(socket, "READY=1") {
+        if notify(socket, "READY=1") {
             info!("successfully notified init daemon");
         }
     }
@@ -55,16 +55,16 @@ impl ServiceManager {
     /// The member is about to end.
     pub fn stopping(&self) {
         if let Some(socket) = &self.socket {
-            tell(socket, "STOPPING=1");
+            notify(socket, "STOPPING=1");
         }
     }
 
     /// From now on says that the member lives for as long as it does, if anybody asked.
-    pub fn watch(&self, mut pulse: Pulse) -> io::Result<()> {
+    pub fn watch(&self, mut liveness_probe: LivenessProbe) -> io::Result<()> {
         let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(()) };
         thread::Builder::new().name("graven-systemd".into()).spawn(move || {
             loop {
-                if pulse.is_felt() && !tell(&socket, "WATCHDOG=1") {
+                if liveness_probe.check() && !notify(&socket, "WATCHDOG=1") {
                     return;
                 }
                 // Twice in that time is what systemd advises; one more for a beat that takes a while.
@@ -83,34 +83,34 @@ fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
     };
     let socket = UnixDatagram::unbound()?;
     socket.connect_addr(&address)?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     Ok(socket)
 }
 
-fn tell(socket: &UnixDatagram, state: &str) -> bool {
+fn notify(socket: &UnixDatagram, state: &str) -> bool {
     let sent = socket.send(state.as_bytes());
     sent.inspect_err(|error| warn!(%error, state, "cannot notify the init daemon")).is_ok()
 }
 
 /// Whether the threads that serve clients still take what they are given.
-pub struct Pulse {
+pub struct LivenessProbe {
     loops: LoopInbox,
     /// Let go of by each of them when its turn comes.
     beat: Arc<dyn Any + Send + Sync>,
 }
 
-impl Pulse {
-    pub(crate) fn new(loops: LoopInbox) -> Pulse {
-        Pulse { loops, beat: Arc::new(()) }
+impl LivenessProbe {
+    pub(crate) fn new(loops: LoopInbox) -> LivenessProbe {
+        LivenessProbe { loops, beat: Arc::new(()) }
     }
 
     /// Whether all of them have taken the last beat; if so, gives them another.
-    fn is_felt(&mut self) -> bool {
-        let felt = Arc::strong_count(&self.beat) == 1;
-        if felt {
+    fn check(&mut self) -> bool {
+        let is_alive = Arc::strong_count(&self.beat) == 1;
+        if is_alive {
             self.loops.broadcast(&self.beat);
         }
-        felt
+        is_alive
     }
 }
 
@@ -118,7 +118,7 @@ impl Pulse {
 mod tests {
     use super::*;
 
-    fn heard(socket: &UnixDatagram) -> String {
+    fn receive(socket: &UnixDatagram) -> String {
         let mut buffer = [0; 64];
         let bytes = socket.recv(&mut buffer).unwrap();
         String::from_utf8(buffer[..bytes].to_vec()).unwrap()
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_and_abstract_names_are_told() {
+    fn notifies_path_and_abstract_sockets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let abstract_name = format!("@{}", path.display());
@@ -142,12 +142,12 @@ mod tests {
             let manager = manager(&[("NOTIFY_SOCKET", name)]);
             manager.ready();
             manager.stopping();
-            assert_eq!([heard(&socket), heard(&socket)], ["READY=1", "STOPPING=1"], "{name:?}");
+            assert_eq!([receive(&socket), receive(&socket)], ["READY=1", "STOPPING=1"], "{name:?}");
         }
     }
 
     #[test]
-    fn nobody_is_told_where_nobody_asked() {
+    fn ignores_a_missing_or_unusable_socket() {
         for name in ["", "/nowhere/notify", "vsock:2:1234"] {
             let manager = manager(&[("NOTIFY_SOCKET", OsStr::new(name))]);
             assert!(manager.socket.is_none(), "{name}");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watchdog_is_of_one_process() {
+    fn the_watchdog_applies_only_to_the_named_pid() {
         let own = std::process::id().to_string();
         for (micros, pid, expected) in [
             ("3000000", None, Some(Duration::from_secs(3))),
@@ -173,10 +173,10 @@ mod tests {
 
     /// A loop that never takes its turn ends the service.
     #[test]
-    fn a_loop_that_hangs_is_not_said_to_live() {
+    fn a_hung_loop_fails_the_liveness_check() {
         let loops = front::loops::Loops::prepare(1);
-        let mut pulse = Pulse::new(loops.inbox());
-        assert!(pulse.is_felt());
-        assert!(!pulse.is_felt(), "nobody has taken the beat");
+        let mut liveness_probe = LivenessProbe::new(loops.inbox());
+        assert!(liveness_probe.check());
+        assert!(!liveness_probe.check(), "nobody has taken the beat");
     }
 }

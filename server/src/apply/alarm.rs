@@ -10,46 +10,46 @@ use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use engine::Store;
 use front::grpc::{self, Status};
 
-use super::answer::{Answer, Desk};
-use crate::alarm::{Alarms, Name, Raised, remove_alarm, store_alarm};
-use crate::kv::{Costs, Failure, Operation, Proposal, Txn};
+use super::response_writer::{ApplyResult, ResponseWriter};
+use crate::alarm::{ActiveAlarms, AlarmName, Alarms, remove_alarm, store_alarm};
+use crate::kv::{Failure, Operation, Proposal, QuotaCost, Txn};
 use crate::metrics::Metrics;
 
 /// The alarms as apply knows them, and those whom it tells.
-pub(super) struct Standing {
-    raised: Arc<Raised>,
+pub(super) struct AlarmApplier {
+    active: Arc<ActiveAlarms>,
     shared: Alarms,
     metrics: Arc<Metrics>,
 }
 
-impl Standing {
+impl AlarmApplier {
     pub(super) fn new(store: &Store, shared: Alarms, metrics: Arc<Metrics>) -> Result<Self, engine::Error> {
-        let mut standing = Standing { raised: Arc::default(), shared, metrics };
-        standing.replace(Raised::load(store.contents())?);
-        Ok(standing)
+        let mut applier = AlarmApplier { active: Arc::default(), shared, metrics };
+        applier.replace(ActiveAlarms::load(store.contents())?);
+        Ok(applier)
     }
 
     /// These stand from here on, and no others.
-    pub(super) fn replace(&mut self, raised: Raised) {
-        let raised = Arc::new(raised);
-        let before = std::mem::replace(&mut self.raised, Arc::clone(&raised));
-        before.all().iter().filter(|alarm| !raised.has(alarm)).for_each(|alarm| self.show(alarm, 0));
-        raised.all().iter().for_each(|alarm| self.show(alarm, 1));
-        self.shared.set(raised);
+    pub(super) fn replace(&mut self, active: ActiveAlarms) {
+        let active = Arc::new(active);
+        let before = std::mem::replace(&mut self.active, Arc::clone(&active));
+        before.all().iter().filter(|alarm| !active.has(alarm)).for_each(|alarm| self.show(alarm, 0));
+        active.all().iter().for_each(|alarm| self.show(alarm, 1));
+        self.shared.set(active);
     }
 
-    fn show(&self, alarm: &AlarmMember, stands: i64) {
-        let labels = [&format!("{:x}", alarm.member_id), &Name(alarm.alarm).to_string()];
-        self.metrics.debugging_server_alarms.with_label_values(&labels.map(String::as_str)).set(stands);
+    fn show(&self, alarm: &AlarmMember, is_active: i64) {
+        let labels = [&format!("{:x}", alarm.member_id), &AlarmName(alarm.alarm).to_string()];
+        self.metrics.debugging_server_alarms.with_label_values(&labels.map(String::as_str)).set(is_active);
     }
 
     /// What a request is told that may not be carried out while an alarm stands.
     pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
-        if self.raised.all().is_empty() {
+        if self.active.all().is_empty() {
             return Ok(());
         }
         let operation = proposal.operation;
-        if self.raised.any(AlarmType::Corrupt) && touches_data(operation) {
+        if self.active.any(AlarmType::Corrupt) && touches_data(operation) {
             return Err(grpc::CORRUPT);
         }
         let adds = match operation {
@@ -57,7 +57,7 @@ impl Standing {
             Operation::Txn => Txn::decode_committed(proposal.body.clone()).is_ok_and(|txn| txn.cost() > 0),
             _ => false,
         };
-        match adds && self.raised.any(AlarmType::Nospace) {
+        match adds && self.active.any(AlarmType::Nospace) {
             true => Err(grpc::NO_SPACE),
             false => Ok(()),
         }
@@ -68,33 +68,33 @@ impl Standing {
         &mut self,
         store: &mut Store,
         request: &AlarmRequest,
-        desk: &mut Desk<'_>,
-    ) -> Result<Answer, Failure> {
-        let asked = AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        let stands = self.raised.has(&asked);
-        let is_none = asked.alarm == AlarmType::None as i32;
+        writer: &mut ResponseWriter<'_>,
+    ) -> Result<ApplyResult, Failure> {
+        let alarm_member = AlarmMember { member_id: request.member_id, alarm: request.alarm };
+        let is_active = self.active.has(&alarm_member);
+        let is_none = alarm_member.alarm == AlarmType::None as i32;
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
-                let wanted = |alarm: &&AlarmMember| is_none || alarm.alarm == asked.alarm;
-                self.raised.all().iter().filter(wanted).copied().collect()
+                let has_caller = |alarm: &&AlarmMember| is_none || alarm.alarm == alarm_member.alarm;
+                self.active.all().iter().filter(has_caller).copied().collect()
             }
             Ok(AlarmAction::Activate) if !is_none => {
-                if !stands {
-                    store_alarm(store, &asked)?;
-                    self.replace(Raised::load(store.contents())?);
+                if !is_active {
+                    store_alarm(store, &alarm_member)?;
+                    self.replace(ActiveAlarms::load(store.contents())?);
                 }
-                vec![asked]
+                vec![alarm_member]
             }
-            Ok(AlarmAction::Deactivate) if stands => {
-                remove_alarm(store, &asked)?;
-                self.replace(Raised::load(store.contents())?);
-                vec![asked]
+            Ok(AlarmAction::Deactivate) if is_active => {
+                remove_alarm(store, &alarm_member)?;
+                self.replace(ActiveAlarms::load(store.contents())?);
+                vec![alarm_member]
             }
             // What is no action does nothing on any member.
             _ => Vec::new(),
         };
-        let header = Some(desk.header(store.revision()));
-        Ok(desk.message(&AlarmResponse { header, alarms }))
+        let header = Some(writer.header(store.revision()));
+        Ok(writer.message(&AlarmResponse { header, alarms }))
     }
 }
 
@@ -120,12 +120,12 @@ mod tests {
     use super::*;
     use crate::apply::rig::Rig;
     use crate::apply::tests::put;
-    use crate::apply::{Errand, Ticket};
-    use crate::upkeep::CheckpointPolicy;
+    use crate::apply::{InternalProposal, Ticket};
+    use crate::maintenance::CheckpointPolicy;
 
     const OWN: u64 = 0x3e;
 
-    fn ask(rig: &mut Rig, action: AlarmAction, member_id: u64, alarm: i32) -> Vec<(u64, i32)> {
+    fn request_alarm(rig: &mut Rig, action: AlarmAction, member_id: u64, alarm: i32) -> Vec<(u64, i32)> {
         let request = AlarmRequest { action: action as i32, member_id, alarm };
         let response: AlarmResponse = rig.done(Operation::Alarm, &request);
         assert_eq!(response.header.unwrap().revision, rig.view().revision());
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn data_beyond_the_quota_is_taken_and_noted() {
+    fn applies_and_flags_writes_over_the_quota() {
         let mut rig = Rig::new();
         rig.done::<DeleteRangeResponse>(Operation::DeleteRange, &DeleteRangeRequest::default());
         assert!(!rig.quota.take_exceeded(), "nothing was added");
@@ -143,28 +143,28 @@ mod tests {
     }
 
     #[test]
-    fn alarms_are_raised_looked_at_and_cleared() {
+    fn activates_lists_and_deactivates_alarms() {
         use AlarmAction::{Activate, Deactivate, Get};
         let mut rig = Rig::new();
-        assert_eq!(ask(&mut rig, Get, 0, 0), []);
-        assert_eq!(ask(&mut rig, Activate, OWN, 0), [], "of no kind");
+        assert_eq!(request_alarm(&mut rig, Get, 0, 0), []);
+        assert_eq!(request_alarm(&mut rig, Activate, OWN, 0), [], "of no kind");
         for _ in 0..2 {
-            assert_eq!(ask(&mut rig, Activate, OWN, 1), [(OWN, 1)]);
+            assert_eq!(request_alarm(&mut rig, Activate, OWN, 1), [(OWN, 1)]);
         }
-        assert_eq!(ask(&mut rig, Activate, 0, 2), [(0, 2)]);
-        assert_eq!(ask(&mut rig, Activate, 5, 1), [(5, 1)]);
-        assert_eq!(ask(&mut rig, Activate, 5, 7), [(5, 7)], "nobody knows what that is");
+        assert_eq!(request_alarm(&mut rig, Activate, 0, 2), [(0, 2)]);
+        assert_eq!(request_alarm(&mut rig, Activate, 5, 1), [(5, 1)]);
+        assert_eq!(request_alarm(&mut rig, Activate, 5, 7), [(5, 7)], "nobody knows what that is");
         let all = [(5, 1), (OWN, 1), (0, 2), (5, 7)];
-        assert_eq!(ask(&mut rig, Get, 99, 0), all, "a look is never for one member");
-        assert_eq!(ask(&mut rig, Get, 0, 1), all[..2]);
-        assert_eq!(ask(&mut rig, Deactivate, 6, 1), []);
-        assert_eq!(ask(&mut rig, Deactivate, 5, 0), []);
-        assert_eq!(ask(&mut rig, Deactivate, 5, 1), [(5, 1)]);
-        assert_eq!(ask(&mut rig, Deactivate, 5, 1), []);
+        assert_eq!(request_alarm(&mut rig, Get, 99, 0), all, "a look is never for one member");
+        assert_eq!(request_alarm(&mut rig, Get, 0, 1), all[..2]);
+        assert_eq!(request_alarm(&mut rig, Deactivate, 6, 1), []);
+        assert_eq!(request_alarm(&mut rig, Deactivate, 5, 0), []);
+        assert_eq!(request_alarm(&mut rig, Deactivate, 5, 1), [(5, 1)]);
+        assert_eq!(request_alarm(&mut rig, Deactivate, 5, 1), []);
         let unknown = AlarmRequest { action: 9, member_id: OWN, alarm: 1 };
         assert_eq!(rig.done::<AlarmResponse>(Operation::Alarm, &unknown).alarms, []);
         let left = [(OWN, 1), (0, 2), (5, 7)];
-        assert_eq!(ask(&mut rig, Get, 0, 0), left);
+        assert_eq!(request_alarm(&mut rig, Get, 0, 0), left);
         let shown = |rig: &Rig, id: &str, kind: &str| {
             rig.metrics.debugging_server_alarms.with_label_values(&[id, kind]).get()
         };
@@ -181,23 +181,23 @@ mod tests {
         assert_eq!(rig.alarms.get().all().len(), 3, "before anything is applied");
         assert_eq!(shown(&rig, "3e", "NOSPACE"), 1);
         assert_eq!(rig.propose(Operation::Put, &put("a", "")), Some(Err(grpc::CORRUPT)));
-        assert_eq!(ask(&mut rig, Get, 0, 0), left);
+        assert_eq!(request_alarm(&mut rig, Get, 0, 0), left);
     }
 
     /// Automatic compaction hears what a client would.
     #[test]
-    fn whoever_compacts_for_the_member_is_told() {
+    fn reports_the_result_of_an_auto_compaction() {
         let mut rig = Rig::new();
         rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
         let compact = |rig: &mut Rig| {
             let request = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
-            rig.apply(Operation::Compaction, &request, Some(Ticket::Errand(Errand::Compact)));
+            rig.apply(Operation::Compaction, &request, Some(Ticket::Errand(InternalProposal::Compact)));
             assert!(rig.end_batch().is_empty());
             rig.compactions.take().unwrap()
         };
-        ask(&mut rig, AlarmAction::Activate, 0, 2);
+        request_alarm(&mut rig, AlarmAction::Activate, 0, 2);
         assert_eq!(compact(&mut rig), Err(grpc::CORRUPT));
-        ask(&mut rig, AlarmAction::Deactivate, 0, 2);
+        request_alarm(&mut rig, AlarmAction::Deactivate, 0, 2);
         assert_eq!(compact(&mut rig), Ok(()));
         assert_eq!(compact(&mut rig), Err(grpc::COMPACTED));
     }
@@ -211,7 +211,7 @@ mod tests {
 
     /// What etcd refuses while an alarm stands, and what has to go on so that it can be cleared.
     #[test]
-    fn what_alarms_refuse() {
+    fn alarms_reject_the_same_operations_as_in_etcd() {
         let delete = DeleteRangeRequest { key: "b".into(), ..Default::default() };
         let deletion = Request::RequestDeleteRange(delete.clone());
         let adding = Request::RequestPut(put("c", "1"));
@@ -241,12 +241,12 @@ mod tests {
                 rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
                 rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
                 // Of whatever member it is.
-                kinds.iter().for_each(|kind| _ = ask(&mut rig, AlarmAction::Activate, 5, *kind));
+                kinds.iter().for_each(|kind| _ = request_alarm(&mut rig, AlarmAction::Activate, 5, *kind));
                 let before = (rig.view().revision(), rig.lessor.list());
                 let call = rig.call();
                 rig.apply(operation, &request, Some(Ticket::Call(call)));
-                let answer = rig.end_batch().pop().unwrap().1;
-                assert_eq!(answer.err(), expected, "{operation:?} with {kinds:?}");
+                let response = rig.end_batch().pop().unwrap().1;
+                assert_eq!(response.err(), expected, "{operation:?} with {kinds:?}");
                 if expected.is_some() {
                     assert_eq!((rig.view().revision(), rig.lessor.list()), before);
                 }

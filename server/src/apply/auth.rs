@@ -9,19 +9,19 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use engine::{Contents, Store};
 use front::grpc::{self, Status};
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use super::Ticket;
-use super::answer::{Answer, Desk};
-use super::reasons::{decode, undecodable};
-use crate::auth::{self, Access, Change, Rights, Rules};
+use super::errors::{decode, undecodable};
+use super::response_writer::{ApplyResult, ResponseWriter};
+use crate::auth::{self, Access, AuthPolicy, Authorizer, Change};
 use crate::kv::{Failure, Operation, Proposal};
 
 /// The rules as apply knows them, and those whom it tells.
-pub(super) struct Book {
-    rules: Arc<Rules>,
+pub(super) struct AuthApplier {
+    pub(super) policy: Arc<AuthPolicy>,
     changed: bool,
-    rights: Arc<Rights>,
+    rights: Arc<Authorizer>,
 }
 
 /// An entry about users, and what it may be answered with.
@@ -36,42 +36,42 @@ pub(super) struct Entry<'e> {
     pub(super) is_new: bool,
 }
 
-impl Book {
-    pub(super) fn new(store: &Store, rights: Arc<Rights>) -> Result<Book, engine::Error> {
-        let mut book = Book { rules: Arc::default(), changed: false, rights };
-        if !mutated(Mutant::AuthNotLoaded) {
-            book.replace(Rules::load(store.contents())?);
-        }
-        book.publish();
-        Ok(book)
+impl AuthApplier {
+    pub(super) fn new(store: &Store, rights: Arc<Authorizer>) -> Result<AuthApplier, engine::Error> {
+        let mut auth = AuthApplier { policy: Arc::default(), changed: false, rights };
+        let policy = AuthPolicy::load(store.contents())?;
+        fault!(Mutant::AuthNotLoaded, let policy = AuthPolicy::default());
+        auth.replace(policy);
+        auth.publish();
+        Ok(auth)
     }
 
     /// These rules hold from the next publication on, and no others.
-    pub(super) fn replace(&mut self, rules: Rules) {
+    pub(super) fn replace(&mut self, policy: AuthPolicy) {
         // Tokens outlast a snapshot, unless the entries that it stands for would have ended them.
-        for name in self.rules.user_names() {
-            let password = |rules: &Rules| rules.user(&name).map(|user| user.record.password.clone());
-            if !rules.enabled || password(&rules) != password(&self.rules) {
-                self.rights.end_tokens_of(&name);
+        for name in self.policy.user_names() {
+            let password = |policy: &AuthPolicy| policy.user(&name).map(|user| user.record.password.clone());
+            if !policy.enabled || password(&policy) != password(&self.policy) {
+                self.rights.invalidate_tokens_of(&name);
             }
         }
-        self.rules = Arc::new(rules.after(&self.rules));
+        self.policy = Arc::new(policy.after(&self.policy));
         self.changed = true;
     }
 
     /// Whether it matters who asks.
     pub(super) fn is_on(&self) -> bool {
-        self.rules.enabled
+        self.policy.enabled
     }
 
     /// Shows everybody the rules, before they see what was written under them. True if somebody who reads all the time has
     /// to be asked again.
     pub(super) fn publish(&mut self) -> bool {
-        std::mem::take(&mut self.changed) && self.rights.publish(Arc::clone(&self.rules))
+        std::mem::take(&mut self.changed) && self.rights.publish(Arc::clone(&self.policy))
     }
 
     /// Whether the one who proposed an entry may do this. `whole` is the entry, if it matters.
-    pub(super) fn decide(
+    pub(super) fn authorize(
         &self,
         whole: Option<&[u8]>,
         access: Access<'_>,
@@ -79,7 +79,7 @@ impl Book {
     ) -> Result<(), Failure> {
         let Some(whole) = whole else { return Ok(()) };
         let header = Proposal::header(whole).map_err(|_| undecodable())?;
-        auth::decide(&self.rules, header, access, contents)
+        auth::authorize(&self.policy, header, access, contents)
     }
 
     /// Carries out an entry about users.
@@ -87,11 +87,11 @@ impl Book {
         &mut self,
         store: &mut Store,
         entry: Entry<'_>,
-        desk: &mut Desk<'_>,
-    ) -> Result<Answer, Failure> {
+        writer: &mut ResponseWriter<'_>,
+    ) -> Result<ApplyResult, Failure> {
         let Entry { index, whole, operation, body, ticket, is_new } = entry;
-        let header = Some(desk.header(store.revision()));
-        let note = |what: &str, name: &str, role: &str| {
+        let header = Some(writer.header(store.revision()));
+        let log = |what: &str, name: &str, role: &str| {
             if is_new {
                 let by = whole.and_then(|whole| Proposal::header(whole).ok()).map(|header| header.username);
                 tracing::info!(name, role, by, "{what}");
@@ -100,128 +100,128 @@ impl Book {
         // These only look, and are open to others than root.
         match operation {
             Operation::Authenticate => {
-                let token = self.log_in(index, &decode(body)?, ticket, is_new)?;
-                return Ok(desk.message(&AuthenticateResponse { header, token }));
+                let token = self.authenticate(index, &decode(body)?, ticket, is_new)?;
+                return Ok(writer.message(&AuthenticateResponse { header, token }));
             }
             Operation::AuthStatus => {
-                let (enabled, auth_revision) = (self.rules.enabled, self.rules.revision);
-                return Ok(desk.message(&AuthStatusResponse { header, enabled, auth_revision }));
+                let (enabled, auth_revision) = (self.policy.enabled, self.policy.revision);
+                return Ok(writer.message(&AuthStatusResponse { header, enabled, auth_revision }));
             }
             Operation::AuthUserGet => {
                 let AuthUserGetRequest { name } = decode(body)?;
-                self.decide(whole, Access::User(&name), store.contents())?;
-                let user = self.rules.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
-                return Ok(desk.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }));
+                self.authorize(whole, Access::User(&name), store.contents())?;
+                let user = self.policy.user(&name).ok_or(grpc::USER_NOT_FOUND)?;
+                return Ok(writer.message(&AuthUserGetResponse { header, roles: user.record.roles.clone() }));
             }
             Operation::AuthRoleGet => {
                 let AuthRoleGetRequest { role } = decode(body)?;
-                self.decide(whole, Access::Role(&role), store.contents())?;
-                let perm = self.rules.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
-                return Ok(desk.message(&AuthRoleGetResponse { header, perm }));
+                self.authorize(whole, Access::Role(&role), store.contents())?;
+                let perm = self.policy.permissions(&role).ok_or(grpc::ROLE_NOT_FOUND)?;
+                return Ok(writer.message(&AuthRoleGetResponse { header, perm }));
             }
-            _ => self.decide(whole, Access::Admin, store.contents())?,
+            _ => self.authorize(whole, Access::Admin, store.contents())?,
         }
         match operation {
             Operation::AuthUserList => {
-                return Ok(desk.message(&AuthUserListResponse { header, users: self.rules.user_names() }));
+                return Ok(writer.message(&AuthUserListResponse { header, users: self.policy.user_names() }));
             }
             Operation::AuthRoleList => {
-                return Ok(desk.message(&AuthRoleListResponse { header, roles: self.rules.role_names() }));
+                return Ok(writer.message(&AuthRoleListResponse { header, roles: self.policy.role_names() }));
             }
             _ => {}
         }
         self.changed = true;
-        let mut change = Change { rules: Arc::make_mut(&mut self.rules), store };
+        let mut change = Change { policy: Arc::make_mut(&mut self.policy), store };
         Ok(match operation {
             Operation::AuthEnable => {
                 change.enable()?;
-                note("enabled authentication", "", "");
-                desk.message(&AuthEnableResponse { header })
+                log("enabled authentication", "", "");
+                writer.message(&AuthEnableResponse { header })
             }
             Operation::AuthDisable => {
                 if change.disable()? {
-                    self.rights.end_tokens();
-                    note("disabled authentication", "", "");
+                    self.rights.invalidate_all_tokens();
+                    log("disabled authentication", "", "");
                 }
-                desk.message(&AuthDisableResponse { header })
+                writer.message(&AuthDisableResponse { header })
             }
             Operation::AuthUserAdd => {
                 let request = decode::<AuthUserAddRequest>(body)?;
                 let name = request.name.clone();
                 change.add_user(request)?;
-                note("added a user", &name, "");
-                desk.message(&AuthUserAddResponse { header })
+                log("added a user", &name, "");
+                writer.message(&AuthUserAddResponse { header })
             }
             Operation::AuthUserDelete => {
                 let AuthUserDeleteRequest { name } = decode(body)?;
                 change.delete_user(&name)?;
-                self.rights.end_tokens_of(&name);
-                note("deleted a user", &name, "");
-                desk.message(&AuthUserDeleteResponse { header })
+                self.rights.invalidate_tokens_of(&name);
+                log("deleted a user", &name, "");
+                writer.message(&AuthUserDeleteResponse { header })
             }
             Operation::AuthUserChangePassword => {
                 let request = decode::<AuthUserChangePasswordRequest>(body)?;
                 change.change_password(&request)?;
-                self.rights.end_tokens_of(&request.name);
-                note("changed a password of a user", &request.name, "");
-                desk.message(&AuthUserChangePasswordResponse { header })
+                self.rights.invalidate_tokens_of(&request.name);
+                log("changed a password of a user", &request.name, "");
+                writer.message(&AuthUserChangePasswordResponse { header })
             }
             Operation::AuthUserGrantRole => {
                 let AuthUserGrantRoleRequest { user, role } = decode(body)?;
                 change.grant_role(&user, &role)?;
-                note("granted a role to a user", &user, &role);
-                desk.message(&AuthUserGrantRoleResponse { header })
+                log("granted a role to a user", &user, &role);
+                writer.message(&AuthUserGrantRoleResponse { header })
             }
             Operation::AuthUserRevokeRole => {
                 let AuthUserRevokeRoleRequest { name, role } = decode(body)?;
                 change.revoke_role(&name, &role)?;
-                note("revoked a role from a user", &name, &role);
-                desk.message(&AuthUserRevokeRoleResponse { header })
+                log("revoked a role from a user", &name, &role);
+                writer.message(&AuthUserRevokeRoleResponse { header })
             }
             Operation::AuthRoleAdd => {
                 let AuthRoleAddRequest { name } = decode(body)?;
                 change.add_role(&name)?;
-                note("created a role", "", &name);
-                desk.message(&AuthRoleAddResponse { header })
+                log("created a role", "", &name);
+                writer.message(&AuthRoleAddResponse { header })
             }
             Operation::AuthRoleDelete => {
                 let AuthRoleDeleteRequest { role } = decode(body)?;
                 change.delete_role(&role)?;
-                note("deleted a role", "", &role);
-                desk.message(&AuthRoleDeleteResponse { header })
+                log("deleted a role", "", &role);
+                writer.message(&AuthRoleDeleteResponse { header })
             }
             Operation::AuthRoleGrantPermission => {
                 let request = decode::<AuthRoleGrantPermissionRequest>(body)?;
                 let role = request.name.clone();
                 change.grant_permission(request)?;
-                note("granted/updated a permission to a role", "", &role);
-                desk.message(&AuthRoleGrantPermissionResponse { header })
+                log("granted/updated a permission to a role", "", &role);
+                writer.message(&AuthRoleGrantPermissionResponse { header })
             }
             Operation::AuthRoleRevokePermission => {
                 let request = decode::<AuthRoleRevokePermissionRequest>(body)?;
                 change.revoke_permission(&request)?;
-                note("revoked a permission on range", "", &request.role);
-                desk.message(&AuthRoleRevokePermissionResponse { header })
+                log("revoked a permission on range", "", &request.role);
+                writer.message(&AuthRoleRevokePermissionResponse { header })
             }
             _ => return Err(undecodable().into()),
         })
     }
 
     /// The password was right when the login was proposed. Every member knows the token from here on.
-    fn log_in(
+    fn authenticate(
         &self,
         index: u64,
         request: &InternalAuthenticateRequest,
         ticket: Option<Ticket>,
         is_new: bool,
     ) -> Result<String, Status> {
-        if !self.rules.enabled {
+        if !self.policy.enabled {
             return Err(grpc::AUTH_NOT_ENABLED);
         }
-        let user = self.rules.user(&request.name).filter(|user| !user.has_no_password());
+        let user = self.policy.user(&request.name).filter(|user| !user.has_no_password());
         let user = user.ok_or(grpc::AUTH_FAILED)?;
         if let Some(Ticket::Login { password, .. }) = ticket
-            && password != user.password_number()
+            && password != user.password_id()
         {
             // Another one has taken its place meanwhile.
             return Err(grpc::AUTH_OLD_REVISION);
@@ -235,7 +235,7 @@ impl Book {
 }
 
 /// Whether an entry is about users.
-pub(super) fn is_about_users(operation: Operation) -> bool {
+pub(super) fn is_auth_operation(operation: Operation) -> bool {
     (Operation::AuthEnable as u32..Operation::ClusterVersionSet as u32).contains(&(operation as u32))
 }
 
@@ -283,30 +283,31 @@ mod tests {
             rig.done::<AuthUserGrantRoleResponse>(Operation::AuthUserGrantRole, &role_of(user, role));
         }
         rig.done::<AuthEnableResponse>(Operation::AuthEnable, &AuthEnableRequest {});
-        assert_eq!(rig.rights.rules().revision, 7);
+        assert_eq!(rig.rights.policy().revision, 7);
         rig
     }
 
     #[test]
-    fn a_snapshot_ends_only_the_tokens_that_its_entries_would_have() {
+    fn a_snapshot_invalidates_only_tokens_of_changed_users() {
         let (own, mut ahead) = (rig(), rig());
         by(&mut ahead, "root", 7, Operation::AuthUserDelete, &AuthUserDeleteRequest { name: "alice".into() })
             .unwrap();
-        let mut book = Book::new(own.machine.store(), Arc::clone(&own.rights)).unwrap();
+        let mut auth = AuthApplier::new(own.machine.store(), Arc::clone(&own.rights)).unwrap();
         let tokens = [(1, "root"), (2, "alice")]
             .map(|(index, user)| own.rights.assign("abcdefghijklmnop", index, user));
-        book.replace(Rules::load(ahead.view().contents()).unwrap());
-        let holds = tokens.map(|token| {
+        auth.replace(AuthPolicy::load(ahead.view().contents()).unwrap());
+        let is_valid = tokens.map(|token| {
             let metadata = grpc::Metadata::with_token(token.parse().unwrap());
-            let sender = auth::Sender::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
-            own.rights.admit(sender, Access::Identity, &own.machine.store().reader()).is_ok()
+            let credentials =
+                auth::Credentials::new(&metadata, None, front::loops::LoopId(0), own.lessor.now());
+            own.rights.admit(credentials, Access::Identity, &own.machine.store().reader()).is_ok()
         });
-        assert_eq!(holds, [true, false]);
+        assert_eq!(is_valid, [true, false]);
     }
 
     /// Let in, and overtaken by a change of the rules before its turn came.
     #[test]
-    fn s07_what_was_allowed_is_asked_for_again() {
+    fn s07_apply_rechecks_permissions() {
         let mut rig = rig();
         let put = put("a", "1");
         by(&mut rig, "alice", 7, Operation::Put, &put).unwrap();
@@ -338,7 +339,7 @@ mod tests {
     /// The same for users and roles. Who wants a compaction or an alarm is not asked again by etcd's members either: what
     /// one of them carries out, all do.
     #[test]
-    fn s07_whoever_is_root_no_longer_changes_no_rules() {
+    fn s07_a_former_root_cannot_change_the_policy() {
         let mut rig = rig();
         by(&mut rig, "root", 7, Operation::Put, &put("a", "1")).unwrap();
         let of_root = AuthUserRevokeRoleRequest { name: "alice".into(), role: "root".into() };
@@ -350,45 +351,45 @@ mod tests {
         by(&mut rig, "", 0, Operation::LeaseGrant, &LeaseGrantRequest { id: 7, ttl: 60 }).unwrap();
         let compaction = CompactionRequest { revision: 2, physical: false };
         by(&mut rig, "", 0, Operation::Compaction, &compaction).unwrap();
-        let raised = AlarmRequest { action: 1, member_id: 5, alarm: 1 };
-        by(&mut rig, "alice", 8, Operation::Alarm, &raised).unwrap();
+        let active = AlarmRequest { action: 1, member_id: 5, alarm: 1 };
+        by(&mut rig, "alice", 8, Operation::Alarm, &active).unwrap();
     }
 
     #[test]
-    fn rules_are_there_again_after_a_start() {
+    fn the_policy_survives_a_restart() {
         let long = "n".repeat(5000);
         let mut rig = rig();
         let add = AuthUserAddRequest { name: long.clone(), ..AuthUserAddRequest::default() };
         by(&mut rig, "root", 7, Operation::AuthUserAdd, &add).unwrap();
         let too_long = AuthUserAddRequest { name: "n".repeat(40_000), ..AuthUserAddRequest::default() };
-        let refused = by(&mut rig, "root", 7, Operation::AuthUserAdd, &too_long);
-        assert_eq!(refused, Err(grpc::REQUEST_TOO_LARGE));
+        let rejected = by(&mut rig, "root", 7, Operation::AuthUserAdd, &too_long);
+        assert_eq!(rejected, Err(grpc::REQUEST_TOO_LARGE));
         rig.maintain_until(|rig| {
-            rig.pass(crate::upkeep::CheckpointPolicy::default().interval);
+            rig.pass(crate::maintenance::CheckpointPolicy::default().interval);
             rig.machine.store().is_stored()
         });
         let mut rig = rig.reopen();
-        let rules = rig.rights.rules();
-        assert_eq!((rules.enabled, rules.revision), (true, 8));
-        assert_eq!(rules.user_names(), ["alice", &long, "root"]);
+        let policy = rig.rights.policy();
+        assert_eq!((policy.enabled, policy.revision), (true, 8));
+        assert_eq!(policy.user_names(), ["alice", &long, "root"]);
         by(&mut rig, "alice", 8, Operation::Put, &put("a", "")).unwrap();
         assert_eq!(by(&mut rig, "alice", 8, Operation::Put, &put("b", "")), Err(grpc::PERMISSION_DENIED));
         let delete = AuthUserDeleteRequest { name: long };
         by(&mut rig, "root", 8, Operation::AuthUserDelete, &delete).unwrap();
-        assert_eq!(rig.rights.rules().user_names(), ["alice", "root"]);
+        assert_eq!(rig.rights.policy().user_names(), ["alice", "root"]);
     }
 
     /// Two members that apply the same entries give out the same token, and hold the same bytes.
     #[test]
-    fn a_login_is_known_to_every_member() {
+    fn every_member_assigns_the_same_token() {
         let login = InternalAuthenticateRequest {
             name: "alice".into(),
             simple_token: "abcdefghijklmnop".into(),
             ..InternalAuthenticateRequest::default()
         };
         let tokens = [rig(), rig()].map(|mut rig| {
-            let answer = by(&mut rig, "", 0, Operation::Authenticate, &login).unwrap();
-            let token = AuthenticateResponse::decode(answer).unwrap().token;
+            let response = by(&mut rig, "", 0, Operation::Authenticate, &login).unwrap();
+            let token = AuthenticateResponse::decode(response).unwrap().token;
             (token, rig.at.index, rig.view().hash_all().unwrap())
         });
         assert_eq!(tokens[0], tokens[1]);

@@ -6,8 +6,8 @@ use engine::{Change, Store, SystemBucket};
 use front::grpc;
 use prost::Message;
 
-use super::answer::{Answer, Desk};
 use super::put::lease_exists;
+use super::response_writer::{ApplyResult, ResponseWriter};
 use crate::kv::Failure;
 use crate::lease::{Lessor, MAX_TTL_SECONDS};
 use crate::metrics::{Metrics, Operations};
@@ -18,8 +18,8 @@ pub(super) fn grant(
     lessor: &Lessor,
     metrics: &Metrics,
     request: &LeaseGrantRequest,
-    desk: &mut Desk<'_>,
-) -> Result<Answer, Failure> {
+    writer: &mut ResponseWriter<'_>,
+) -> Result<ApplyResult, Failure> {
     let (id, ttl) = (request.id, request.ttl);
     if id == 0 {
         return Err(grpc::LEASE_NOT_FOUND.into());
@@ -35,8 +35,8 @@ pub(super) fn grant(
     lessor.granted(id, ttl);
     metrics.debugging_lease_granted_total.inc();
     metrics.debugging_lease_ttl_total.observe(ttl as f64);
-    let header = Some(desk.header(store.revision()));
-    Ok(desk.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
+    let header = Some(writer.header(store.revision()));
+    Ok(writer.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
 }
 
 /// Removes a lease and every key attached to it, all in one revision, in key order.

@@ -10,33 +10,33 @@ use bytes::{Bytes, BytesMut};
 use engine::{Applied, Change, CompactError, Contents, Store, View};
 use front::grpc::{self, Code, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
-use mutants::{Mutant, mutated};
+use mutants::fault;
 use replication::{
     Leadership, Maintenance, MembershipChange, Position, Progress, Refused, Room, Snapshot, StateMachine,
 };
 
-use super::alarm::Standing;
-use super::answer::{Answer, Desk, damaged};
-use super::auth::{Book, Entry, is_about_users};
-use super::reasons::{NotApplied, NotInstalled, decode, refusal, undecodable};
-use super::roster::Roster;
+use super::alarm::AlarmApplier;
+use super::auth::{AuthApplier, Entry, is_auth_operation};
+use super::errors::{ApplyError, InstallError, decode, rejection, undecodable};
+use super::membership::MembershipApplier;
+use super::response_writer::{ApplyResult, ResponseWriter, corruption_status};
 use super::stopwatch::{Stopwatch, is_success};
-use super::{Errand, EventSink, Notices, Received, Ticket, Waiter, delete, lease, put, txn};
-use crate::alarm::{Alarms, Raised};
-use crate::auth::{Access, Rights, Rules};
+use super::{EventSink, InternalProposal, Received, TaskNotifier, Ticket, Waiter, delete, lease, put, txn};
+use crate::alarm::{ActiveAlarms, Alarms};
+use crate::auth::{Access, AuthPolicy, Authorizer};
 use crate::cluster::{self, Members, Membership};
-use crate::compaction::Ended;
-use crate::kv::{Failure, Hashes, Operation, Proposal, Quota, StoreSizes, Txn};
+use crate::compaction::AutoCompactionResult;
+use crate::kv::{CompactionHashes, Failure, Operation, Proposal, Quota, StoreSizes, Txn};
 use crate::lease::{Clock, ExpiredLease, Lessor};
+use crate::maintenance::Maintainer;
 use crate::metrics::{Executed, Metrics, Operations};
-use crate::upkeep::Upkeep;
 
 /// Arena for answers: a buffer made with room asks for as much again when that is used up, an empty one for every
 /// answer anew. Small, because one frame that a slow client does not take keeps its whole chunk alive.
 const ARENA_CHUNK: usize = 4 << 10;
 
 /// A list of changes longer than this is not kept for the next batch.
-const MOST_KEPT_CHANGES: usize = 4096;
+const MAX_KEPT_CHANGES: usize = 4096;
 
 /// Called once with the reason when storage is damaged. In a server it doesn't return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
@@ -56,15 +56,15 @@ pub struct Parts {
     /// Where everybody finds the membership.
     pub members: Members,
     /// Where the member's own tasks wait.
-    pub notices: Arc<Notices>,
+    pub notices: Arc<TaskNotifier>,
     /// Where everybody finds the alarms.
     pub alarms: Alarms,
     /// Where everybody finds who may do what.
-    pub rights: Arc<Rights>,
+    pub rights: Arc<Authorizer>,
     /// Hashes made at compactions, for `HashKV`.
-    pub hashes: Arc<Hashes>,
+    pub hashes: Arc<CompactionHashes>,
     /// Where this member finds how its own compactions ended.
-    pub compactions: Arc<Ended>,
+    pub compactions: Arc<AutoCompactionResult>,
     /// Where everybody finds how large the store is.
     pub sizes: Arc<StoreSizes>,
     /// Is told of added data, and refuses nothing here.
@@ -74,7 +74,7 @@ pub struct Parts {
     /// Times what is counted; nothing that is applied depends on it.
     pub clock: Clock,
     /// What is done between batches; nothing that is applied depends on it.
-    pub upkeep: Upkeep,
+    pub upkeep: Maintainer,
     /// What to do when storage is damaged.
     pub fail_stop: FailStop,
 }
@@ -85,23 +85,23 @@ pub struct Machine {
     header: ResponseHeader,
     events: Box<dyn EventSink>,
     lessor: Arc<Lessor>,
-    roster: Roster,
-    notices: Arc<Notices>,
+    membership: MembershipApplier,
+    notices: Arc<TaskNotifier>,
     /// Verdicts for tasks, held back until the batch is published.
-    verdicts: Vec<(u64, Result<(), Status>)>,
+    results: Vec<(u64, Result<(), Status>)>,
     /// Somebody may have lost a right in this batch, and the rules are published.
-    lost: bool,
-    alarms: Standing,
-    book: Book,
-    hashes: Arc<Hashes>,
-    compactions: Arc<Ended>,
+    permissions_revoked: bool,
+    alarms: AlarmApplier,
+    auth: AuthApplier,
+    hashes: Arc<CompactionHashes>,
+    compactions: Arc<AutoCompactionResult>,
     sizes: Arc<StoreSizes>,
     quota: Arc<Quota>,
     metrics: Arc<Metrics>,
     /// By the requests of this batch.
     executed: Executed,
     stopwatch: Stopwatch,
-    upkeep: Upkeep,
+    upkeep: Maintainer,
     completions: Completions,
     answers: CompletionBatch,
     buffer: BytesMut,
@@ -121,10 +121,10 @@ impl Machine {
     /// Takes over a store. Reads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Machine, engine::Error> {
         parts.lessor.replace(lease::stored(&store)?);
-        let roster = Roster::new(&store, parts.members)?;
+        let membership = MembershipApplier::new(&store, parts.members)?;
         parts.sizes.set(&store);
-        let alarms = Standing::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
-        let book = Book::new(&store, parts.rights)?;
+        let alarms = AlarmApplier::new(&store, parts.alarms, Arc::clone(&parts.metrics))?;
+        let auth = AuthApplier::new(&store, parts.rights)?;
         let header = ResponseHeader {
             cluster_id: parts.cluster_id,
             member_id: parts.member_id,
@@ -137,12 +137,12 @@ impl Machine {
             header,
             events: parts.events,
             lessor: parts.lessor,
-            roster,
+            membership,
             notices: parts.notices,
-            verdicts: Vec::new(),
-            lost: false,
+            results: Vec::new(),
+            permissions_revoked: false,
             alarms,
-            book,
+            auth,
             hashes: parts.hashes,
             compactions: parts.compactions,
             sizes: parts.sizes,
@@ -175,15 +175,15 @@ impl Machine {
         whole: Option<&[u8]>,
         proposal: Proposal,
         ticket: Option<Ticket>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ApplyResult, Failure> {
         self.alarms.admit(&proposal)?;
-        let wanted = ticket.is_some_and(|ticket| ticket.caller().is_some());
-        let mut desk = Desk { buffer: &mut self.buffer, header: self.header, wanted };
+        let has_caller = ticket.is_some_and(|ticket| ticket.caller().is_some());
+        let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
         let body = proposal.body;
         match proposal.operation {
             Operation::Put => {
                 let request = decode::<PutRequest>(body)?;
-                self.book.decide(whole, Access::Put(&request), self.store.contents())?;
+                self.auth.authorize(whole, Access::Put(&request), self.store.contents())?;
                 let mut counted = Operations::default();
                 let checked = put::check(self.store.contents(), &request, &mut counted);
                 if checked.is_err() {
@@ -191,49 +191,49 @@ impl Machine {
                 }
                 checked?;
                 let mut write = self.store.begin();
-                let header = desk.header;
-                let answer =
-                    desk.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
+                let header = writer.header;
+                let response =
+                    writer.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
                 write.finish_into(&mut self.changes)?;
                 self.executed.add(counted);
-                Ok(answer)
+                Ok(response)
             }
             Operation::DeleteRange => {
                 let request = decode::<DeleteRangeRequest>(body)?;
-                self.book.decide(whole, Access::DeleteRange(&request), self.store.contents())?;
+                self.auth.authorize(whole, Access::DeleteRange(&request), self.store.contents())?;
                 let mut write = self.store.begin();
-                let header = desk.header;
+                let header = writer.header;
                 let mut counted = Operations::default();
-                let answer =
-                    desk.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
+                let response =
+                    writer.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
                 write.finish_into(&mut self.changes)?;
                 self.executed.add(counted);
-                Ok(answer)
+                Ok(response)
             }
             Operation::Txn => {
                 let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
-                self.book.decide(whole, Access::Txn(&request), self.store.contents())?;
+                self.auth.authorize(whole, Access::Txn(&request), self.store.contents())?;
                 let write = self.store.begin();
-                txn::execute(write, &request, &mut desk, &mut self.executed, &mut self.changes)
+                txn::execute(write, &request, &mut writer, &mut self.executed, &mut self.changes)
             }
             Operation::Compaction => {
                 // Like for alarms and new leases, nobody is asked for again: no member of etcd does, and all have to do the same.
-                self.compact(&decode(body)?, wanted)
+                self.compact(&decode(body)?, has_caller)
             }
             Operation::LeaseGrant => {
                 let request = decode::<LeaseGrantRequest>(body)?;
-                lease::grant(&mut self.store, &self.lessor, &self.metrics, &request, &mut desk)
+                lease::grant(&mut self.store, &self.lessor, &self.metrics, &request, &mut writer)
             }
             Operation::LeaseRevoke => {
                 let request = decode::<LeaseRevokeRequest>(body)?;
-                self.book.decide(whole, Access::Attached(request.id), self.store.contents())?;
+                self.auth.authorize(whole, Access::Attached(request.id), self.store.contents())?;
                 self.revoke(request.id)?;
-                if ticket == Some(Ticket::Errand(Errand::ExpireLease)) {
+                if ticket == Some(Ticket::Errand(InternalProposal::ExpireLease)) {
                     self.metrics.debugging_server_lease_expired_total.inc();
                 }
                 let header = Some(ResponseHeader { revision: self.store.revision(), ..self.header });
-                let mut desk = Desk { buffer: &mut self.buffer, header: self.header, wanted };
-                Ok(desk.message(&LeaseRevokeResponse { header }))
+                let mut writer = ResponseWriter { buffer: &mut self.buffer, header: self.header, has_caller };
+                Ok(writer.message(&LeaseRevokeResponse { header }))
             }
             Operation::LeaseExpire => {
                 let expired = decode::<ExpiredLease>(body)?;
@@ -241,30 +241,32 @@ impl Machine {
                 if expired.term == at.term {
                     self.revoke(expired.id)?;
                 }
-                Ok(Answer::Done(None))
+                Ok(ApplyResult::Done(None))
             }
             Operation::Alarm => {
-                self.alarms.execute(&mut self.store, &decode::<AlarmRequest>(body)?, &mut desk)
+                self.alarms.execute(&mut self.store, &decode::<AlarmRequest>(body)?, &mut writer)
             }
-            operation if is_about_users(operation) => {
+            operation if is_auth_operation(operation) => {
                 let is_new = self.had_leader;
                 let entry = Entry { index: at.index, whole, operation, body, ticket, is_new };
-                self.book.execute(&mut self.store, entry, &mut desk)
+                self.auth.execute(&mut self.store, entry, &mut writer)
             }
             Operation::LeaseCheckpoint => {
                 lease::checkpoint(&mut self.store, &self.lessor, &decode(body)?)?;
-                Ok(Answer::Done(None))
+                Ok(ApplyResult::Done(None))
             }
-            Operation::Range | Operation::DowngradeVersionTest => Ok(Answer::Done(None)),
-            operation => self.roster.execute(&mut self.store, operation, body).map(|()| Answer::Done(None)),
+            Operation::Range | Operation::DowngradeVersionTest => Ok(ApplyResult::Done(None)),
+            operation => {
+                self.membership.execute(&mut self.store, operation, body).map(|()| ApplyResult::Done(None))
+            }
         }
     }
 
     /// Rules first: whoever sees what was written under them sees them too. True if somebody may have lost a right.
     fn publish(&mut self) -> bool {
-        let lost = self.book.publish();
+        let permissions_revoked = self.auth.publish();
         self.store.publish();
-        lost
+        permissions_revoked
     }
 
     fn revoke(&mut self, id: i64) -> Result<(), Failure> {
@@ -275,13 +277,13 @@ impl Machine {
         Ok(())
     }
 
-    fn compact(&mut self, request: &CompactionRequest, wanted: bool) -> Result<Answer, Failure> {
+    fn compact(&mut self, request: &CompactionRequest, has_caller: bool) -> Result<ApplyResult, Failure> {
         let revision = request.revision;
         let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
         if allowed {
             // The hash is made over the history as it is before; requests applied earlier in this batch are part
             // of it. Showing them to readers before their callers are answered breaks no promise.
-            self.lost |= self.publish();
+            self.permissions_revoked |= self.publish();
             self.upkeep.hash(self.store.reader(), revision, self.hashes.clone());
         }
         self.store.compact(revision).map_err(|error| match error {
@@ -290,10 +292,10 @@ impl Machine {
         })?;
         // etcd reads a key, any key, to learn the revision.
         self.executed.add(Operations { ranges: 1, ..Operations::default() });
-        if request.physical && wanted {
-            return Ok(Answer::AfterCompaction);
+        if request.physical && has_caller {
+            return Ok(ApplyResult::AfterCompaction);
         }
-        Ok(Answer::Done(wanted.then(|| self.compaction_response())))
+        Ok(ApplyResult::Done(has_caller.then(|| self.compaction_response())))
     }
 
     fn compaction_response(&mut self) -> Frame {
@@ -301,20 +303,20 @@ impl Machine {
         Frame::encode(&CompactionResponse { header: Some(header) }, &mut self.buffer)
     }
 
-    fn answer(&mut self, ticket: Ticket, answer: Result<Frame, Status>) {
+    fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
-            Ticket::Call(id) | Ticket::Login { call: id, .. } => self.answers.push(id, answer),
+            Ticket::Call(id) | Ticket::Login { call: id, .. } => self.answers.push(id, response),
             Ticket::OverQuota(id) => self.answers.push(id, Err(grpc::NO_SPACE)),
-            Ticket::Errand(errand) => self.errand_settled(errand, answer.map(drop)),
+            Ticket::Errand(internal) => self.finish_internal(internal, response.map(drop)),
         }
     }
 
-    fn errand_settled(&mut self, errand: Errand, outcome: Result<(), Status>) {
-        match errand {
-            Errand::ExpireLease => self.lessor.revocation_ended(),
-            Errand::Compact => self.compactions.set(outcome),
-            Errand::Awaited(id) => self.verdicts.push((id, outcome)),
-            Errand::NoSpace => {}
+    fn finish_internal(&mut self, internal: InternalProposal, outcome: Result<(), Status>) {
+        match internal {
+            InternalProposal::ExpireLease => self.lessor.revocation_ended(),
+            InternalProposal::Compact => self.compactions.set(outcome),
+            InternalProposal::Awaited(id) => self.results.push((id, outcome)),
+            InternalProposal::NoSpace => {}
         }
     }
 
@@ -339,27 +341,26 @@ impl Machine {
     }
 
     /// Shows nothing of the other state before all of it that is kept elsewhere has been read.
-    fn take_over(&mut self, snapshot: Snapshot<Received>) -> Result<(), NotInstalled> {
+    fn replace_state(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
         let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
         let place = |store: &Store| (store.applied().index, store.revision());
-        let (own, theirs) = (place(&self.store), place(&store));
-        if theirs.0 > at.index || at.index <= own.0 || theirs.1 < own.1 {
-            return Err(NotInstalled::OutOfPlace { at: at.index, own, theirs });
+        let (own, received) = (place(&self.store), place(&store));
+        if received.0 > at.index || at.index <= own.0 || received.1 < own.1 {
+            return Err(InstallError::Stale { at: at.index, own, received });
         }
         store.set_applied(Applied { index: at.index, term: at.term });
         cluster::store_conf_state(&mut store, &conf_state)?;
         let (leases, membership) = (lease::stored(&store)?, Membership::load(store.contents())?);
-        let (raised, rules) = (Raised::load(store.contents())?, Rules::load(store.contents())?);
-        keep().map_err(NotInstalled::NotKept)?;
+        let (active, policy) = (ActiveAlarms::load(store.contents())?, AuthPolicy::load(store.contents())?);
+        keep().map_err(InstallError::NotPersisted)?;
         store.publish();
-        if !mutated(Mutant::AuthStaleAfterSnapshot) {
-            self.book.replace(rules);
-        }
-        self.book.publish();
+        fault!(Mutant::AuthStaleAfterSnapshot, let policy = AuthPolicy::clone(&self.auth.policy));
+        self.auth.replace(policy);
+        self.auth.publish();
         self.store.install(store);
         self.lessor.replace(leases);
-        self.roster.replace(membership);
-        self.alarms.replace(raised);
+        self.membership.replace(membership);
+        self.alarms.replace(active);
         self.hashes.forget();
         self.sizes.set(&self.store);
         self.header.raft_term = self.header.raft_term.max(at.term);
@@ -392,7 +393,8 @@ impl StateMachine for Machine {
     }
 
     fn identify(&self, proposal: &[u8]) -> Option<u64> {
-        Proposal::identify(proposal).filter(|_| !Proposal::is_v2(proposal) || self.roster.speaks_v2())
+        Proposal::identify(proposal)
+            .filter(|_| !Proposal::is_v2(proposal) || self.membership.allows_v2_requests())
     }
 
     fn room(&self, proposal: &[u8]) -> Room {
@@ -403,47 +405,43 @@ impl StateMachine for Machine {
         if self.failed {
             return;
         }
-        let begun = self.stopwatch.begin();
-        if !mutated(Mutant::RefusalKeepsIndex) {
-            self.advance(at);
-        }
-        if mutated(Mutant::IndexStoredEarly) {
-            _ = self.store.store_all();
-        }
+        let started = self.stopwatch.begin();
+        let applied = at;
+        fault!(Mutant::RefusalKeepsIndex, let applied = self.applied());
+        self.advance(applied);
+        fault!(Mutant::IndexStoredEarly, _ = self.store.store_all());
         let ticket = waiter.map(|waiter| waiter.ticket);
-        let whole = self.book.is_on().then(|| proposal.clone());
+        let whole = self.auth.is_on().then(|| proposal.clone());
         let result = match Proposal::decode(proposal) {
             Ok(proposal) => {
-                let asked = proposal.clone();
+                let request = proposal.clone();
                 let result = self.execute(at, whole.as_deref(), proposal, ticket);
-                self.stopwatch.applied(begun, asked, is_success(&result), waiter);
+                self.stopwatch.applied(started, request, is_success(&result), waiter);
                 result
             }
             // The others may well know it. Whoever steps over it has another state from here on.
-            Err(why) => return self.fail(&NotApplied { index: at.index, why }),
+            Err(why) => return self.fail(&ApplyError { index: at.index, why }),
         };
-        if mutated(Mutant::RefusalKeepsIndex) && result.is_ok() {
-            self.advance(at);
-        }
+        fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
         match (result, ticket) {
-            (Err(Failure::Damaged(error)), ticket) => {
+            (Err(Failure::Storage(error)), ticket) => {
                 if let Some(id) = ticket.and_then(Ticket::caller) {
-                    self.answers.push(id, Err(damaged(&error)));
+                    self.answers.push(id, Err(corruption_status(&error)));
                 }
                 self.fail(&error);
             }
-            (Err(Failure::Refused(status)), ticket) => {
+            (Err(Failure::Rejected(status)), ticket) => {
                 if status.code == Code::Internal {
                     tracing::error!(index = at.index, term = at.term, error = %status.message, "entry was not understood");
                 }
                 if let Some(ticket) = ticket {
-                    self.answer(ticket, Err(status));
+                    self.response(ticket, Err(status));
                 }
             }
-            (Ok(Answer::AfterCompaction), Some(ticket)) => self.compacting.push(ticket),
-            (Ok(Answer::Done(Some(frame))), Some(ticket)) => self.answer(ticket, Ok(frame)),
-            (Ok(Answer::Unsendable(status)), Some(ticket)) => self.answer(ticket, Err(status)),
-            (Ok(_), Some(Ticket::Errand(errand))) => self.errand_settled(errand, Ok(())),
+            (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.push(ticket),
+            (Ok(ApplyResult::Done(Some(frame))), Some(ticket)) => self.response(ticket, Ok(frame)),
+            (Ok(ApplyResult::TooLarge(status)), Some(ticket)) => self.response(ticket, Err(status)),
+            (Ok(_), Some(Ticket::Errand(internal))) => self.finish_internal(internal, Ok(())),
             (Ok(_), Some(Ticket::OverQuota(id))) => self.answers.push(id, Err(grpc::NO_SPACE)),
             (Ok(_), _) => {}
         }
@@ -457,11 +455,11 @@ impl StateMachine for Machine {
         }
         let found = Proposal::decode(proposal.clone()).ok();
         let txn = found.filter(|found| found.operation == Operation::Txn);
-        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.names_its_keys())
+        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.has_only_single_keys())
     }
 
     fn admits(&self, change: &MembershipChange) -> bool {
-        match self.roster.admits(&self.store, change) {
+        match self.membership.admits(&self.store, change) {
             Ok(admitted) => admitted,
             Err(error) => {
                 (self.fail_stop)(&error);
@@ -481,13 +479,13 @@ impl StateMachine for Machine {
             return;
         }
         self.advance(at);
-        let outcome = match self.roster.change(&mut self.store, &change, &conf_state) {
+        let outcome = match self.membership.change(&mut self.store, &change, &conf_state) {
             Ok(()) => Ok(()),
-            Err(Failure::Refused(status)) => Err(status),
-            Err(Failure::Damaged(error)) => return self.fail(&error),
+            Err(Failure::Rejected(status)) => Err(status),
+            Err(Failure::Storage(error)) => return self.fail(&error),
         };
-        if let Some(Ticket::Errand(errand)) = waiter.map(|waiter| waiter.ticket) {
-            self.errand_settled(errand, outcome);
+        if let Some(Ticket::Errand(internal)) = waiter.map(|waiter| waiter.ticket) {
+            self.finish_internal(internal, outcome);
         }
     }
 
@@ -497,15 +495,15 @@ impl StateMachine for Machine {
 
     fn refused(&mut self, waiter: Waiter, why: Refused) {
         let agreed = matches!(why, Refused::Overwritten | Refused::LeaderChanged | Refused::Stopped);
-        self.stopwatch.refused(&waiter, agreed);
+        self.stopwatch.rejected(&waiter, agreed);
         match waiter.ticket {
             // At once, and past the batch: a refusal may come alone, and what the batch holds isn't published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
-                self.completions.complete(id, Err(refusal(why)));
+                self.completions.complete(id, Err(rejection(why)));
             }
             Ticket::OverQuota(id) => self.completions.complete(id, Err(grpc::NO_SPACE)),
-            Ticket::Errand(Errand::Awaited(id)) => self.notices.settle(id, Err(refusal(why))),
-            Ticket::Errand(errand) => self.errand_settled(errand, Err(refusal(why))),
+            Ticket::Errand(InternalProposal::Awaited(id)) => self.notices.complete(id, Err(rejection(why))),
+            Ticket::Errand(internal) => self.finish_internal(internal, Err(rejection(why))),
         }
     }
 
@@ -513,9 +511,7 @@ impl StateMachine for Machine {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
             // Also from one term of its own to the next: somebody else may have renewed leases in between.
-            if !mutated(Mutant::FormerLeaderKeepsLeases) {
-                self.lessor.demote();
-            }
+            self.lessor.demote();
             self.promotion = leadership.is_leader.then_some(leadership.term);
         }
         self.leadership = leadership;
@@ -527,17 +523,17 @@ impl StateMachine for Machine {
         if self.failed {
             return;
         }
-        let lost = self.publish() | std::mem::take(&mut self.lost);
+        let permissions_revoked = self.publish() | std::mem::take(&mut self.permissions_revoked);
         self.store.batch_ended();
-        if let Err(error) = self.roster.publish(&self.store) {
+        if let Err(error) = self.membership.publish(&self.store) {
             return self.fail(&error);
         }
         if !self.changes.is_empty() {
             self.events.publish(&mut self.changes);
             self.changes.clear();
-            self.changes.shrink_to(MOST_KEPT_CHANGES);
+            self.changes.shrink_to(MAX_KEPT_CHANGES);
         }
-        if lost {
+        if permissions_revoked {
             self.events.rights_changed();
         }
         if self.executed.has_puts() {
@@ -545,8 +541,8 @@ impl StateMachine for Machine {
         }
         self.executed.report(&self.metrics);
         self.answers.flush();
-        self.verdicts.drain(..).for_each(|(id, verdict)| self.notices.settle(id, verdict));
-        self.stopwatch.answered();
+        self.results.drain(..).for_each(|(id, result)| self.notices.complete(id, result));
+        self.stopwatch.responded();
     }
 
     fn log_begins(&mut self) {
@@ -570,7 +566,7 @@ impl StateMachine for Machine {
         }
         assert!(self.changes.is_empty(), "a state is installed between two batches");
         let at = snapshot.at;
-        match self.take_over(snapshot) {
+        match self.replace_state(snapshot) {
             Ok(()) => {
                 let revision = self.store.revision();
                 tracing::info!(index = at.index, term = at.term, revision, "installed snapshot");
@@ -594,7 +590,7 @@ impl StateMachine for Machine {
         if !self.compacting.is_empty() && !self.store.compaction_pending() && !self.upkeep.is_hashing() {
             for ticket in std::mem::take(&mut self.compacting) {
                 let frame = self.compaction_response();
-                self.answer(ticket, Ok(frame));
+                self.response(ticket, Ok(frame));
             }
             self.answers.flush();
         }

@@ -14,7 +14,7 @@
 //!                    2. events to the hub     each loop finds them in its inbox before 3
 //!                    3. answers to the loops  so a client that has its answer can read its write, and no
 //!                                             progress notification is ahead of an event
-//!   maintain      ── between batches: a little upkeep (`crate::upkeep`)
+//!   maintain      ── between batches: a little upkeep (`crate::maintenance`)
 //! ```
 //!
 //! # Why a crash at any point is harmless
@@ -27,45 +27,46 @@
 //! first write only damaged storage can stop a request, and that stops the member.
 
 mod alarm;
-mod answer;
 mod auth;
 mod delete;
+mod errors;
 mod lease;
 mod machine;
-mod notices;
+mod membership;
+mod notifier;
 mod put;
-mod reasons;
-mod received;
-mod responses;
-mod roster;
+mod received_snapshot;
+mod response_writer;
 mod stopwatch;
 mod ticket;
 mod txn;
+mod txn_responses;
 
 #[cfg(test)]
-mod counting;
+mod checkpoint_tests;
 #[cfg(test)]
 #[path = "../../../engine/tests/support/failing.rs"]
 mod failing;
 #[cfg(test)]
-mod nested;
+mod metrics_tests;
+#[cfg(test)]
+mod nested_txn_tests;
 #[cfg(test)]
 pub(crate) mod rig;
-#[cfg(test)]
-mod storing;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod transcript;
 
+pub use crate::deprecated::apply::*;
 use engine::Change;
 
-pub(crate) use answer::damaged;
+pub(crate) use errors::rejection;
 pub use machine::{FailStop, Machine, Parts};
-pub use notices::Notices;
-pub(crate) use reasons::refusal;
-pub use received::Received;
-pub use ticket::{Errand, Ticket, Waiter};
+pub use notifier::TaskNotifier;
+pub use received_snapshot::Received;
+pub(crate) use response_writer::corruption_status;
+pub use ticket::{InternalProposal, Ticket, Waiter};
 
 /// Who is told about changes: the watch hub.
 pub trait EventSink: Send {

@@ -22,7 +22,7 @@ pub(super) fn check(
     if request.lease != 0 && !lease_exists(contents, request.lease)? {
         return Err(grpc::LEASE_NOT_FOUND.into());
     }
-    counted.ranges += u64::from(looks_back(request));
+    counted.ranges += u64::from(needs_previous(request));
     if (request.ignore_value || request.ignore_lease) && contents.get(&request.key, 0)?.is_none() {
         return Err(grpc::KEY_NOT_FOUND.into());
     }
@@ -30,7 +30,7 @@ pub(super) fn check(
 }
 
 /// Whether the put has to know what was there before.
-pub(super) fn looks_back(request: &PutRequest) -> bool {
+pub(super) fn needs_previous(request: &PutRequest) -> bool {
     request.ignore_value || request.ignore_lease || request.prev_kv
 }
 
@@ -52,7 +52,7 @@ pub(super) fn execute(
     }
     let mut kept = None;
     let mut lease = request.lease;
-    if looks_back(request) {
+    if needs_previous(request) {
         match write.view_current().get(&request.key, 0)? {
             Some(prev) => {
                 if request.ignore_value {
@@ -66,7 +66,9 @@ pub(super) fn execute(
                 }
             }
             // Only reached when an earlier operation of the same transaction deleted the key.
-            None if request.ignore_value || request.ignore_lease => return Err(gone_meanwhile().into()),
+            None if request.ignore_value || request.ignore_lease => {
+                return Err(deleted_by_earlier_op().into());
+            }
             None => {}
         }
     }
@@ -77,6 +79,6 @@ pub(super) fn execute(
     Ok(())
 }
 
-fn gone_meanwhile() -> Status {
+fn deleted_by_earlier_op() -> Status {
     grpc::KEY_NOT_FOUND
 }

@@ -12,14 +12,14 @@ use replication::{Leadership, Position, Progress, StateMachine};
 
 use super::{EventSink, Machine, Parts, Ticket, Waiter};
 use crate::alarm::Alarms;
-use crate::auth::Rights;
+use crate::auth::Authorizer;
 use crate::cluster::Members;
-use crate::compaction::Ended;
+use crate::compaction::AutoCompactionResult;
 use crate::config::Auth;
-use crate::kv::{Hashes, Header, Operation, Proposal, Quota, StoreSizes};
+use crate::kv::{CompactionHashes, Header, Operation, Proposal, Quota, StoreSizes};
 use crate::lease::Lessor;
+use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts, MemoryPressure};
 use crate::metrics::Metrics;
-use crate::upkeep::{CheckpointPolicy, Defragments, Gauge, Upkeep, UpkeepParts};
 
 #[derive(Clone, Default)]
 pub(crate) struct Events(Arc<Mutex<Vec<Change>>>);
@@ -37,21 +37,21 @@ pub(crate) struct Rig {
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) members: Members,
     pub(crate) alarms: Alarms,
-    pub(crate) rights: Arc<Rights>,
-    pub(crate) compactions: Arc<Ended>,
+    pub(crate) rights: Arc<Authorizer>,
+    pub(crate) compactions: Arc<AutoCompactionResult>,
     pub(crate) quota: Arc<Quota>,
-    pub(crate) hashes: Arc<Hashes>,
+    pub(crate) hashes: Arc<CompactionHashes>,
     pub(crate) metrics: Arc<Metrics>,
     loops: Prepared,
     events: Events,
     clock: Arc<Mutex<Instant>>,
     next_call: u32,
     pub(crate) at: Position,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// What a proposal came to: the message, or why not.
-pub(crate) type Answer = Result<Bytes, Status>;
+pub(crate) type ProposalResult = Result<Bytes, Status>;
 
 impl Rig {
     pub(crate) fn new() -> Rig {
@@ -63,24 +63,24 @@ impl Rig {
     }
 
     /// A rig over whatever the folder holds.
-    pub(crate) fn open(folder: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
-        let file = OsFile::open(&folder.path().join("db")).unwrap();
-        Rig::over(Arc::new(file), folder, checkpoints)
+    pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        Rig::over(Arc::new(file), dir, checkpoints)
     }
 
     /// A rig whose store is in this file.
     pub(crate) fn over(
         file: Arc<dyn engine::File>,
-        folder: tempfile::TempDir,
+        dir: tempfile::TempDir,
         checkpoints: CheckpointPolicy,
     ) -> Rig {
-        Rig::with_sink(file, folder, checkpoints, |_, events| Box::new(events))
+        Rig::with_sink(file, dir, checkpoints, |_, events| Box::new(events))
     }
 
     /// One whose changes go elsewhere, or to [`Rig::events`] as well.
     pub(crate) fn with_sink(
         file: Arc<dyn engine::File>,
-        folder: tempfile::TempDir,
+        dir: tempfile::TempDir,
         checkpoints: CheckpointPolicy,
         sink: impl FnOnce(&Store, Events) -> Box<dyn EventSink>,
     ) -> Rig {
@@ -93,18 +93,18 @@ impl Rig {
         let events = Events::default();
         let lessor = Arc::new(Lessor::new(clock_of.clone(), Duration::from_secs(1)));
         let members = Members::default();
-        let (alarms, compactions) = (Alarms::default(), Arc::<Ended>::default());
-        let rights = Arc::new(Rights::new(&Auth::default(), 1, clock_of.clone()).unwrap());
-        let hashes = Arc::new(Hashes::default());
+        let (alarms, compactions) = (Alarms::default(), Arc::<AutoCompactionResult>::default());
+        let rights = Arc::new(Authorizer::new(&Auth::default(), 1, clock_of.clone()).unwrap());
+        let hashes = Arc::new(CompactionHashes::default());
         let metrics = Arc::new(Metrics::new(1, "3.7.1"));
-        let upkeep = Upkeep::start(UpkeepParts {
+        let upkeep = Maintainer::start(MaintainerParts {
             checkpoints,
             auto_defragment: false,
             scrub: None,
             clock: clock_of.clone(),
             metrics: metrics.clone(),
-            gauge: Arc::new(Gauge::default()),
-            defragments: Arc::new(Defragments::new(completions.clone())),
+            gauge: Arc::new(MemoryPressure::default()),
+            defragments: Arc::new(DefragmentRequests::new(completions.clone())),
             long_view: Duration::from_secs(10),
             events: Arc::new(|_| {}),
         });
@@ -151,7 +151,7 @@ impl Rig {
             clock,
             next_call: 0,
             at,
-            folder,
+            dir,
         }
     }
 
@@ -162,9 +162,9 @@ impl Rig {
 
     /// Drops the machine. Its store is the file `db` in here.
     pub(crate) fn close(self) -> tempfile::TempDir {
-        let Rig { machine, folder, .. } = self;
+        let Rig { machine, dir, .. } = self;
         drop(machine);
-        folder
+        dir
     }
 
     pub(crate) fn call(&mut self) -> CallId {
@@ -197,33 +197,33 @@ impl Rig {
         Waiter { ticket, kind: operation.kind(), since: *self.clock.lock().unwrap() }
     }
 
-    pub(crate) fn end_batch(&mut self) -> Vec<(CallId, Answer)> {
+    pub(crate) fn end_batch(&mut self) -> Vec<(CallId, ProposalResult)> {
         let Position { index, term } = self.at;
         self.machine.end_batch(Progress { commit: index, applied: index, term });
         self.answers()
     }
 
-    pub(crate) fn answers(&mut self) -> Vec<(CallId, Answer)> {
+    pub(crate) fn answers(&mut self) -> Vec<(CallId, ProposalResult)> {
         let taken = front::testing::answers(&self.loops).into_iter();
-        taken.map(|(id, answer)| (id, answer.map(|frame| frame.message()))).collect()
+        taken.map(|(id, response)| (id, response.map(|frame| frame.message()))).collect()
     }
 
     /// One proposal as a batch of its own. `None`: not answered yet.
-    pub(crate) fn propose(&mut self, operation: Operation, request: &impl Message) -> Option<Answer> {
+    pub(crate) fn propose(&mut self, operation: Operation, request: &impl Message) -> Option<ProposalResult> {
         let call = self.call();
         self.apply(operation, &request.encode_to_vec(), Some(Ticket::Call(call)));
         let mut answers = self.end_batch();
         assert!(answers.len() < 2);
-        answers.pop().map(|(id, answer)| {
+        answers.pop().map(|(id, response)| {
             assert_eq!(id, call);
-            answer
+            response
         })
     }
 
     /// One proposal that succeeds.
     pub(crate) fn done<R: Message + Default>(&mut self, operation: Operation, request: &impl Message) -> R {
-        let answer = self.propose(operation, request).expect("an answer").expect("success");
-        R::decode(answer).expect("a response")
+        let response = self.propose(operation, request).expect("an answer").expect("success");
+        R::decode(response).expect("a response")
     }
 
     pub(crate) fn view(&self) -> View {
@@ -238,10 +238,10 @@ impl Rig {
         *self.clock.lock().unwrap() += time;
     }
 
-    /// Upkeep until `done`.
+    /// Maintainer until `done`.
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Rig) -> bool) -> Vec<u64> {
-        let (begun, mut released) = (Instant::now(), Vec::new());
-        while begun.elapsed() < Duration::from_secs(60) {
+        let (started, mut released) = (Instant::now(), Vec::new());
+        while started.elapsed() < Duration::from_secs(60) {
             released.extend(self.machine.maintain().release_before);
             if done(self) {
                 return released;

@@ -16,7 +16,7 @@ use spans::Span;
 const RESULT: &str = "Receive raft result";
 
 /// A list of callers longer than this is not kept for the next batch.
-const MOST_KEPT: usize = 4096;
+const MAX_KEPT: usize = 4096;
 
 pub(super) struct Stopwatch {
     clock: Clock,
@@ -27,31 +27,31 @@ pub(super) struct Stopwatch {
     applied: Option<Instant>,
     log: LogTimes,
     /// Of this batch.
-    waiting: Vec<Alike>,
+    waiting: Vec<WaiterGroup>,
     /// Followed ones that were applied, each at its time, while their entry is written.
     unwritten: Vec<(Span, Instant)>,
-    slowest: Option<Slow>,
+    slowest: Option<SlowRequest>,
 }
 
 /// Of the entries that are applied.
 #[derive(Clone, Copy, Default)]
 struct LogTimes {
     /// Their write began.
-    begun: Option<Instant>,
+    started: Option<Instant>,
     is_written: bool,
     /// It had ended when the first of them was applied.
     durable: Option<Instant>,
 }
 
 /// Callers in a row that asked for the same at the same time, as a busy connection does.
-struct Alike {
+struct WaiterGroup {
     kind: Request,
     since: Instant,
     count: u64,
 }
 
 /// A request that has taken too long already when it is applied.
-struct Slow {
+struct SlowRequest {
     since: Instant,
     ended: Instant,
     content: String,
@@ -76,7 +76,7 @@ impl Stopwatch {
 
     pub(super) fn log_begins(&mut self) {
         self.ended = None;
-        self.log = LogTimes { begun: Some((self.clock)()), ..LogTimes::default() };
+        self.log = LogTimes { started: Some((self.clock)()), ..LogTimes::default() };
     }
 
     pub(super) fn log_written(&mut self) {
@@ -92,27 +92,34 @@ impl Stopwatch {
     }
 
     /// One that began then has been applied. Its caller is answered at the end of the batch.
-    pub(super) fn applied(&mut self, begun: Instant, asked: Proposal, success: bool, waiter: Option<Waiter>) {
+    pub(super) fn applied(
+        &mut self,
+        started: Instant,
+        proposal: Proposal,
+        success: bool,
+        waiter: Option<Waiter>,
+    ) {
         let now = (self.clock)();
         (self.ended, self.applied) = (Some(now), Some(now));
-        let took = now.duration_since(begun);
-        self.metrics.applying().apply(asked.operation.kind(), success, took);
+        let took = now.duration_since(started);
+        self.metrics.applying().apply(proposal.operation.kind(), success, took);
         if self.metrics.note_apply(took) {
-            let request = describe(asked.operation, asked.body.clone());
+            let request = describe(proposal.operation, proposal.body.clone());
             let expected = self.metrics.slow_apply();
             tracing::warn!(?took, "expected-duration" = ?expected, prefix = "", request, "apply request took too long");
         }
         let Some(Waiter { kind, since, ticket }) = waiter else { return };
         if let Some(span) = self.traced(ticket) {
-            self.tell(span, since, now);
+            self.record_span(span, since, now);
         }
         let slow = now.duration_since(since) > self.metrics.slow_request();
         if slow && self.slowest.as_ref().is_none_or(|slowest| since < slowest.since) {
-            self.slowest = Some(Slow { since, ended: now, content: describe(asked.operation, asked.body) });
+            self.slowest =
+                Some(SlowRequest { since, ended: now, content: describe(proposal.operation, proposal.body) });
         }
         match self.waiting.last_mut() {
             Some(last) if last.kind == kind && last.since == since => last.count += 1,
-            _ => self.waiting.push(Alike { kind, since, count: 1 }),
+            _ => self.waiting.push(WaiterGroup { kind, since, count: 1 }),
         }
     }
 
@@ -122,24 +129,24 @@ impl Stopwatch {
     }
 
     /// Tells where the time has gone up to now; what follows is the rest of the batch, and sending.
-    fn tell(&mut self, span: Span, since: Instant, now: Instant) {
-        let begun = self.log.begun.unwrap_or(since).max(since);
-        span.part("queue", since, begun);
+    fn record_span(&mut self, span: Span, since: Instant, now: Instant) {
+        let started = self.log.started.unwrap_or(since).max(since);
+        span.part("queue", since, started);
         match self.log.durable {
             Some(durable) => {
-                span.part("sync", begun, durable);
-                span.part("apply", durable.max(begun), now);
+                span.part("sync", started, durable);
+                span.part("apply", durable.max(started), now);
                 span.event(RESULT, now);
             }
             None => {
-                span.part("apply", begun, now);
+                span.part("apply", started, now);
                 self.unwritten.push((span, now));
             }
         }
     }
 
     /// All callers of the batch have their answers.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn responded(&mut self) {
         self.ended = None;
         let applied = self.applied.take();
         if self.waiting.is_empty() {
@@ -147,25 +154,27 @@ impl Stopwatch {
         }
         let now = (self.clock)();
         let (mut slow, mut oldest) = (0, now);
-        for Alike { kind, since, count } in self.waiting.drain(..) {
+        for WaiterGroup { kind, since, count } in self.waiting.drain(..) {
             let took = now.duration_since(since);
             self.metrics.applying().request(kind, true, took, count);
             slow += if took > self.metrics.slow_request() { count } else { 0 };
             oldest = oldest.min(since);
         }
-        self.waiting.shrink_to(MOST_KEPT);
+        self.waiting.shrink_to(MAX_KEPT);
         let slowest = self.slowest.take();
         if slow > 0 {
-            let unnamed = || Slow { since: oldest, ended: applied.unwrap_or(now), content: String::new() };
+            let unnamed =
+                || SlowRequest { since: oldest, ended: applied.unwrap_or(now), content: String::new() };
             self.warn(slow, &slowest.unwrap_or_else(unnamed), now);
         }
     }
 
     /// One line for a batch: behind a disk that hung there may be thousands.
-    fn warn(&self, count: u64, slowest: &Slow, answered: Instant) {
-        let Parts { queue, sync, apply, send } = Parts::of(slowest.since, self.log, slowest.ended, answered);
+    fn warn(&self, count: u64, slowest: &SlowRequest, responded: Instant) {
+        let Phases { queue, sync, apply, send } =
+            Phases::of(slowest.since, self.log, slowest.ended, responded);
         tracing::warn!(
-            "time spent" = ?answered.duration_since(slowest.since),
+            "time spent" = ?responded.duration_since(slowest.since),
             "expected-duration" = ?self.metrics.slow_request(),
             ?queue,
             ?sync,
@@ -177,17 +186,17 @@ impl Stopwatch {
         );
     }
 
-    /// What this caller asked for is not carried out. `agreed` says whether it might have been agreed on.
-    pub(super) fn refused(&self, waiter: &Waiter, agreed: bool) {
+    /// What this caller asked for is not carried out. `may_have_committed` says whether it might have been agreed on.
+    pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
         drop(self.traced(waiter.ticket));
         let took = (self.clock)().duration_since(waiter.since);
-        self.metrics.applying().request(waiter.kind, agreed, took, 1);
+        self.metrics.applying().request(waiter.kind, may_have_committed, took, 1);
     }
 }
 
 /// Where the time of a request went; the parts add up to the whole.
 #[derive(Debug, PartialEq, Eq)]
-struct Parts {
+struct Phases {
     /// It waited until its entry was written.
     queue: Duration,
     /// The entry was written.
@@ -198,23 +207,23 @@ struct Parts {
     send: Duration,
 }
 
-impl Parts {
-    fn of(since: Instant, log: LogTimes, ended: Instant, answered: Instant) -> Parts {
-        let begun = log.begun.unwrap_or(since).clamp(since, answered);
-        let queue = begun.duration_since(since);
+impl Phases {
+    fn of(since: Instant, log: LogTimes, ended: Instant, responded: Instant) -> Phases {
+        let started = log.started.unwrap_or(since).clamp(since, responded);
+        let queue = started.duration_since(since);
         let Some(durable) = log.durable else {
             // It was applied while its entry was written.
-            let ended = ended.clamp(begun, answered);
-            let (apply, sync) = (ended.duration_since(begun), answered.duration_since(ended));
-            return Parts { queue, sync, apply, send: Duration::ZERO };
+            let ended = ended.clamp(started, responded);
+            let (apply, sync) = (ended.duration_since(started), responded.duration_since(ended));
+            return Phases { queue, sync, apply, send: Duration::ZERO };
         };
-        let durable = durable.clamp(begun, answered);
-        let ended = ended.clamp(durable, answered);
-        Parts {
+        let durable = durable.clamp(started, responded);
+        let ended = ended.clamp(durable, responded);
+        Phases {
             queue,
-            sync: durable.duration_since(begun),
+            sync: durable.duration_since(started),
             apply: ended.duration_since(durable),
-            send: answered.duration_since(ended),
+            send: responded.duration_since(ended),
         }
     }
 }
@@ -223,8 +232,8 @@ impl Parts {
 pub(super) fn is_success<T>(result: &Result<T, Failure>) -> bool {
     match result {
         Ok(_) => true,
-        Err(Failure::Refused(status)) => *status == front::grpc::COMPACTED,
-        Err(Failure::Damaged(_)) => false,
+        Err(Failure::Rejected(status)) => *status == front::grpc::COMPACTED,
+        Err(Failure::Storage(_)) => false,
     }
 }
 
@@ -237,17 +246,17 @@ mod tests {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let parts = |log: LogTimes, ended| {
-            let Parts { queue, sync, apply, send } = Parts::of(at(10), log, at(ended), at(100));
+            let Phases { queue, sync, apply, send } = Phases::of(at(10), log, at(ended), at(100));
             assert_eq!(queue + sync + apply + send, Duration::from_millis(90));
             [queue, sync, apply, send].map(|part| part.as_millis())
         };
-        let log = LogTimes { begun: Some(at(15)), is_written: true, durable: Some(at(75)) };
+        let log = LogTimes { started: Some(at(15)), is_written: true, durable: Some(at(75)) };
         assert_eq!(parts(log, 95), [5, 60, 20, 5]);
         assert_eq!(
             parts(LogTimes { durable: None, ..log }, 25),
             [5, 75, 10, 0],
             "applied while it was written"
         );
-        assert_eq!(parts(LogTimes { begun: Some(start), durable: Some(start), ..log }, 95), [0, 0, 85, 5]);
+        assert_eq!(parts(LogTimes { started: Some(start), durable: Some(start), ..log }, 95), [0, 0, 85, 5]);
     }
 }

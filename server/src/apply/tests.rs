@@ -17,11 +17,11 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Leadership, MembershipChange, MembershipKind, Position, Refused, StateMachine};
 
 use super::rig::Rig;
-use super::{Errand, Ticket};
+use super::{InternalProposal, Ticket};
 use crate::cluster::context_of;
 use crate::kv::{Operation, Proposal, append_range};
 use crate::lease::ExpiredLease;
-use crate::upkeep::CheckpointPolicy;
+use crate::maintenance::CheckpointPolicy;
 
 pub(super) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
@@ -58,7 +58,7 @@ fn keys(rig: &Rig) -> Vec<String> {
 }
 
 #[test]
-fn put_answers_and_events() {
+fn put_responses_and_events() {
     let mut rig = Rig::new();
     let first: PutResponse = rig.done(Operation::Put, &put("a", "1"));
     let header = first.header.unwrap();
@@ -76,7 +76,7 @@ fn put_answers_and_events() {
 }
 
 #[test]
-fn an_answer_too_large_to_send_does_not_stop_the_execution() {
+fn an_oversized_response_does_not_stop_the_txn() {
     let mut rig = Rig::new();
     let large = "v".repeat(crate::kv::MAX_MESSAGE_BYTES / 2 + 100);
     let _: PutResponse = rig.done(Operation::Put, &put("large", &large));
@@ -88,8 +88,8 @@ fn an_answer_too_large_to_send_does_not_stop_the_execution() {
         put_op("b", "2"),
         op(Request::RequestTxn(inner)),
     ];
-    let answer = rig.propose(Operation::Txn, &TxnRequest { success, ..TxnRequest::default() });
-    let refused = answer.expect("an answer").expect_err("more than a message holds");
+    let response = rig.propose(Operation::Txn, &TxnRequest { success, ..TxnRequest::default() });
+    let refused = response.expect("an answer").expect_err("more than a message holds");
     assert_eq!(refused.code, grpc::Code::ResourceExhausted);
     assert_eq!(keys(&rig), ["a", "b", "c", "large"]);
     assert_eq!(rig.view().revision(), 3);
@@ -99,7 +99,7 @@ fn an_answer_too_large_to_send_does_not_stop_the_execution() {
 }
 
 #[test]
-fn refusals_change_nothing_but_the_applied_index() {
+fn rejections_change_only_the_applied_index() {
     let mut rig = Rig::new();
     let cases: Vec<(Operation, Vec<u8>, grpc::Status)> = vec![
         (Operation::Put, PutRequest { lease: 9, ..put("a", "") }.encode_to_vec(), grpc::LEASE_NOT_FOUND),
@@ -226,7 +226,7 @@ fn a_txn_sees_the_state_before_it_and_its_own_writes() {
 }
 
 #[test]
-fn a_put_that_keeps_what_the_same_txn_deleted_is_refused() {
+fn rejects_ignore_value_on_a_key_deleted_in_the_same_txn() {
     let mut rig = Rig::new();
     rig.done::<PutResponse>(Operation::Put, &put("k", "1"));
     let keep = op(Request::RequestPut(PutRequest { ignore_value: true, ..put("k", "") }));
@@ -241,7 +241,7 @@ fn a_put_that_keeps_what_the_same_txn_deleted_is_refused() {
 }
 
 #[test]
-fn delete_range_counts_and_shows_what_it_took() {
+fn delete_range_returns_count_and_previous_values() {
     let mut rig = Rig::new();
     for key in ["a", "b", "c"] {
         rig.done::<PutResponse>(Operation::Put, &put(key, key));
@@ -262,7 +262,7 @@ fn delete_range_counts_and_shows_what_it_took() {
 }
 
 #[test]
-fn a_lease_takes_its_keys_with_it() {
+fn revoking_a_lease_deletes_its_keys() {
     let mut rig = Rig::new();
     let granted: LeaseGrantResponse = rig.done(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 10, id: 7 });
     assert_eq!((granted.id, granted.ttl, granted.header.unwrap().revision), (7, 10, 1));
@@ -298,7 +298,11 @@ fn only_the_leader_of_the_term_expires_leases() {
     assert_eq!(expired, [ExpiredLease { id: 7, term: 1 }]);
     // meanwhile somebody else led, and the proposal arrives in a later term.
     rig.at.term = 3;
-    rig.apply(Operation::LeaseExpire, &expired[0].encode_to_vec(), Some(Ticket::Errand(Errand::ExpireLease)));
+    rig.apply(
+        Operation::LeaseExpire,
+        &expired[0].encode_to_vec(),
+        Some(Ticket::Errand(InternalProposal::ExpireLease)),
+    );
     rig.end_batch();
     assert!(rig.lessor.remaining(7).is_some());
     // The leader of term 3 counts from the full time on.
@@ -312,35 +316,39 @@ fn only_the_leader_of_the_term_expires_leases() {
     rig.pass(Duration::from_secs(11));
     let expired = rig.lessor.scan();
     assert_eq!(expired, [ExpiredLease { id: 7, term: 3 }]);
-    rig.apply(Operation::LeaseExpire, &expired[0].encode_to_vec(), Some(Ticket::Errand(Errand::ExpireLease)));
+    rig.apply(
+        Operation::LeaseExpire,
+        &expired[0].encode_to_vec(),
+        Some(Ticket::Errand(InternalProposal::ExpireLease)),
+    );
     rig.end_batch();
     assert_eq!(rig.lessor.remaining(7), None);
 }
 
 #[test]
-fn revocations_in_flight_are_bounded_and_go_on() {
+fn revocations_in_flight_are_bounded_and_all_complete() {
     let mut rig = Rig::new();
     for id in 1..=40 {
         rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 2, id });
     }
     rig.pass(Duration::from_secs(2));
-    let mut under_way = rig.lessor.scan();
-    assert_eq!(under_way.len(), 16);
+    let mut in_flight = rig.lessor.scan();
+    assert_eq!(in_flight.len(), 16);
     let mut revoked = 0;
-    while let Some(lease) = under_way.pop() {
+    while let Some(lease) = in_flight.pop() {
         let request = LeaseRevokeRequest { id: lease.id }.encode_to_vec();
-        rig.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(Errand::ExpireLease)));
+        rig.apply(Operation::LeaseRevoke, &request, Some(Ticket::Errand(InternalProposal::ExpireLease)));
         rig.end_batch();
         revoked += 1;
-        under_way.extend(rig.lessor.wait(Duration::ZERO).unwrap());
-        assert!(under_way.len() <= 16);
+        in_flight.extend(rig.lessor.wait(Duration::ZERO).unwrap());
+        assert!(in_flight.len() <= 16);
     }
     assert_eq!(revoked, 40);
 }
 
 /// The others may know what it asks for.
 #[test]
-fn an_entry_that_is_not_understood_stops_the_member() {
+fn an_undecodable_entry_stops_the_member() {
     let cases: [(&'static [u8], &str); 3] = [
         // A field that no etcd has, with a header.
         (b"\xba\x51\x00\xa2\x06\x02\x08\x07", "does not know (field 1303 of InternalRaftRequest)"),
@@ -376,16 +384,16 @@ fn memory_is_full_until_a_checkpoint() {
         assert!(puts < 64, "never full");
     }
     assert!(puts >= 16, "full after {puts}");
-    let begun = Instant::now();
+    let started = Instant::now();
     while rig.machine.is_full() {
         rig.machine.maintain();
         std::thread::yield_now();
-        assert!(begun.elapsed() < Duration::from_secs(60), "full for ever");
+        assert!(started.elapsed() < Duration::from_secs(60), "full for ever");
     }
 }
 
 #[test]
-fn leases_and_members_outlive_a_restart() {
+fn leases_and_members_survive_a_restart() {
     let mut rig = Rig::with_policy(CheckpointPolicy {
         entries: 1,
         spacing: Duration::ZERO,
@@ -407,7 +415,7 @@ fn leases_and_members_outlive_a_restart() {
     rig.apply(
         Operation::ClusterMemberAttrSet,
         &announce.encode_to_vec(),
-        Some(Ticket::Errand(Errand::Awaited(1))),
+        Some(Ticket::Errand(InternalProposal::Awaited(1))),
     );
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
     rig.apply(Operation::ClusterVersionSet, &version.encode_to_vec(), None);
@@ -431,7 +439,7 @@ fn leases_and_members_outlive_a_restart() {
 }
 
 #[test]
-fn physical_compaction_answers_when_the_records_are_gone() {
+fn physical_compaction_responds_after_records_are_removed() {
     let mut rig = Rig::new();
     for round in 0..200 {
         rig.done::<PutResponse>(Operation::Put, &put("a", &round.to_string()));
@@ -439,14 +447,15 @@ fn physical_compaction_answers_when_the_records_are_gone() {
     let before = rig.view().hash_at_compaction(150).unwrap();
     let compaction = CompactionRequest { revision: 150, physical: true };
     assert_eq!(rig.propose(Operation::Compaction, &compaction), None);
-    let mut answer = None;
+    let mut response = None;
     rig.maintain_until(|rig| {
-        answer = rig.answers().pop().map(|(_, answer)| (answer, rig.machine.store().compaction_pending()));
-        answer.is_some()
+        response =
+            rig.answers().pop().map(|(_, response)| (response, rig.machine.store().compaction_pending()));
+        response.is_some()
     });
-    let (answer, pending) = answer.unwrap();
+    let (response, pending) = response.unwrap();
     assert!(!pending);
-    assert_eq!(CompactionResponse::decode(answer.unwrap()).unwrap().header.unwrap().revision, 201);
+    assert_eq!(CompactionResponse::decode(response.unwrap()).unwrap().header.unwrap().revision, 201);
     // What HashKV will answer for this revision.
     assert_eq!(rig.hashes.at(150), Some(before));
     assert_eq!(
@@ -463,7 +472,7 @@ fn physical_compaction_answers_when_the_records_are_gone() {
 }
 
 #[test]
-fn answers_leave_after_the_state_is_published() {
+fn responses_are_sent_after_the_state_is_published() {
     let mut rig = Rig::new();
     let calls = [rig.call(), rig.call()];
     for (call, key) in calls.into_iter().zip(["a", "b"]) {
@@ -482,7 +491,7 @@ fn answers_leave_after_the_state_is_published() {
 
 /// What is applied while it is written may be lost with the power: nobody may see anything of it before the batch ends.
 #[test]
-fn only_what_nobody_sees_before_the_end_of_the_batch_goes_ahead() {
+fn applies_early_only_what_stays_invisible_until_published() {
     let compaction = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
     let txn = TxnRequest { success: vec![put_op("b", "2"), delete_op("a", "")], ..TxnRequest::default() };
     let range = TxnRequest { success: vec![put_op("b", "2"), delete_op("a", "b")], ..TxnRequest::default() };
@@ -612,7 +621,7 @@ fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>
 /// Two members that get the same entries in different batches, one of them answering clients and compacting at once,
 /// the other neither, end the same.
 #[test]
-fn same_entries_same_state_and_answers() {
+fn same_entries_give_same_state_and_responses() {
     let rounds: u64 = std::env::var("GRAVEN_APPLY_SEEDS").map_or(8, |text| text.parse().unwrap());
     for seed in 0..rounds {
         println!("seed {seed}");

@@ -13,7 +13,7 @@ pub enum Ticket {
     Call(CallId),
     /// A client's call that is refused because this member is full, once the alarm about that has been raised.
     OverQuota(CallId),
-    /// A client's call that logs in with a password that was right: [`User::password_number`](crate::auth).
+    /// A client's call that logs in with a password that was right: [`User::password_id`](crate::auth).
     Login {
         /// The call.
         call: CallId,
@@ -21,7 +21,7 @@ pub enum Ticket {
         password: u64,
     },
     /// The member itself.
-    Errand(Errand),
+    Errand(InternalProposal),
 }
 
 impl Ticket {
@@ -36,10 +36,10 @@ impl Ticket {
 
 /// Proposals a member makes on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum InternalProposal {
     /// Revoke an expired lease.
     ExpireLease,
-    /// Whatever a task waits for under this id in [`Notices`](super::Notices).
+    /// Whatever a task waits for under this id in [`TaskNotifier`](super::TaskNotifier).
     Awaited(u64),
     /// Forget history.
     Compact,

@@ -21,18 +21,17 @@ use front::grpc::Status;
 use prost::Message;
 use replication::{Leadership, StateMachine};
 
-use super::rig::{Answer, Rig};
-use super::{Errand, Ticket};
+use super::rig::{ProposalResult, Rig};
+use super::{InternalProposal, Ticket};
 use crate::kv::{Failure, Operation, append_range, check_delete, check_message, check_put, check_range};
-use crate::lease::ExpiredLease;
 
 /// The words of a command, read one after the other.
-struct Words<'t> {
+struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,
 }
 
-impl<'t> Words<'t> {
-    fn of(text: &'t str) -> Words<'t> {
+impl<'t> Tokens<'t> {
+    fn of(text: &'t str) -> Tokens<'t> {
         let mut words = Vec::new();
         for word in text.split_whitespace() {
             let opening = word.len() - word.trim_start_matches('(').len();
@@ -44,7 +43,7 @@ impl<'t> Words<'t> {
             }
             words.extend(word[bare.len()..].split("").filter(|mark| !mark.is_empty()));
         }
-        Words { words: words.into_iter().peekable() }
+        Tokens { words: words.into_iter().peekable() }
     }
 
     fn next(&mut self) -> &'t str {
@@ -247,12 +246,12 @@ impl Player {
         operation: Operation,
         request: &impl Message,
     ) -> Result<R, Status> {
-        let answer: Answer = self.rig.propose(operation, request).expect("an answer");
-        answer.map(|message| R::decode(message).unwrap())
+        let response: ProposalResult = self.rig.propose(operation, request).expect("an answer");
+        response.map(|message| R::decode(message).unwrap())
     }
 
     fn play(&mut self, line: &str) -> Result<String, Status> {
-        let mut words = Words::of(line);
+        let mut words = Tokens::of(line);
         let mut out = String::new();
         match words.next() {
             "put" => {
@@ -270,14 +269,14 @@ impl Player {
                 check_range(&request)?;
                 let view = self.rig.view();
                 let header = ResponseHeader { revision: view.revision(), ..ResponseHeader::default() };
-                let mut answer = BytesMut::new();
-                append_range(view.contents(), &request, &header, &mut answer).map_err(
-                    |failure| match failure {
-                        Failure::Refused(status) => status,
-                        Failure::Damaged(error) => panic!("{error}"),
-                    },
-                )?;
-                show_range(&mut out, "", &RangeResponse::decode(answer.freeze()).unwrap());
+                let mut response = BytesMut::new();
+                append_range(view.contents(), &request, &header, &mut response).map_err(|failure| {
+                    match failure {
+                        Failure::Rejected(status) => status,
+                        Failure::Storage(error) => panic!("{error}"),
+                    }
+                })?;
+                show_range(&mut out, "", &RangeResponse::decode(response.freeze()).unwrap());
             }
             "txn" => {
                 let request = words.txn();
@@ -316,9 +315,17 @@ impl Player {
                 }
             }
             "expire" => {
-                let expired = ExpiredLease { id: words.number(), term: words.number() };
-                let ticket = Some(Ticket::Errand(Errand::ExpireLease));
-                self.rig.apply(Operation::LeaseExpire, &expired.encode_to_vec(), ticket);
+                let (request, term) = (LeaseRevokeRequest { id: words.number() }, words.number::<u64>());
+                let (ticket, operation) =
+                    (Ticket::Errand(InternalProposal::ExpireLease), Operation::LeaseRevoke);
+                // As `Proposer::propose_in_term` does, reject the proposal if the term has changed.
+                match term == self.rig.at.term {
+                    true => self.rig.apply(operation, &request.encode_to_vec(), Some(ticket)),
+                    false => self
+                        .rig
+                        .machine
+                        .refused(self.rig.waiter(ticket, operation), replication::Refused::NotLeader),
+                }
                 self.rig.end_batch();
             }
             "lead" => {
@@ -355,7 +362,7 @@ fn answers(script: &str) -> String {
         } else if let Some(command) = line.strip_prefix("> ") {
             writeln!(out, "{line}").unwrap();
             match player.play(command) {
-                Ok(answer) => out += &answer,
+                Ok(response) => out += &response,
                 Err(status) => writeln!(out, "{status}").unwrap(),
             }
         }
@@ -364,12 +371,12 @@ fn answers(script: &str) -> String {
 }
 
 #[test]
-fn the_machine_answers_as_written() {
+fn transcripts_match() {
     let update = std::env::var_os("UPDATE_TESTSCRIPTS").is_some();
-    for folder in ["range", "txn", "lease"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(folder);
+    for dir in ["range", "txn", "lease"] {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(dir);
         let mut played = 0;
-        for entry in std::fs::read_dir(&folder).unwrap() {
+        for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             let script = std::fs::read_to_string(&path).unwrap();
             let answered = answers(&script);
@@ -380,6 +387,6 @@ fn the_machine_answers_as_written() {
             assert!(update || answered == script, "{}: (now, written) {differs:?}", path.display());
             played += 1;
         }
-        assert!(played > 0, "no scripts in {}", folder.display());
+        assert!(played > 0, "no scripts in {}", dir.display());
     }
 }

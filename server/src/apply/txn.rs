@@ -4,10 +4,10 @@ use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Change, Contents, KeyRange, Write};
 use front::grpc::{self, Code, Status};
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
-use super::answer::{Answer, Desk};
-use super::responses::Responses;
+use super::response_writer::{ApplyResult, ResponseWriter};
+use super::txn_responses::Responses;
 use super::{delete, put};
 use crate::kv::{
     Failure, MAX_MESSAGE_BYTES, Op, Path, RESPONSE_RANGE, SUCCEEDED, Step, TXN_HEADER, Txn, append_range,
@@ -25,28 +25,27 @@ const RESPONSE_DELETE_RANGE: u32 = 3;
 pub(super) fn execute(
     mut write: Write<'_>,
     txn: &Txn,
-    desk: &mut Desk<'_>,
+    writer: &mut ResponseWriter<'_>,
     executed: &mut Executed,
     changes: &mut Vec<Change>,
-) -> Result<Answer, Failure> {
+) -> Result<ApplyResult, Failure> {
     let start = write.view_current();
     let path = Path::of(start, txn)?;
-    let mut looked = Operations { ranges: path.compared, ..Operations::default() };
-    let checked = check(start, &path, &mut looked);
-    executed.add(looked);
-    if desk.wanted || !mutated(Mutant::TxnFailsOnOneMember) {
-        checked?;
-    }
+    let mut read_ops = Operations { ranges: path.compared, ..Operations::default() };
+    let checked = check(start, &path, &mut read_ops);
+    executed.add(read_ops);
+    fault!(Mutant::TxnFailsOnOneMember, let checked = if writer.has_caller { checked } else { Ok(()) });
+    checked?;
     let mut responses = Responses::default();
     let mut counted = Operations::default();
-    let too_large = run(&mut write, &path, &mut counted, desk.wanted.then_some(&mut responses))?;
+    let too_large = run(&mut write, &path, &mut counted, writer.has_caller.then_some(&mut responses))?;
     executed.add(counted);
     let revision = write.finish_into(changes)?;
     if let Some(status) = too_large {
-        return Ok(Answer::Unsendable(status));
+        return Ok(ApplyResult::TooLarge(status));
     }
-    let header = desk.header(revision);
-    desk.build(|out| {
+    let header = writer.header(revision);
+    writer.build(|out| {
         if let Some(out) = out {
             wire::message(out, TXN_HEADER, &header);
             wire::bool(out, SUCCEEDED, path.succeeded());
@@ -93,7 +92,7 @@ fn run(
     let none = ResponseHeader::default();
     for step in path.steps() {
         if out.as_ref().is_some_and(|out| out.len() > MAX_MESSAGE_BYTES) {
-            too_large.get_or_insert_with(unsendable);
+            too_large.get_or_insert_with(response_too_large);
         }
         if too_large.is_some() {
             out = None;
@@ -120,13 +119,13 @@ fn run(
                         out.response(RESPONSE_RANGE, |out| append_range(contents, range, &header, out));
                     match appended {
                         // The range was checked before: only its size can be refused now.
-                        Err(Failure::Refused(status)) => too_large = Some(status),
+                        Err(Failure::Rejected(status)) => too_large = Some(status),
                         other => other?,
                     }
                 }
             }
             Op::Put(request) => {
-                counted.ranges += u64::from(put::looks_back(request));
+                counted.ranges += u64::from(put::needs_previous(request));
                 let run = |out: Option<&mut BytesMut>| put::execute(write, request, none, counted, out);
                 response(out.as_deref_mut(), RESPONSE_PUT, run)?;
             }
@@ -140,7 +139,7 @@ fn run(
     Ok(too_large)
 }
 
-fn unsendable() -> Status {
+fn response_too_large() -> Status {
     let text = format!("grpc: trying to send message larger than max ({MAX_MESSAGE_BYTES})");
     Status::new(Code::ResourceExhausted, text)
 }

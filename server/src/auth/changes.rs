@@ -18,47 +18,47 @@ use prost::Message;
 use snapshot::name_key;
 
 use super::passwords::NO_PASSWORD_USER;
-use super::rules::{ENABLED, REVISION, ROOT, Rules, User};
-use crate::kv::{Failure, go_order};
+use super::policy::{AuthPolicy, ENABLED, REVISION, ROOT, User};
+use crate::kv::{Failure, go_sort};
 
 /// Longest name of a user or a role: etcd's file takes no longer keys, and its members end where one is tried.
-const MOST_NAME_BYTES: usize = 32 << 10;
+const MAX_NAME_BYTES: usize = 32 << 10;
 
 /// Most bytes of what belongs to one name.
-const MOST_RECORD_BYTES: usize = 32 << 20;
+const MAX_RECORD_BYTES: usize = 32 << 20;
 
-const _: () = assert!(MOST_RECORD_BYTES < engine::MAX_PUT_BYTES);
+const _: () = assert!(MAX_RECORD_BYTES < engine::MAX_PUT_BYTES);
 
 /// The rules and the store that they are kept in, for one change.
 pub(crate) struct Change<'s> {
-    pub(crate) rules: &'s mut Rules,
+    pub(crate) policy: &'s mut AuthPolicy,
     pub(crate) store: &'s mut Store,
 }
 
 impl Change<'_> {
     /// Requests have to say who they are from here on.
     pub(crate) fn enable(&mut self) -> Result<(), Failure> {
-        if self.rules.enabled {
+        if self.policy.enabled {
             return Ok(());
         }
-        let root = self.rules.user(ROOT).ok_or(grpc::ROOT_USER_NOT_EXIST)?;
+        let root = self.policy.user(ROOT).ok_or(grpc::ROOT_USER_NOT_EXIST)?;
         if !root.has_role(ROOT) {
             return Err(grpc::ROOT_ROLE_NOT_EXIST.into());
         }
         self.store.system_put(SystemBucket::Auth, ENABLED, &[1])?;
-        self.rules.enabled = true;
-        self.rules.losses += 1;
+        self.policy.enabled = true;
+        self.policy.revocations += 1;
         Ok(())
     }
 
     /// Everybody may do everything. True if that was not so.
     pub(crate) fn disable(&mut self) -> Result<bool, Failure> {
-        if !self.rules.enabled {
+        if !self.policy.enabled {
             return Ok(false);
         }
         self.store.system_put(SystemBucket::Auth, ENABLED, &[0])?;
-        self.rules.enabled = false;
-        self.raise()?;
+        self.policy.enabled = false;
+        self.bump_revision()?;
         Ok(true)
     }
 
@@ -67,39 +67,39 @@ impl Change<'_> {
         if name.is_empty() {
             return Err(grpc::USER_EMPTY.into());
         }
-        if self.rules.user(&name).is_some() {
+        if self.policy.user(&name).is_some() {
             return Err(grpc::USER_ALREADY_EXIST.into());
         }
         let options = options.unwrap_or_default();
         let password = password(options, &hashed_password)?;
         let record = authpb::User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
         self.put_user(User::new(record))?;
-        self.raise()
+        self.bump_revision()
     }
 
     pub(crate) fn delete_user(&mut self, name: &str) -> Result<(), Failure> {
-        if self.rules.enabled && name == ROOT {
+        if self.policy.enabled && name == ROOT {
             return Err(grpc::INVALID_AUTH_MGMT.into());
         }
-        if self.rules.users.remove(name).is_none() {
+        if self.policy.users.remove(name).is_none() {
             return Err(grpc::USER_NOT_FOUND.into());
         }
         self.store.system_delete(SystemBucket::AuthUsers, &name_key(name.as_bytes()))?;
-        self.lose()
+        self.bump_revision_and_revocations()
     }
 
     pub(crate) fn change_password(&mut self, request: &AuthUserChangePasswordRequest) -> Result<(), Failure> {
-        let user = self.rules.user(&request.name).ok_or(grpc::USER_NOT_FOUND)?;
+        let user = self.policy.user(&request.name).ok_or(grpc::USER_NOT_FOUND)?;
         let password = password(user.record.options.unwrap_or_default(), &request.hashed_password)?;
         let record = authpb::User { password, ..user.record.clone() };
         self.put_user(User::new(record))?;
-        self.lose()
+        self.bump_revision_and_revocations()
     }
 
     /// The role `root` need not exist.
     pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> Result<(), Failure> {
-        let user = self.rules.user(name).ok_or(grpc::USER_NOT_FOUND)?;
-        if role != ROOT && !self.rules.roles.contains_key(role) {
+        let user = self.policy.user(name).ok_or(grpc::USER_NOT_FOUND)?;
+        if role != ROOT && !self.policy.roles.contains_key(role) {
             return Err(grpc::ROLE_NOT_FOUND.into());
         }
         if user.has_role(role) {
@@ -110,50 +110,50 @@ impl Change<'_> {
         roles.sort_unstable();
         let user = user.with_roles(roles);
         self.put_user(user)?;
-        self.raise()
+        self.bump_revision()
     }
 
     pub(crate) fn revoke_role(&mut self, name: &str, role: &str) -> Result<(), Failure> {
-        if self.rules.enabled && name == ROOT && role == ROOT {
+        if self.policy.enabled && name == ROOT && role == ROOT {
             return Err(grpc::INVALID_AUTH_MGMT.into());
         }
-        let user = self.rules.user(name).ok_or(grpc::USER_NOT_FOUND)?;
+        let user = self.policy.user(name).ok_or(grpc::USER_NOT_FOUND)?;
         if !user.has_role(role) {
             return Err(grpc::ROLE_NOT_GRANTED.into());
         }
         let user = without(user, role);
         self.put_user(user)?;
-        self.lose()
+        self.bump_revision_and_revocations()
     }
 
     pub(crate) fn add_role(&mut self, name: &str) -> Result<(), Failure> {
         if name.is_empty() {
             return Err(grpc::ROLE_EMPTY.into());
         }
-        if self.rules.roles.contains_key(name) {
+        if self.policy.roles.contains_key(name) {
             return Err(grpc::ROLE_ALREADY_EXIST.into());
         }
         self.put_role(authpb::Role {
             name: Bytes::copy_from_slice(name.as_bytes()),
             key_permission: vec![],
         })?;
-        self.raise()
+        self.bump_revision()
     }
 
     /// Takes it from whoever holds it, too.
     pub(crate) fn delete_role(&mut self, name: &str) -> Result<(), Failure> {
-        if self.rules.enabled && name == ROOT {
+        if self.policy.enabled && name == ROOT {
             return Err(grpc::INVALID_AUTH_MGMT.into());
         }
-        if self.rules.roles.remove(name).is_none() {
+        if self.policy.roles.remove(name).is_none() {
             return Err(grpc::ROLE_NOT_FOUND.into());
         }
         self.store.system_delete(SystemBucket::AuthRoles, &name_key(name.as_bytes()))?;
-        let holders = self.rules.users.values().filter(|user| user.has_role(name));
+        let holders = self.policy.users.values().filter(|user| user.has_role(name));
         for user in holders.map(|user| without(user, name)).collect::<Vec<_>>() {
             self.put_user(user)?;
         }
-        self.lose()
+        self.bump_revision_and_revocations()
     }
 
     pub(crate) fn grant_permission(
@@ -170,7 +170,7 @@ impl Change<'_> {
             Some(held) if held.range_end == granted.range_end => held.perm_type = granted.perm_type,
             _ => {
                 role.key_permission.push(granted);
-                go_order::sort(&mut role.key_permission, |one, other| one.key < other.key);
+                go_sort::sort(&mut role.key_permission, |one, other| one.key < other.key);
             }
         }
         self.change_role(role)
@@ -190,50 +190,50 @@ impl Change<'_> {
     }
 
     fn role(&self, name: &str) -> Result<authpb::Role, Status> {
-        self.rules.roles.get(name).map(|role| authpb::Role::clone(role)).ok_or(grpc::ROLE_NOT_FOUND)
+        self.policy.roles.get(name).map(|role| authpb::Role::clone(role)).ok_or(grpc::ROLE_NOT_FOUND)
     }
 
     /// Whoever holds it may do something else from here on.
     fn change_role(&mut self, role: authpb::Role) -> Result<(), Failure> {
         let name = String::from_utf8_lossy(&role.name).into_owned();
         self.put_role(role)?;
-        for user in self.rules.users.values_mut().filter(|user| user.has_role(&name)) {
+        for user in self.policy.users.values_mut().filter(|user| user.has_role(&name)) {
             *user = Arc::new(user.with_roles(user.record.roles.clone()));
         }
-        self.lose()
+        self.bump_revision_and_revocations()
     }
 
     fn put_user(&mut self, user: User) -> Result<(), Failure> {
         let name = user.record.name.clone();
         self.put(SystemBucket::AuthUsers, &name, &user.record)?;
-        self.rules.users.insert(String::from_utf8_lossy(&name).into(), Arc::new(user));
+        self.policy.users.insert(String::from_utf8_lossy(&name).into(), Arc::new(user));
         Ok(())
     }
 
     fn put_role(&mut self, role: authpb::Role) -> Result<(), Failure> {
         self.put(SystemBucket::AuthRoles, &role.name, &role)?;
-        self.rules.roles.insert(String::from_utf8_lossy(&role.name).into(), Arc::new(role));
+        self.policy.roles.insert(String::from_utf8_lossy(&role.name).into(), Arc::new(role));
         Ok(())
     }
 
     fn put(&mut self, bucket: SystemBucket, name: &[u8], record: &impl Message) -> Result<(), Failure> {
-        if name.len() > MOST_NAME_BYTES || record.encoded_len() > MOST_RECORD_BYTES {
+        if name.len() > MAX_NAME_BYTES || record.encoded_len() > MAX_RECORD_BYTES {
             return Err(grpc::REQUEST_TOO_LARGE.into());
         }
         Ok(self.store.system_put(bucket, &name_key(name), &record.encode_to_vec())?)
     }
 
     /// What was decided under the revision before has to be decided again.
-    fn raise(&mut self) -> Result<(), Failure> {
-        self.rules.revision += 1;
-        self.store.system_put(SystemBucket::Auth, REVISION, &self.rules.revision.to_be_bytes())?;
+    fn bump_revision(&mut self) -> Result<(), Failure> {
+        self.policy.revision += 1;
+        self.store.system_put(SystemBucket::Auth, REVISION, &self.policy.revision.to_be_bytes())?;
         Ok(())
     }
 
     /// The same, and somebody may have lost a right.
-    fn lose(&mut self) -> Result<(), Failure> {
-        self.rules.losses += 1;
-        self.raise()
+    fn bump_revision_and_revocations(&mut self) -> Result<(), Failure> {
+        self.policy.revocations += 1;
+        self.bump_revision()
     }
 }
 

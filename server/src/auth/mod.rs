@@ -6,31 +6,32 @@
 //!   an entry  ── auth::decide ─── may they still?  the same, on the rules as the log has changed them so far
 //! ```
 //!
-//! What a request is about to do is an [`Access`], and what a user may touch is merged from all of their roles (`spans`).
+//! What a request is about to do is an [`Access`], and what a user may touch is merged from all of their roles (`ranges`).
 //! Whatever changes users and roles goes through the log (`changes`). A request that was let in under rules which have
 //! changed since is refused when it is applied, on every member alike: the log says who asked, and under which revision.
 //!
 //! While authentication is off none of this is looked at.
 
 mod access;
+mod authorizer;
 mod changes;
-mod guesses;
 mod jwt;
-#[cfg(test)]
-mod oracle;
+mod key_ranges;
+mod login_limiter;
+mod password_cache;
 mod passwords;
-mod rights;
-mod rules;
-mod shortcut;
-mod spans;
-mod threads;
+mod policy;
+#[cfg(test)]
+mod policy_tests;
+mod thread_pool;
 mod tokens;
 
+pub use crate::deprecated::auth::*;
 pub use access::Access;
+pub(crate) use authorizer::authorize;
+pub use authorizer::{Authorizer, Caller, Credentials};
 pub(crate) use changes::Change;
-pub(crate) use guesses::{Turn, Waiting};
 pub use jwt::KeyError;
-pub(crate) use passwords::{Claim, check_password};
-pub(crate) use rights::decide;
-pub use rights::{Caller, Rights, Sender};
-pub use rules::Rules;
+pub(crate) use login_limiter::{LoginDecision, LoginWaiter};
+pub(crate) use passwords::{LoginRequest, check_password};
+pub use policy::AuthPolicy;

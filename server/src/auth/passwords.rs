@@ -12,18 +12,18 @@ use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
 
-use super::guesses::{Guess, Guesses, Turn, Waiting};
-use super::rules::{Rules, User};
-use super::shortcut::Shortcut;
-use super::threads::Threads;
+use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
+use super::password_cache::PasswordCache;
+use super::policy::{AuthPolicy, User};
+use super::thread_pool::ThreadPool;
 use crate::lease::Clock;
 
 /// Longest password that the hash can tell from others, as in etcd.
-const MOST_PASSWORD_BYTES: usize = 72;
+const MAX_PASSWORD_BYTES: usize = 72;
 
 /// What is refused of a new password before anybody asks who wants it.
 pub(crate) fn check_password(password: &str) -> Result<(), Status> {
-    if password.len() > MOST_PASSWORD_BYTES { Err(TOO_LONG) } else { Ok(()) }
+    if password.len() > MAX_PASSWORD_BYTES { Err(TOO_LONG) } else { Ok(()) }
 }
 
 const TOO_LONG: Status = Status::fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
@@ -33,50 +33,50 @@ pub(super) const NO_PASSWORD_USER: Status =
     Status::fixed(Code::Unknown, "auth: authentication failed, password was given for no password user");
 
 /// So much of a name that nobody has is written into the log.
-const MOST_UNKNOWN_LETTERS: usize = 64;
+const MAX_UNKNOWN_NAME_CHARS: usize = 64;
 
 /// What is remembered of one password of one user.
 #[derive(Debug)]
-pub(super) struct Remembered {
+pub(super) struct PasswordState {
     /// No other password of this process has it.
     number: u64,
-    shortcut: Mutex<Shortcut>,
+    cache: Mutex<PasswordCache>,
 }
 
-impl Default for Remembered {
-    fn default() -> Remembered {
+impl Default for PasswordState {
+    fn default() -> PasswordState {
         static NUMBERS: AtomicU64 = AtomicU64::new(1);
-        Remembered { number: NUMBERS.fetch_add(1, Ordering::Relaxed), shortcut: Mutex::default() }
+        PasswordState { number: NUMBERS.fetch_add(1, Ordering::Relaxed), cache: Mutex::default() }
     }
 }
 
 impl User {
     /// Names the password that the user has now.
-    pub(crate) fn password_number(&self) -> u64 {
-        self.remembered.number
+    pub(crate) fn password_id(&self) -> u64 {
+        self.password_state.number
     }
 
-    fn shortcut(&self) -> MutexGuard<'_, Shortcut> {
-        self.remembered.shortcut.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, PasswordCache> {
+        self.password_state.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Who somebody says they are, and the password that is to prove it.
-pub(crate) struct Claim {
+pub(crate) struct LoginRequest {
     user: Option<Arc<User>>,
     password: Box<[u8]>,
-    guess: Guess,
+    attempt: LoginAttempt,
 }
 
-impl Claim {
+impl LoginRequest {
     /// Whose name it is. Cut short if it is nobody's.
     pub(crate) fn name(&self) -> &Arc<str> {
-        &self.guess.user
+        &self.attempt.user
     }
 
-    /// See [`User::password_number`].
-    pub(crate) fn password_number(&self) -> u64 {
-        self.user.as_ref().map_or(0, |user| user.password_number())
+    /// See [`User::password_id`].
+    pub(crate) fn password_id(&self) -> u64 {
+        self.user.as_ref().map_or(0, |user| user.password_id())
     }
 }
 
@@ -84,14 +84,14 @@ impl Claim {
 pub(crate) struct Passwords {
     cost: u32,
     clock: Clock,
-    guesses: Guesses,
+    limiter: LoginLimiter,
     key: hmac::Key,
     /// What the password of somebody who doesn't exist is compared with.
-    nobody: OnceLock<String>,
-    threads: Threads,
-    signers: Threads,
+    dummy_hash: OnceLock<String>,
+    threads: ThreadPool,
+    signers: ThreadPool,
     compared: AtomicU64,
-    refused: AtomicU64,
+    rejected: AtomicU64,
 }
 
 impl Passwords {
@@ -100,13 +100,13 @@ impl Passwords {
         Passwords {
             cost,
             clock,
-            guesses: Guesses::default(),
+            limiter: LoginLimiter::default(),
             key: key.expect("the system has random numbers"),
-            nobody: OnceLock::new(),
-            threads: Threads::default(),
-            signers: Threads::default(),
+            dummy_hash: OnceLock::new(),
+            threads: ThreadPool::default(),
+            signers: ThreadPool::default(),
             compared: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
+            rejected: AtomicU64::new(0),
         }
     }
 
@@ -126,79 +126,89 @@ impl Passwords {
     }
 
     /// Logins that were refused because of wrong ones before.
-    pub(crate) fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+    pub(crate) fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
     }
 
     /// What somebody claims who asks from an address.
-    pub(crate) fn claim(&self, rules: &Rules, name: &str, password: &str, from: Option<IpAddr>) -> Claim {
-        let user = rules.user(name).map(Arc::clone);
+    pub(crate) fn login(
+        &self,
+        policy: &AuthPolicy,
+        name: &str,
+        password: &str,
+        from: Option<IpAddr>,
+    ) -> LoginRequest {
+        let user = policy.user(name).map(Arc::clone);
         // All that the hash looks at.
-        let password = &password.as_bytes()[..password.len().min(MOST_PASSWORD_BYTES)];
-        let mut seal = hmac::Context::with_key(&self.key);
-        seal.update(&user.as_ref().map_or(0, |user| user.password_number()).to_be_bytes());
-        seal.update(&name.len().to_be_bytes());
-        seal.update(name.as_bytes());
-        seal.update(password);
-        let seal = seal.sign().as_ref().try_into().expect("SHA-256 has 32 bytes");
+        let password = &password.as_bytes()[..password.len().min(MAX_PASSWORD_BYTES)];
+        let mut fingerprint = hmac::Context::with_key(&self.key);
+        fingerprint.update(&user.as_ref().map_or(0, |user| user.password_id()).to_be_bytes());
+        fingerprint.update(&name.len().to_be_bytes());
+        fingerprint.update(name.as_bytes());
+        fingerprint.update(password);
+        let fingerprint = fingerprint.sign().as_ref().try_into().expect("SHA-256 has 32 bytes");
         let known_as = match &user {
-            Some(_) => rules.name(name),
-            None => name.chars().take(MOST_UNKNOWN_LETTERS).collect::<String>().into(),
+            Some(_) => policy.name(name),
+            None => name.chars().take(MAX_UNKNOWN_NAME_CHARS).collect::<String>().into(),
         };
-        Claim { user, password: password.into(), guess: Guess { user: known_as, from, seal } }
+        LoginRequest {
+            user,
+            password: password.into(),
+            attempt: LoginAttempt { user: known_as, from, fingerprint },
+        }
     }
 
     /// Whether this user has logged in with this password before, and nobody is guessing from there.
-    pub(crate) fn knows(&self, claim: &Claim) -> bool {
-        let user = claim.user.as_ref().filter(|user| !user.has_no_password());
-        user.is_some_and(|user| user.shortcut().lets_in(&claim.guess, (self.clock)()))
+    pub(crate) fn is_cached(&self, login: &LoginRequest) -> bool {
+        let user = login.user.as_ref().filter(|user| !user.has_no_password());
+        user.is_some_and(|user| user.cache().accepts(&login.attempt, (self.clock)()))
     }
 
-    /// Whether a claim that isn't known to be right may be looked at. If so, `settle` or `give_up` has to follow the first.
-    pub(crate) fn begin(&self, claim: &Claim, waiting: Waiting) -> Turn {
-        let turn = self.guesses.begin(&claim.guess, waiting, (self.clock)());
-        self.refused.fetch_add((turn == Turn::Refused).into(), Ordering::Relaxed);
-        turn
+    /// Whether a claim that isn't known to be right may be looked at. If so, `verify` or `abandon` has to follow the first.
+    pub(crate) fn begin(&self, login: &LoginRequest, waiting: LoginWaiter) -> LoginDecision {
+        let decision = self.limiter.begin(&login.attempt, waiting, (self.clock)());
+        self.rejected.fetch_add((decision == LoginDecision::Rejected).into(), Ordering::Relaxed);
+        decision
     }
 
     /// Looks at a claim, which takes its time. Returns the verdict, and all who wait for it.
-    pub(crate) fn settle(&self, claim: &Claim) -> (Result<(), Status>, Vec<Waiting>) {
-        if self.guesses.is_late(&claim.guess, (self.clock)()) {
-            let all = self.give_up(claim);
-            self.refused.fetch_add(all.len() as u64, Ordering::Relaxed);
+    pub(crate) fn verify(&self, login: &LoginRequest) -> (Result<(), Status>, Vec<LoginWaiter>) {
+        if self.limiter.is_exhausted(&login.attempt, (self.clock)()) {
+            let all = self.abandon(login);
+            self.rejected.fetch_add(all.len() as u64, Ordering::Relaxed);
             return (Err(grpc::REQUEST_TOO_MANY_REQUESTS), all);
         }
-        if self.is_right(claim) {
-            return (Ok(()), self.guesses.end(&claim.guess, None));
+        if self.matches_hash(login) {
+            return (Ok(()), self.limiter.end(&login.attempt, None));
         }
-        let Guess { user, from, .. } = &claim.guess;
+        let LoginAttempt { user, from, .. } = &login.attempt;
         let from = from.map(|from| from.to_string()).unwrap_or_default();
         tracing::warn!(user = &**user, "remote-addr" = from, "invalid authentication was requested");
-        let has_none = claim.user.as_ref().is_some_and(|user| user.has_no_password());
-        let verdict = if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED };
-        (Err(verdict), self.guesses.end(&claim.guess, Some((self.clock)())))
+        let has_none = login.user.as_ref().is_some_and(|user| user.has_no_password());
+        let result = if has_none { NO_PASSWORD_USER } else { grpc::AUTH_FAILED };
+        (Err(result), self.limiter.end(&login.attempt, Some((self.clock)())))
     }
 
     /// There will be no verdict. Returns all who wait for it.
-    pub(crate) fn give_up(&self, claim: &Claim) -> Vec<Waiting> {
-        self.guesses.end(&claim.guess, None)
+    pub(crate) fn abandon(&self, login: &LoginRequest) -> Vec<LoginWaiter> {
+        self.limiter.end(&login.attempt, None)
     }
 
     /// Forgets wrong guesses that are forgiven, now and then.
     pub(super) fn sweep(&self) {
-        self.guesses.sweep((self.clock)());
+        self.limiter.sweep((self.clock)());
     }
 
     /// Compares with the user's hash; where there is no user it takes as long.
-    fn is_right(&self, claim: &Claim) -> bool {
-        let nobody = self.nobody.get_or_init(|| self.hash("").unwrap_or_default());
-        let user = claim.user.as_ref().filter(|user| !user.has_no_password());
+    fn matches_hash(&self, login: &LoginRequest) -> bool {
+        let dummy_hash = self.dummy_hash.get_or_init(|| self.hash("").unwrap_or_default());
+        let user = login.user.as_ref().filter(|user| !user.has_no_password());
         let hash = user.and_then(|user| std::str::from_utf8(&user.record.password).ok());
         let hash = hash.filter(|hash| !hash.is_empty());
         self.compared.fetch_add(1, Ordering::Relaxed);
-        let is_alike = bcrypt::verify(&claim.password, hash.unwrap_or(nobody)).unwrap_or(false);
-        let Some(user) = user.filter(|_| hash.is_some() && is_alike) else { return false };
-        user.shortcut().learn(&claim.guess);
+        let is_match = bcrypt::verify(&login.password, hash.unwrap_or(dummy_hash)).unwrap_or(false);
+        let Some(user) = user.filter(|_| hash.is_some() && is_match) else { return false };
+        user.cache().learn(&login.attempt);
         true
     }
 
@@ -230,46 +240,46 @@ mod tests {
     }
 
     /// The rules where alice is the only user.
-    fn alice(user: User) -> Rules {
-        let mut rules = Rules::default();
-        rules.users.insert("alice".into(), Arc::new(user));
-        rules
+    fn alice(user: User) -> AuthPolicy {
+        let mut policy = AuthPolicy::default();
+        policy.users.insert("alice".into(), Arc::new(user));
+        policy
     }
 
-    fn claim(passwords: &Passwords, rules: &Rules, password: &str) -> Claim {
-        passwords.claim(rules, "alice", password, None)
+    fn login(passwords: &Passwords, policy: &AuthPolicy, password: &str) -> LoginRequest {
+        passwords.login(policy, "alice", password, None)
     }
 
-    fn knows(passwords: &Passwords, rules: &Rules, password: &str) -> bool {
-        passwords.knows(&claim(passwords, rules, password))
+    fn is_cached(passwords: &Passwords, policy: &AuthPolicy, password: &str) -> bool {
+        passwords.is_cached(&login(passwords, policy, password))
     }
 
-    fn check(passwords: &Passwords, rules: &Rules, password: &str) -> Result<(), Status> {
-        let (claim, now) = (claim(passwords, rules, password), Instant::now());
-        let waiting = Waiting { call: CallId::nobody(), since: now };
-        assert_eq!(passwords.begin(&claim, waiting), Turn::First);
-        let (verdict, all) = passwords.settle(&claim);
+    fn check(passwords: &Passwords, policy: &AuthPolicy, password: &str) -> Result<(), Status> {
+        let (login, now) = (login(passwords, policy, password), Instant::now());
+        let waiting = LoginWaiter { call: CallId::nobody(), since: now };
+        assert_eq!(passwords.begin(&login, waiting), LoginDecision::First);
+        let (result, all) = passwords.verify(&login);
         assert_eq!(all, [waiting]);
-        verdict
+        result
     }
 
     #[test]
-    fn a_password_is_known_again_until_it_changes() {
+    fn a_password_is_cached_until_it_changes() {
         let passwords = passwords();
         let hashed = |password| User::new(record(passwords.hash(password).unwrap()));
-        let rules = alice(hashed("right"));
-        assert!(!knows(&passwords, &rules, "right"));
-        assert_eq!(check(&passwords, &rules, "wrong"), Err(grpc::AUTH_FAILED));
-        assert!(!knows(&passwords, &rules, "wrong"));
-        assert_eq!(check(&passwords, &rules, "right"), Ok(()));
-        assert!(knows(&passwords, &rules, "right"));
-        let user = rules.user("alice").unwrap();
-        assert!(knows(&passwords, &alice(user.with_roles(vec!["r".into()])), "right"));
-        assert!(!knows(&passwords, &rules, "wrong"));
+        let policy = alice(hashed("right"));
+        assert!(!is_cached(&passwords, &policy, "right"));
+        assert_eq!(check(&passwords, &policy, "wrong"), Err(grpc::AUTH_FAILED));
+        assert!(!is_cached(&passwords, &policy, "wrong"));
+        assert_eq!(check(&passwords, &policy, "right"), Ok(()));
+        assert!(is_cached(&passwords, &policy, "right"));
+        let user = policy.user("alice").unwrap();
+        assert!(is_cached(&passwords, &alice(user.with_roles(vec!["r".into()])), "right"));
+        assert!(!is_cached(&passwords, &policy, "wrong"));
         let changed = alice(hashed("new"));
-        assert!(!knows(&passwords, &changed, "right"));
+        assert!(!is_cached(&passwords, &changed, "right"));
         assert_eq!(check(&passwords, &changed, "right"), Err(grpc::AUTH_FAILED));
-        assert_ne!(changed.user("alice").unwrap().password_number(), user.password_number());
+        assert_ne!(changed.user("alice").unwrap().password_id(), user.password_id());
     }
 
     #[test]
@@ -280,9 +290,9 @@ mod tests {
             let hashing = Arc::clone(&hashing);
             assert!(passwords.run(move || drop(hashing.lock())));
         }
-        let (signed, heard) = std::sync::mpsc::channel();
+        let (signed, received) = std::sync::mpsc::channel();
         assert!(passwords.run_signing(move || signed.send(()).unwrap()));
-        heard.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        received.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     }
 
     /// As Go's library writes and reads them.
@@ -292,18 +302,18 @@ mod tests {
         assert!(passwords.hash("p").unwrap().starts_with("$2a$04$"));
         assert_eq!(passwords.hash(&"p".repeat(73)), Err(TOO_LONG));
         let longest = "p".repeat(72);
-        let rules = alice(User::new(record(passwords.hash(&longest).unwrap())));
-        assert_eq!(check(&passwords, &rules, &longest), Ok(()));
-        assert_eq!(check(&passwords, &rules, &longest[1..]), Err(grpc::AUTH_FAILED));
+        let policy = alice(User::new(record(passwords.hash(&longest).unwrap())));
+        assert_eq!(check(&passwords, &policy, &longest), Ok(()));
+        assert_eq!(check(&passwords, &policy, &longest[1..]), Err(grpc::AUTH_FAILED));
         // Made by golang.org/x/crypto/bcrypt.
         let stored = "$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga";
         assert_eq!(check(&passwords, &alice(User::new(record(stored))), "allmine"), Ok(()));
     }
 
     #[test]
-    fn who_is_not_there_or_has_none_never_gets_in() {
+    fn rejects_unknown_and_passwordless_users() {
         let passwords = passwords();
-        assert_eq!(check(&passwords, &Rules::default(), ""), Err(grpc::AUTH_FAILED));
+        assert_eq!(check(&passwords, &AuthPolicy::default(), ""), Err(grpc::AUTH_FAILED));
         assert_eq!(check(&passwords, &alice(User::new(record(""))), ""), Err(grpc::AUTH_FAILED));
         let options = Some(authpb::UserAddOptions { no_password: true });
         let left_over = authpb::User { options, ..record(passwords.hash("left over").unwrap()) };

@@ -5,7 +5,7 @@ use api::graven::MemberRecord;
 use bytes::Bytes;
 use engine::{Store, SystemBucket};
 use front::grpc::{self, Status};
-use mutants::{Mutant, mutated};
+use mutants::fault;
 use replication::{MembershipChange, MembershipKind};
 use snapshot::member_in;
 
@@ -15,13 +15,13 @@ use super::members::{Membership, store_member};
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
     /// The member is this from now on.
-    Becomes(MemberRecord),
+    Upsert(MemberRecord),
     /// It leaves, and its id is never used again.
-    Leaves(u64),
+    Remove(u64),
 }
 
 /// The context of the change that promotes a learner.
-pub(crate) fn promotion_of(id: u64) -> Bytes {
+pub(crate) fn promotion_context(id: u64) -> Bytes {
     format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
 }
 
@@ -47,8 +47,10 @@ pub(crate) fn validate(
     };
     match change.kind {
         MembershipKind::AddVoter if is_promotion(&change.context) => match existing? {
-            member if mutated(Mutant::PromotionNotStored) => Ok(Effect::Becomes(member)),
-            member if member.is_learner => Ok(Effect::Becomes(MemberRecord { is_learner: false, ..member })),
+            member if member.is_learner => {
+                fault!(Mutant::PromotionNotStored, return Ok(Effect::Upsert(member)));
+                Ok(Effect::Upsert(MemberRecord { is_learner: false, ..member }))
+            }
             _ => Err(grpc::MEMBER_NOT_LEARNER),
         },
         MembershipKind::AddVoter | MembershipKind::AddLearner => {
@@ -59,19 +61,17 @@ pub(crate) fn validate(
             if is_learner && membership.members.len() - membership.voters().count() >= max_learners {
                 return Err(grpc::TOO_MANY_LEARNERS);
             }
-            Ok(Effect::Becomes(MemberRecord { id, is_learner, ..given }))
+            Ok(Effect::Upsert(MemberRecord { id, is_learner, ..given }))
         }
         // etcd's members panic when the last voter is removed.
         MembershipKind::Remove => match existing?.is_learner || membership.voters().count() > 1 {
-            true => Ok(Effect::Leaves(id)),
+            true => Ok(Effect::Remove(id)),
             false => Err(grpc::MEMBER_NOT_ENOUGH_STARTED),
         },
         MembershipKind::Update => {
-            let mut member = existing?;
-            if mutated(Mutant::UpdatePromotes) {
-                member.is_learner = false;
-            }
-            Ok(Effect::Becomes(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
+            let member = existing?;
+            fault!(Mutant::UpdatePromotes, let member = MemberRecord { is_learner: false, ..member });
+            Ok(Effect::Upsert(MemberRecord { peer_urls: given()?.peer_urls, ..member }))
         }
     }
 }
@@ -79,8 +79,8 @@ pub(crate) fn validate(
 /// Stores what a valid change comes to.
 pub(crate) fn store_change(store: &mut Store, effect: &Effect) -> Result<(), engine::Error> {
     match effect {
-        Effect::Becomes(member) => store_member(store, member),
-        Effect::Leaves(id) => {
+        Effect::Upsert(member) => store_member(store, member),
+        Effect::Remove(id) => {
             store.system_delete(SystemBucket::Members, &id.to_be_bytes())?;
             store.system_put(SystemBucket::MembersRemoved, &id.to_be_bytes(), b"removed")
         }
@@ -97,39 +97,39 @@ mod tests {
         snapshot::context_of(&MemberRecord { peer_urls: vec![url.into()], ..MemberRecord::default() })
     }
 
-    fn verdict(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {
-        let membership = Membership { removed: vec![9], ..Membership::sketch("VL") };
+    fn result(kind: MembershipKind, member_id: u64, context: Bytes) -> Result<Effect, Status> {
+        let membership = Membership { removed: vec![9], ..Membership::from_letters("VL") };
         validate(&membership, &MembershipChange { id: 0, kind, member_id, context }, 1)
     }
 
     #[test]
-    fn refusals_are_etcds() {
-        for (kind, id, context, refusal) in [
+    fn errors_match_etcd() {
+        for (kind, id, context, rejection) in [
             (AddVoter, 9, at("new"), grpc::MEMBER_NOT_FOUND),
             (AddVoter, 1, at("new"), grpc::MEMBER_EXIST),
             (AddVoter, 2, at("new"), grpc::MEMBER_EXIST),
             (AddVoter, 3, "{".into(), grpc::MEMBER_BAD_URLS),
             (AddLearner, 3, at("peer-2"), grpc::PEER_URL_EXIST),
             (AddLearner, 3, at("new"), grpc::TOO_MANY_LEARNERS),
-            (AddVoter, 1, promotion_of(1), grpc::MEMBER_NOT_LEARNER),
-            (AddVoter, 3, promotion_of(3), grpc::MEMBER_NOT_FOUND),
+            (AddVoter, 1, promotion_context(1), grpc::MEMBER_NOT_LEARNER),
+            (AddVoter, 3, promotion_context(3), grpc::MEMBER_NOT_FOUND),
             (Remove, 3, Bytes::new(), grpc::MEMBER_NOT_FOUND),
             (Remove, 1, Bytes::new(), grpc::MEMBER_NOT_ENOUGH_STARTED),
             (Update, 3, at("peer-1"), grpc::MEMBER_NOT_FOUND),
             (Update, 2, at("peer-1"), grpc::PEER_URL_EXIST),
         ] {
-            assert_eq!(verdict(kind, id, context), Err(refusal), "{kind:?} {id}");
+            assert_eq!(result(kind, id, context), Err(rejection), "{kind:?} {id}");
         }
     }
 
     #[test]
-    fn a_change_leaves_the_rest_of_a_member_alone() {
-        let learner = Membership::sketch("VL").members.remove(1);
+    fn a_change_keeps_the_other_fields_of_a_member() {
+        let learner = Membership::from_letters("VL").members.remove(1);
         let voter = MemberRecord { is_learner: false, ..learner.clone() };
-        assert_eq!(verdict(AddVoter, 2, promotion_of(2)), Ok(Effect::Becomes(voter)));
-        assert_eq!(verdict(Update, 2, at("peer-2")), Ok(Effect::Becomes(learner.clone())));
+        assert_eq!(result(AddVoter, 2, promotion_context(2)), Ok(Effect::Upsert(voter)));
+        assert_eq!(result(Update, 2, at("peer-2")), Ok(Effect::Upsert(learner.clone())));
         let moved = MemberRecord { peer_urls: vec!["new".into()], ..learner };
-        assert_eq!(verdict(Update, 2, at("new")), Ok(Effect::Becomes(moved)));
-        assert_eq!(verdict(Remove, 2, Bytes::new()), Ok(Effect::Leaves(2)));
+        assert_eq!(result(Update, 2, at("new")), Ok(Effect::Upsert(moved)));
+        assert_eq!(result(Remove, 2, Bytes::new()), Ok(Effect::Remove(2)));
     }
 }

@@ -2,7 +2,7 @@
 
 /// A member's hash of its history up to some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hashed {
+pub(crate) struct MemberHash {
     pub(crate) member: u64,
     pub(crate) hash: u32,
     /// Where the hashed history begins. Only hashes with the same beginning can be compared.
@@ -11,19 +11,23 @@ pub(crate) struct Hashed {
     pub(crate) revision: i64,
 }
 
-impl Hashed {
-    pub(crate) fn contradicts(&self, other: &Hashed) -> bool {
+impl MemberHash {
+    pub(crate) fn contradicts(&self, other: &MemberHash) -> bool {
         self.compact_revision == other.compact_revision && self.hash != other.hash
     }
 }
 
 /// The periodic check. The leader hashed `before`, had its peers hash up to the same revision, confirmed that it is up
 /// to date and hashed `after`: nobody can be ahead of that.
-pub(crate) fn first_offender(before: &Hashed, peers: &[Option<Hashed>], after: &Hashed) -> Option<u64> {
+pub(crate) fn first_offender(
+    before: &MemberHash,
+    peers: &[Option<MemberHash>],
+    after: &MemberHash,
+) -> Option<u64> {
     if before.revision == after.revision && before.contradicts(after) {
         return Some(before.member);
     }
-    let offends = |peer: &&Hashed| {
+    let offends = |peer: &&MemberHash| {
         peer.revision > after.revision
             || peer.compact_revision > after.compact_revision
             || peer.contradicts(before)
@@ -43,7 +47,7 @@ pub(crate) enum Comparison {
 }
 
 /// The compact-hash check; `None` is a peer that gave no hash.
-pub(crate) fn compare_compaction(own: &Hashed, peers: &[Option<Hashed>]) -> Comparison {
+pub(crate) fn compare_compaction(own: &MemberHash, peers: &[Option<MemberHash>]) -> Comparison {
     let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
     let (all, members): (Vec<_>, _) = (comparable.chain([own]).collect(), peers.len() + 1);
     let votes = |hash: u32| all.iter().filter(|one| one.hash == hash).count();
@@ -60,28 +64,28 @@ pub(crate) fn compare_compaction(own: &Hashed, peers: &[Option<Hashed>]) -> Comp
 mod tests {
     use super::*;
 
-    const OWN: Hashed = Hashed { member: 1, hash: 7, compact_revision: 5, revision: 10 };
-    const PEER: Hashed = Hashed { member: 2, ..OWN };
+    const OWN: MemberHash = MemberHash { member: 1, hash: 7, compact_revision: 5, revision: 10 };
+    const PEER: MemberHash = MemberHash { member: 2, ..OWN };
 
     #[test]
     fn the_periodic_check() {
-        let later = Hashed { hash: 8, compact_revision: 6, revision: 12, ..OWN };
+        let later = MemberHash { hash: 8, compact_revision: 6, revision: 12, ..OWN };
         for (peer, after, offender) in [
             (PEER, OWN, None),
-            (PEER, Hashed { hash: 8, ..OWN }, Some(1)),
-            (Hashed { hash: 9, ..PEER }, later, Some(2)),
-            (Hashed { member: 2, ..later }, later, None),
-            (Hashed { revision: 13, ..PEER }, later, Some(2)),
-            (Hashed { compact_revision: 7, ..PEER }, later, Some(2)),
+            (PEER, MemberHash { hash: 8, ..OWN }, Some(1)),
+            (MemberHash { hash: 9, ..PEER }, later, Some(2)),
+            (MemberHash { member: 2, ..later }, later, None),
+            (MemberHash { revision: 13, ..PEER }, later, Some(2)),
+            (MemberHash { compact_revision: 7, ..PEER }, later, Some(2)),
         ] {
             assert_eq!(first_offender(&OWN, &[None, Some(peer)], &after), offender, "{peer:?} {after:?}");
         }
     }
 
     #[test]
-    fn the_majority_is_right_about_a_compaction() {
-        let peer = |member, hash| Some(Hashed { member, hash, ..OWN });
-        let elsewhere = Some(Hashed { hash: 9, compact_revision: 4, ..PEER });
+    fn the_compaction_check_trusts_the_majority() {
+        let peer = |member, hash| Some(MemberHash { member, hash, ..OWN });
+        let elsewhere = Some(MemberHash { hash: 9, compact_revision: 4, ..PEER });
         for (peers, comparison) in [
             ([peer(2, 7), peer(3, 7)], Comparison::Equal),
             ([None, peer(3, 7)], Comparison::Incomplete),

@@ -76,7 +76,7 @@ impl Membership {
 
     /// Members 1, 2, ..., a letter each: `V` votes, `L` learns; in lower case it has never started.
     #[cfg(test)]
-    pub(super) fn sketch(letters: &str) -> Membership {
+    pub(super) fn from_letters(letters: &str) -> Membership {
         let members = (1..).zip(letters.chars()).map(|(id, letter)| MemberRecord {
             id,
             name: if letter.is_uppercase() { format!("m{id}") } else { String::new() },
@@ -95,13 +95,13 @@ pub(crate) fn listed(member: &MemberRecord) -> etcdserverpb::Member {
 }
 
 /// The members as peers list them.
-pub(crate) fn members_page(members: &[MemberRecord]) -> String {
+pub(crate) fn members_to_json(members: &[MemberRecord]) -> String {
     let each: Vec<_> = members.iter().map(context_of).collect();
     format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
 }
 
 /// Reads such a list.
-pub(crate) fn members_in(page: &[u8]) -> Option<Vec<MemberRecord>> {
+pub(crate) fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
     each.iter().map(|member| member_in(&serde_json::to_vec(member).ok()?)).collect()
 }

@@ -4,16 +4,16 @@
 mod changes;
 mod corruption;
 mod members;
-mod strict;
+mod strict_reconfig;
 mod versions;
 
-pub(crate) use changes::{promotion_of, store_change, validate};
-pub(crate) use corruption::{Comparison, Hashed, compare_compaction, first_offender};
+pub(crate) use changes::{promotion_context, store_change, validate};
+pub(crate) use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
 pub use members::{Members, Membership};
 pub(crate) use members::{
-    conf_state, listed, members_in, members_page, store_attributes, store_conf_state, store_downgrade,
-    store_version,
+    conf_state, listed, members_from_json, members_to_json, store_attributes, store_conf_state,
+    store_downgrade, store_version,
 };
 pub use snapshot::{cluster_id, context_of, member_id};
-pub(crate) use strict::{Connections, is_caught_up};
+pub(crate) use strict_reconfig::{Connections, is_caught_up};
 pub(crate) use versions::Version;

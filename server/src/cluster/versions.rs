@@ -30,7 +30,7 @@ impl Version {
     }
 
     /// As it is stored: `3.7.0`.
-    pub(crate) fn in_full(self) -> String {
+    pub(crate) fn with_patch(self) -> String {
         format!("{self}.0")
     }
 
@@ -52,7 +52,7 @@ impl Membership {
 
     /// The version of etcd's format that a snapshot has. It follows the cluster's at once: nothing is migrated.
     pub(crate) fn storage_version(&self) -> Option<String> {
-        self.version().filter(|version| *version != Version::PROVISIONAL).map(Version::in_full)
+        self.version().filter(|version| *version != Version::PROVISIONAL).map(Version::with_patch)
     }
 
     fn downgrade_target(&self) -> Option<Version> {
@@ -89,12 +89,12 @@ mod tests {
     use super::*;
 
     fn cluster(version: &str, downgrade: &str) -> Membership {
-        let full = |text| Version::parse(text).map(Version::in_full);
+        let full = |text| Version::parse(text).map(Version::with_patch);
         Membership { cluster_version: full(version), downgrade: full(downgrade), ..Membership::default() }
     }
 
     #[test]
-    fn reading() {
+    fn parses_versions() {
         for text in ["3.7", "3.7.1", "3.7.0-rc.1", "3.7.0+build"] {
             assert_eq!(Version::parse(text), Some(Version(3, 7)), "{text}");
         }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_decides() {
+    fn the_leader_picks_the_next_version() {
         for (current, downgrade, reported, next) in [
             ("", "", ["3.7.1", "3.6.17"], "3.6"),
             ("", "", ["3.7.1", ""], "3.0"),

@@ -21,14 +21,15 @@ use front::grpc::{self, Status};
 use text::format_duration;
 
 use crate::config::AutoCompaction;
+pub use crate::deprecated::compaction::*;
 use periodic::Periodic;
-use revision::Newest;
+use revision::ByRevision;
 
 /// How a compaction ended that this member has asked for by itself: apply says it, who asked takes it.
 #[derive(Debug, Default)]
-pub struct Ended(Mutex<Option<Result<(), Status>>>);
+pub struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
 
-impl Ended {
+impl AutoCompactionResult {
     pub(crate) fn set(&self, outcome: Result<(), Status>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
     }
@@ -41,108 +42,108 @@ impl Ended {
 #[derive(Debug)]
 enum Rule {
     Periodic(Periodic),
-    Newest(Newest),
+    ByRevision(ByRevision),
 }
 
 /// Looks now and then whether there is history to forget.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     rule: Rule,
-    next_look: Instant,
+    next_check: Instant,
     /// The revision that was asked for, and when.
-    under_way: Option<(i64, Instant)>,
+    in_flight: Option<(i64, Instant)>,
     /// The newest one that was compacted at.
     last: i64,
 }
 
 impl Compactor {
     /// None if history is kept.
-    pub(crate) fn new(kept: AutoCompaction, now: Instant, revision: i64) -> Option<Compactor> {
-        let rule = match kept {
+    pub(crate) fn new(retention: AutoCompaction, now: Instant, revision: i64) -> Option<Compactor> {
+        let rule = match retention {
             AutoCompaction::Off => return None,
             AutoCompaction::Periodic(period) => Rule::Periodic(Periodic::new(period, now, revision)),
-            AutoCompaction::Revisions(kept) => Rule::Newest(Newest { kept }),
+            AutoCompaction::Revisions(retention) => Rule::ByRevision(ByRevision { retention }),
         };
-        let next_look = now + rule.pause();
-        Some(Compactor { rule, next_look, under_way: None, last: 0 })
+        let next_check = now + rule.check_interval();
+        Some(Compactor { rule, next_check, in_flight: None, last: 0 })
     }
 
     /// How long nothing has to be done; `None` while a compaction is under way.
-    pub(crate) fn rests(&self, now: Instant) -> Option<Duration> {
-        self.under_way.is_none().then(|| self.next_look.saturating_duration_since(now))
+    pub(crate) fn time_to_next_check(&self, now: Instant) -> Option<Duration> {
+        self.in_flight.is_none().then(|| self.next_check.saturating_duration_since(now))
     }
 
     /// The revision to compact at, if it is time. Only a leader compacts; the others watch the revisions go by.
-    pub(crate) fn look(&mut self, now: Instant, revision: i64, leads: bool) -> Option<i64> {
-        if self.under_way.is_some() || now < self.next_look {
+    pub(crate) fn check(&mut self, now: Instant, revision: i64, is_leader: bool) -> Option<i64> {
+        if self.in_flight.is_some() || now < self.next_check {
             return None;
         }
         let found = match &mut self.rule {
-            _ if !leads => None,
-            Rule::Periodic(periodic) => periodic.look(now, self.last),
-            Rule::Newest(newest) => newest.look(revision, self.last),
+            _ if !is_leader => None,
+            Rule::Periodic(periodic) => periodic.check(now, self.last),
+            Rule::ByRevision(newest) => newest.check(revision, self.last),
         };
         match found {
             Some(at) => {
-                self.under_way = Some((at, now));
-                self.tell_beginning(at);
+                self.in_flight = Some((at, now));
+                self.log_start(at);
             }
-            None => self.rest(now, revision),
+            None => self.schedule_next_check(now, revision),
         }
         found
     }
 
     /// The compaction under way has come to its end. That somebody else was faster is no failure.
     pub(crate) fn ended(&mut self, now: Instant, revision: i64, outcome: &Result<(), Status>) {
-        let Some((at, since)) = self.under_way.take() else { return };
+        let Some((at, since)) = self.in_flight.take() else { return };
         match outcome {
-            Err(status) if *status != grpc::COMPACTED => self.tell_failure(at, status),
+            Err(status) if *status != grpc::COMPACTED => self.log_failure(at, status),
             _ => {
                 self.last = at;
                 if let Rule::Periodic(periodic) = &mut self.rule {
                     periodic.compacted(now);
                 }
-                self.tell_end(at, now - since);
+                self.log_end(at, now - since);
             }
         }
-        self.rest(now, revision);
+        self.schedule_next_check(now, revision);
     }
 
-    fn rest(&mut self, now: Instant, revision: i64) {
+    fn schedule_next_check(&mut self, now: Instant, revision: i64) {
         if let Rule::Periodic(periodic) = &mut self.rule {
-            periodic.remember(revision);
+            periodic.record_revision(revision);
         }
-        self.next_look = now + self.rule.pause();
+        self.next_check = now + self.rule.check_interval();
     }
 
-    fn tell_beginning(&self, revision: i64) {
-        let (name, period, kept) = self.rule.told();
+    fn log_start(&self, revision: i64) {
+        let (name, period, retention) = self.rule.log_fields();
         tracing::info!(
             revision,
             "compact-period" = period,
-            "revision-compaction-retention" = kept,
+            "revision-compaction-retention" = retention,
             "starting auto {name} compaction"
         );
     }
 
-    fn tell_end(&self, revision: i64, took: Duration) {
-        let (name, period, kept) = self.rule.told();
+    fn log_end(&self, revision: i64, took: Duration) {
+        let (name, period, retention) = self.rule.log_fields();
         tracing::info!(
             revision,
             "compact-period" = period,
-            "revision-compaction-retention" = kept,
-            took = gos(took),
+            "revision-compaction-retention" = retention,
+            took = go_duration(took),
             "completed auto {name} compaction"
         );
     }
 
-    fn tell_failure(&self, revision: i64, status: &Status) {
-        let (name, period, kept) = self.rule.told();
+    fn log_failure(&self, revision: i64, status: &Status) {
+        let (name, period, retention) = self.rule.log_fields();
         tracing::warn!(
             revision,
             "compact-period" = period,
-            "revision-compaction-retention" = kept,
-            "retry-interval" = gos(self.rule.pause()),
+            "revision-compaction-retention" = retention,
+            "retry-interval" = go_duration(self.rule.check_interval()),
             error = &*status.message,
             "failed auto {name} compaction"
         );
@@ -151,22 +152,22 @@ impl Compactor {
 
 impl Rule {
     /// Its name, and what it keeps: a time, or revisions.
-    fn told(&self) -> (&'static str, Option<String>, Option<i64>) {
+    fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
         match self {
-            Rule::Periodic(periodic) => ("periodic", Some(gos(periodic.period)), None),
-            Rule::Newest(newest) => ("revision", None, Some(newest.kept)),
+            Rule::Periodic(periodic) => ("periodic", Some(go_duration(periodic.period)), None),
+            Rule::ByRevision(newest) => ("revision", None, Some(newest.retention)),
         }
     }
 
-    fn pause(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         match self {
-            Rule::Periodic(periodic) => periodic.pause(),
-            Rule::Newest(_) => Newest::PAUSE,
+            Rule::Periodic(periodic) => periodic.check_interval(),
+            Rule::ByRevision(_) => ByRevision::CHECK_INTERVAL,
         }
     }
 }
 
-fn gos(duration: Duration) -> String {
+fn go_duration(duration: Duration) -> String {
     format_duration(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
 }
 

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// However much history is kept, it is compacted once an hour.
-const LONGEST_INTERVAL: Duration = Duration::from_secs(3600);
+const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Looks in one interval.
-const LOOKS: u32 = 10;
+const CHECKS_PER_INTERVAL: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Periodic {
@@ -25,24 +25,24 @@ impl Periodic {
     }
 
     /// Time between two looks.
-    pub(super) fn pause(&self) -> Duration {
+    pub(super) fn check_interval(&self) -> Duration {
         // Never nothing, however short the period.
-        (self.interval() / LOOKS).max(Duration::from_nanos(1))
+        (self.interval() / CHECKS_PER_INTERVAL).max(Duration::from_nanos(1))
     }
 
     fn interval(&self) -> Duration {
-        self.period.min(LONGEST_INTERVAL)
+        self.period.min(MAX_INTERVAL)
     }
 
-    pub(super) fn remember(&mut self, revision: i64) {
+    pub(super) fn record_revision(&mut self, revision: i64) {
         self.revisions.push_back(revision);
-        let most = self.period.as_nanos() / self.pause().as_nanos() + 1;
-        if self.revisions.len() as u128 > most {
+        let max = self.period.as_nanos() / self.check_interval().as_nanos() + 1;
+        if self.revisions.len() as u128 > max {
             self.revisions.pop_front();
         }
     }
 
-    pub(super) fn look(&mut self, now: Instant, last: i64) -> Option<i64> {
+    pub(super) fn check(&mut self, now: Instant, last: i64) -> Option<i64> {
         let oldest = *self.revisions.front().expect("one is remembered from the start");
         if now.saturating_duration_since(self.since) < self.wait || oldest == last {
             return None;

@@ -10,31 +10,32 @@ struct Member {
     compactor: Compactor,
     begin: Instant,
     now: Instant,
-    leads: bool,
+    is_leader: bool,
     outcome: Result<(), Status>,
 }
 
 impl Member {
-    fn new(kept: AutoCompaction) -> Member {
+    fn new(retention: AutoCompaction) -> Member {
         let now = Instant::now();
-        let compactor = Compactor::new(kept, now, 1).unwrap();
-        Member { compactor, begin: now, now, leads: true, outcome: Ok(()) }
+        let compactor = Compactor::new(retention, now, 1).unwrap();
+        Member { compactor, begin: now, now, is_leader: true, outcome: Ok(()) }
     }
 
     /// When there was a compaction, and at which second's revision, by a clock that goes on for `time`.
     fn pass(&mut self, time: Duration) -> Vec<(Duration, Duration)> {
         let (end, mut seen) = (self.now + time, Vec::new());
         loop {
-            let rests = self.compactor.rests(self.now).expect("nothing is under way");
-            if self.now + rests > end {
+            let time_to_next_check =
+                self.compactor.time_to_next_check(self.now).expect("nothing is under way");
+            if self.now + time_to_next_check > end {
                 self.now = end;
                 return seen;
             }
-            self.now += rests;
+            self.now += time_to_next_check;
             let revision = (self.now - self.begin).as_secs().cast_signed() + 1;
-            if let Some(at) = self.compactor.look(self.now, revision, self.leads) {
-                assert_eq!(self.compactor.rests(self.now), None);
-                assert_eq!(self.compactor.look(self.now + HOUR, revision, true), None, "one at a time");
+            if let Some(at) = self.compactor.check(self.now, revision, self.is_leader) {
+                assert_eq!(self.compactor.time_to_next_check(self.now), None);
+                assert_eq!(self.compactor.check(self.now + HOUR, revision, true), None, "one at a time");
                 seen.push((self.now - self.begin, Duration::from_secs(at.unsigned_abs() - 1)));
                 self.compactor.ended(self.now, revision, &self.outcome);
             }
@@ -72,7 +73,7 @@ fn a_number_of_revisions_is_kept() {
 }
 
 #[test]
-fn what_fails_is_tried_again_soon() {
+fn a_failed_compaction_is_retried_at_the_next_check() {
     let mut member = Member::new(AutoCompaction::Periodic(HOUR));
     member.outcome = Err(grpc::TIMEOUT);
     let retries = member.pass(HOUR + 13 * MINUTE);
@@ -87,23 +88,23 @@ fn what_fails_is_tried_again_soon() {
 }
 
 #[test]
-fn only_the_leader_compacts_and_whoever_becomes_it_knows_the_revisions() {
+fn only_the_leader_compacts_but_followers_track_revisions() {
     let mut member = Member::new(AutoCompaction::Periodic(HOUR));
-    member.leads = false;
+    member.is_leader = false;
     assert_eq!(member.pass(5 * HOUR), []);
-    member.leads = true;
+    member.is_leader = true;
     assert_eq!(member.pass(7 * MINUTE), [(5 * HOUR + 6 * MINUTE, 4 * HOUR)]);
 }
 
 #[test]
-fn nothing_new_is_nothing_to_compact() {
+fn skips_compaction_without_new_revisions() {
     let now = Instant::now();
     let mut compactor = Compactor::new(AutoCompaction::Periodic(HOUR), now, 7).unwrap();
     let mut found = Vec::new();
-    for look in 1..=40 {
-        let at = now + look * 6 * MINUTE;
-        if let Some(revision) = compactor.look(at, 7, true) {
-            found.push((look, revision));
+    for check in 1..=40 {
+        let at = now + check * 6 * MINUTE;
+        if let Some(revision) = compactor.check(at, 7, true) {
+            found.push((check, revision));
             compactor.ended(at, 7, &Ok(()));
         }
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::flags::Flags;
-use super::{ConfigError, refuse};
+use super::command_line::Flags;
+use super::{ConfigError, reject};
 
 const DEFAULT_COST: u32 = 10;
 const COSTS: std::ops::RangeInclusive<u64> = 4..=31;
@@ -80,7 +80,7 @@ fn tokens(text: &str, notices: &mut Vec<String>) -> Result<AuthTokens, ConfigErr
             Some((name, value)) if !value.contains('=') && given.iter().all(|(known, _)| *known != name) => {
                 given.push((name, value));
             }
-            _ => return refuse(INVALID),
+            _ => return reject(INVALID),
         }
     }
     let mut take = |name: &str| {
@@ -94,10 +94,10 @@ fn tokens(text: &str, notices: &mut Vec<String>) -> Result<AuthTokens, ConfigErr
             let ttl = match take("ttl").map(|ttl| text::parse_duration(ttl.as_bytes())) {
                 None => DEFAULT_TTL,
                 Some(Ok(nanoseconds)) => Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0)),
-                Some(Err(_)) => return refuse(INVALID),
+                Some(Err(_)) => return reject(INVALID),
             };
             let (public_key, private_key) = (take("pub-key"), take("priv-key"));
-            let Some(sign_method) = take("sign-method") else { return refuse(INVALID) };
+            let Some(sign_method) = take("sign-method") else { return reject(INVALID) };
             let options = JwtOptions {
                 sign_method: sign_method.to_owned(),
                 public_key: public_key.map(PathBuf::from),
@@ -109,7 +109,7 @@ fn tokens(text: &str, notices: &mut Vec<String>) -> Result<AuthTokens, ConfigErr
             }
             Ok(AuthTokens::Jwt(options))
         }
-        _ => refuse(INVALID),
+        _ => reject(INVALID),
     }
 }
 

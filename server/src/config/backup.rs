@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use backup::{Location, MOST_BUFFER_BYTES, Options};
 
-use super::{ConfigError, Flags, refuse};
+use super::{ConfigError, Flags, reject};
 
-const LEAST_BUFFER_BYTES: usize = 64 << 10;
+const MIN_BUFFER_BYTES: usize = 64 << 10;
 
 /// `--backup-url` and what belongs to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,29 +24,29 @@ impl Backup {
     pub(super) fn from_flags(flags: &Flags, data_dir: &Path) -> Result<Option<Backup>, ConfigError> {
         let key_file = Some(flags.text("backup-key-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
         let location: Location = match flags.text("backup-url") {
-            "" if key_file.is_some() => return refuse("--backup-key-file needs --backup-url"),
+            "" if key_file.is_some() => return reject("--backup-key-file needs --backup-url"),
             "" => return Ok(None),
-            url => url.parse().or_else(|error| refuse(format!("--backup-url: {error}")))?,
+            url => url.parse().or_else(|error| reject(format!("--backup-url: {error}")))?,
         };
         // As a rule, a variable that was not set.
         if key_file.is_none() && flags.is_given("backup-key-file") {
-            return refuse(
+            return reject(
                 "--backup-key-file is empty: name a file, or leave it out to back up without encryption",
             );
         }
         let data_dir = std::path::absolute(data_dir).ok();
-        if location.folder().zip(data_dir).is_some_and(|(folder, data_dir)| folder.starts_with(data_dir)) {
-            return refuse("--backup-url must not lie in the data directory");
+        if location.folder().zip(data_dir).is_some_and(|(dir, data_dir)| dir.starts_with(data_dir)) {
+            return reject("--backup-url must not lie in the data directory");
         }
         let buffer_bytes = usize::try_from(flags.uint("backup-buffer-bytes")).unwrap_or(usize::MAX);
-        if !(LEAST_BUFFER_BYTES..=MOST_BUFFER_BYTES).contains(&buffer_bytes) {
-            return refuse(format!(
-                "--backup-buffer-bytes must be from {LEAST_BUFFER_BYTES} to {MOST_BUFFER_BYTES} (set to {buffer_bytes})"
+        if !(MIN_BUFFER_BYTES..=MOST_BUFFER_BYTES).contains(&buffer_bytes) {
+            return reject(format!(
+                "--backup-buffer-bytes must be from {MIN_BUFFER_BYTES} to {MOST_BUFFER_BYTES} (set to {buffer_bytes})"
             ));
         }
-        let at_least = |name, least: Duration| match flags.duration(name) {
-            given if given >= least => Ok(given),
-            _ => refuse(format!("--{name} must be at least {least:?} (set to {})", flags.text(name))),
+        let at_least = |name, min: Duration| match flags.duration(name) {
+            given if given >= min => Ok(given),
+            _ => reject(format!("--{name} must be at least {min:?} (set to {})", flags.text(name))),
         };
         let options = Options {
             location,

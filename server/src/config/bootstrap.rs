@@ -6,9 +6,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use super::flags::{Flags, default_of};
+use super::command_line::{Flags, default_of};
 use super::urls::Url;
-use super::{ConfigError, refuse};
+use super::{ConfigError, reject};
 
 /// What the flags about bootstrap say.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ impl Bootstrap {
             .count()
             > 1
         {
-            return refuse(
+            return reject(
                 "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"",
             );
         }
         if has("discovery-token") != has("discovery-endpoints") {
-            return refuse("both --discovery-token and --discovery-endpoints must be set");
+            return reject("both --discovery-token and --discovery-endpoints must be set");
         }
         let name_server = name_server(flags.text("discovery-srv-resolver"))?;
         let source = if has("discovery-endpoints") {
@@ -103,7 +103,7 @@ impl InitialCluster {
             let (name, url) = part.split_once('=').unwrap_or((part, ""));
             let url = match Url::parse(url.trim()) {
                 Ok(url) => url.text,
-                Err(reason) => return refuse(format!("error setting up initial cluster: {reason}")),
+                Err(reason) => return reject(format!("error setting up initial cluster: {reason}")),
             };
             match members.iter_mut().find(|member| member.name == name) {
                 Some(known) => known.peer_urls.push(url),
@@ -139,7 +139,7 @@ fn name_server(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
     match text.parse().or_else(|_| text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53))) {
         Ok(address) => Ok(Some(address)),
         Err(_) if text.is_empty() => Ok(None),
-        Err(_) => refuse(format!("--discovery-srv-resolver must be IP or IP:PORT (set to {text:?})")),
+        Err(_) => reject(format!("--discovery-srv-resolver must be IP or IP:PORT (set to {text:?})")),
     }
 }
 
@@ -147,7 +147,7 @@ fn service(flags: &Flags) -> Result<discovery::Service, ConfigError> {
     let endpoints: Vec<_> =
         flags.text("discovery-endpoints").split(',').map(|one| one.trim().to_owned()).collect();
     if endpoints.iter().any(String::is_empty) {
-        return refuse("--discovery-endpoints must not contain empty endpoints");
+        return reject("--discovery-endpoints must not contain empty endpoints");
     }
     let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (user, password) = match (flags.text("discovery-user"), flags.text("discovery-password")) {

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::browsers::Browsers;
-use super::flags::Flags;
+use super::command_line::Flags;
+use super::http::HttpOptions;
 use super::urls::{self, Listener};
-use super::{ConfigError, at_least_one, nonzero, refuse};
-use crate::limits::{LARGEST_REQUEST_BYTES, MOST_LOOPS};
+use super::{ConfigError, at_least_one, nonzero, reject};
+use crate::limits::{MAX_LOOPS, MAX_REQUEST_BYTES};
 
 const RECOMMENDED_REQUEST_BYTES: usize = 10 * 1024 * 1024;
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(10 * 60);
-const LEAST_PROGRESS: Duration = Duration::from_millis(100);
+const MIN_PROGRESS: Duration = Duration::from_millis(100);
 
 /// Settings of the side that clients see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Clients {
     /// Time between two progress notifications of a watch.
     pub progress_interval: Duration,
     /// What plain HTTP is open for.
-    pub browsers: Browsers,
+    pub browsers: HttpOptions,
     /// Network threads.
     pub loops: usize,
 }
@@ -57,23 +57,23 @@ impl Clients {
         // A file that has only the one keeps the default of the other, as in etcd.
         let is_alone = flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls");
         if is_alone && flags.file.is_none() {
-            return refuse("--advertise-client-urls is required when --listen-client-urls is set explicitly");
+            return reject("--advertise-client-urls is required when --listen-client-urls is set explicitly");
         }
         let listeners = urls::listeners(flags, "listen-client-urls")?;
         let http_listeners = urls::listeners(flags, "listen-client-http-urls")?;
-        refuse_one_for_both(&listeners, &http_listeners)?;
+        reject_shared_address(&listeners, &http_listeners)?;
         let advertised = urls::of_flag(flags, "advertise-client-urls")?;
         if let Some(url) = advertised.iter().find(|url| !url.names_a_place()) {
-            return refuse(format!(
+            return reject(format!(
                 "--advertise-client-urls {:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (unexpected empty host ({}))",
                 flags.text("advertise-client-urls"),
                 url.text
             ));
         }
         let max_request_bytes = at_least_one(flags, "max-request-bytes")?;
-        if max_request_bytes > LARGEST_REQUEST_BYTES {
-            return refuse(format!(
-                "--max-request-bytes must be at most {LARGEST_REQUEST_BYTES} (set to {max_request_bytes})"
+        if max_request_bytes > MAX_REQUEST_BYTES {
+            return reject(format!(
+                "--max-request-bytes must be at most {MAX_REQUEST_BYTES} (set to {max_request_bytes})"
             ));
         }
         if max_request_bytes > RECOMMENDED_REQUEST_BYTES {
@@ -92,21 +92,21 @@ impl Clients {
             keepalive_timeout: nonzero(flags.duration("grpc-keepalive-timeout")),
             progress_interval: match flags.duration("watch-progress-notify-interval") {
                 Duration::ZERO => DEFAULT_PROGRESS,
-                given => given.max(LEAST_PROGRESS),
+                given => given.max(MIN_PROGRESS),
             },
-            browsers: Browsers::from_flags(flags)?,
+            browsers: HttpOptions::from_flags(flags)?,
             loops: loops(flags)?,
         })
     }
 }
 
 /// An address serves either HTTP alone or gRPC alone once the two are told apart.
-fn refuse_one_for_both(clients: &[Listener], http: &[Listener]) -> Result<(), ConfigError> {
+fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), ConfigError> {
     let both = http
         .iter()
         .find(|one| !one.address.is_any_port() && clients.iter().any(|other| other.address == one.address));
     match both {
-        Some(listener) => refuse(format!(
+        Some(listener) => reject(format!(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {}",
             listener.url
         )),
@@ -117,7 +117,7 @@ fn refuse_one_for_both(clients: &[Listener], http: &[Listener]) -> Result<(), Co
 fn loops(flags: &Flags) -> Result<usize, ConfigError> {
     match flags.uint("loops") {
         0 => Ok(std::thread::available_parallelism().map_or(1, usize::from)),
-        n if n <= MOST_LOOPS as u64 => Ok(n as usize),
-        n => refuse(format!("--loops must be at most {MOST_LOOPS} (set to {n})")),
+        n if n <= MAX_LOOPS as u64 => Ok(n as usize),
+        n => reject(format!("--loops must be at most {MAX_LOOPS} (set to {n})")),
     }
 }

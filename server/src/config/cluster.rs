@@ -4,15 +4,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::bootstrap::Bootstrap;
-use super::flags::Flags;
-use super::gates::{Gate, is_on};
+use super::command_line::Flags;
+use super::gates::{FeatureGate, is_on};
 use super::urls::{self, Listener, Url};
-use super::{ConfigError, refuse};
+use super::{ConfigError, reject};
 
-const LONGEST_ELECTION_MS: u64 = 50_000;
+const MAX_ELECTION_MS: u64 = 50_000;
 
 /// Peers count on it when they space their heartbeats.
-const LEAST_PEER_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Settings of the cluster and of this member's part in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,11 +46,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn from_flags(flags: &Flags, gates: &[Gate]) -> Result<Cluster, ConfigError> {
+    pub(super) fn from_flags(flags: &Flags, gates: &[FeatureGate]) -> Result<Cluster, ConfigError> {
         let listeners = urls::listeners(flags, "listen-peer-urls")?;
         let advertised = urls::of_flag(flags, "initial-advertise-peer-urls")?;
         if let Some(url) = advertised.iter().find(|url| !url.names_a_place()) {
-            return refuse(format!(
+            return reject(format!(
                 "--initial-advertise-peer-urls {:?} must be \"host:port\" (unexpected empty host ({}))",
                 flags.text("initial-advertise-peer-urls"),
                 url.text
@@ -70,8 +70,8 @@ impl Cluster {
             election,
             catch_up_entries: flags.uint("snapshot-catchup-entries"),
             advance_first_election: flags.bool("initial-election-tick-advance"),
-            read_timeout: flags.duration("raft-read-timeout").max(LEAST_PEER_TIMEOUT),
-            write_timeout: flags.duration("raft-write-timeout").max(LEAST_PEER_TIMEOUT),
+            read_timeout: flags.duration("raft-read-timeout").max(MIN_PEER_TIMEOUT),
+            write_timeout: flags.duration("raft-write-timeout").max(MIN_PEER_TIMEOUT),
             bind_ids: flags.bool("peer-cert-bind-member"),
             initial_corrupt_check: is_on(gates, "InitialCorruptCheck"),
             local_address,
@@ -88,19 +88,19 @@ impl Cluster {
 fn timing(flags: &Flags) -> Result<(Duration, Duration), ConfigError> {
     let (heartbeat, election) = (flags.uint("heartbeat-interval"), flags.uint("election-timeout"));
     if heartbeat == 0 {
-        return refuse("--heartbeat-interval must be >0 (set to 0ms)");
+        return reject("--heartbeat-interval must be >0 (set to 0ms)");
     }
     if election == 0 {
-        return refuse("--election-timeout must be >0 (set to 0ms)");
+        return reject("--election-timeout must be >0 (set to 0ms)");
     }
     if election < heartbeat.saturating_mul(5) {
-        return refuse(format!(
+        return reject(format!(
             "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
         ));
     }
-    if election > LONGEST_ELECTION_MS {
-        return refuse(format!(
-            "--election-timeout[{election}ms] is too long, and should be set less than {LONGEST_ELECTION_MS}ms"
+    if election > MAX_ELECTION_MS {
+        return reject(format!(
+            "--election-timeout[{election}ms] is too long, and should be set less than {MAX_ELECTION_MS}ms"
         ));
     }
     Ok((Duration::from_millis(heartbeat), Duration::from_millis(election)))

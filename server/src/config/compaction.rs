@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::flags::Flags;
-use super::{ConfigError, refuse};
+use super::command_line::Flags;
+use super::{ConfigError, reject};
 
 /// What automatic compaction leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +22,8 @@ impl AutoCompaction {
         let is_periodic = match mode {
             "periodic" => true,
             "revision" => false,
-            "" => return refuse("undefined auto-compaction-mode"),
-            _ => return refuse(format!("unknown auto-compaction-mode {mode:?}")),
+            "" => return reject("undefined auto-compaction-mode"),
+            _ => return reject(format!("unknown auto-compaction-mode {mode:?}")),
         };
         let given = flags.text("auto-compaction-retention");
         let kept = retention(if given.is_empty() { "0" } else { given }, is_periodic)?;
@@ -31,7 +31,7 @@ impl AutoCompaction {
             0 => AutoCompaction::Off,
             // With less than nothing etcd compacts all the time.
             ..0 => {
-                return refuse(format!("--auto-compaction-retention must not be negative (set to {given})"));
+                return reject(format!("--auto-compaction-retention must not be negative (set to {given})"));
             }
             _ if is_periodic => AutoCompaction::Periodic(Duration::from_nanos(kept.unsigned_abs())),
             _ => AutoCompaction::Revisions(kept),
@@ -46,10 +46,10 @@ fn retention(given: &str, is_periodic: bool) -> Result<i64, ConfigError> {
         Ok(number) if number >= 0 && !is_periodic => Ok(number),
         Ok(hours) if hours >= 0 => match hours.checked_mul(HOUR) {
             Some(nanos) => Ok(nanos),
-            None => refuse(format!("--auto-compaction-retention is too large (set to {given})")),
+            None => reject(format!("--auto-compaction-retention is too large (set to {given})")),
         },
         _ => text::parse_duration(given.as_bytes())
-            .or_else(|why| refuse(format!("error parsing CompactionRetention: {why}"))),
+            .or_else(|why| reject(format!("error parsing CompactionRetention: {why}"))),
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::path::PathBuf;
 
-use super::flags::{FlagError, Flags, Source, checked, env_name, shown};
-use super::remarks::Remark;
-use super::table::{FLAGS, Flag, IGNORED};
+use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted};
+use super::flag_table::{FLAGS, Flag, IGNORED};
+use super::notes::ConfigNote;
 
 const PREFIX: &str = "ETCD_";
 
@@ -26,14 +26,14 @@ impl Flags {
     }
 
     /// What counts for nothing because there is a configuration file.
-    pub(super) fn beside_file(&self, environment: &[(String, String)]) -> Option<Remark> {
+    pub(super) fn ignored_settings(&self, environment: &[(String, String)]) -> Option<ConfigNote> {
         let others = FLAGS.iter().filter(|flag| flag.name != "config-file");
         let (given, unset): (Vec<&Flag>, Vec<&Flag>) = others.partition(|flag| self.is_given(flag.name));
         let flags = given.into_iter().map(|flag| format!("--{}", flag.name));
         let variables = unset.into_iter().map(|flag| env_name(flag.name));
         let variables = variables.filter(|variable| find(environment, variable).is_some());
         let names: Vec<_> = flags.chain(variables).collect();
-        (!names.is_empty()).then(|| Remark::BesideFile(names.join(", ")))
+        (!names.is_empty()).then(|| ConfigNote::BesideFile(names.join(", ")))
     }
 
     pub(super) fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
@@ -50,29 +50,29 @@ impl Flags {
             let name = env_name(flag.name);
             let Some(value) = find(environment, &name) else { continue };
             if name == SPECIAL {
-                self.remarks.push(Remark::SpecialVariable { key: name, value: value.to_owned() });
+                self.remarks.push(ConfigNote::SpecialVariable { key: name, value: value.to_owned() });
                 continue;
             }
             match checked(flag, value) {
                 Ok(checked) => self.set(flag, checked, Source::Env),
                 Err(reason) => {
-                    let value = shown(flag, value);
+                    let value = redacted(flag, value);
                     result = Err(FlagError::Refused(format!("invalid value {value:?} for {name}: {reason}")));
                 }
             }
-            self.remarks.push(Remark::UsedVariable { name, value: shown(flag, value) });
+            self.remarks.push(ConfigNote::UsedVariable { name, value: redacted(flag, value) });
         }
         // Flags that do nothing any more still have their variables.
         for name in IGNORED.iter().map(|flag| env_name(flag)) {
             if let Some(value) = find(environment, &name) {
-                self.remarks.push(Remark::UsedVariable { name, value: value.to_owned() });
+                self.remarks.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
             }
         }
-        self.remark_unknown(environment);
+        self.note_unknown(environment);
         result
     }
 
-    fn remark_unknown(&mut self, environment: &[(String, String)]) {
+    fn note_unknown(&mut self, environment: &[(String, String)]) {
         let is_known = |name: &str| {
             let mut names = FLAGS.iter().map(|flag| flag.name).chain(IGNORED.iter().copied());
             NO_FLAGS.contains(&name) || names.any(|flag| env_name(flag) == name)
@@ -82,7 +82,7 @@ impl Flags {
             .filter(|(name, value)| name.starts_with(PREFIX) && (value.is_empty() || !is_known(name)));
         self.remarks.extend(unknown.map(|(name, value)| {
             let value = if names_a_secret(name) { "..." } else { value };
-            Remark::UnknownVariable(format!("{name}={value}"))
+            ConfigNote::UnknownVariable(format!("{name}={value}"))
         }));
     }
 }
@@ -100,7 +100,7 @@ fn find<'e>(environment: &'e [(String, String)], name: &str) -> Option<&'e str> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::flags::Parsed;
+    use super::super::command_line::Parsed;
     use super::*;
 
     fn parse(line: &str, environment: &[(&str, &str)]) -> Result<Flags, FlagError> {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_fills_what_the_line_leaves() {
+    fn the_environment_sets_flags_that_are_not_given() {
         let environment = [
             ("ETCD_NAME", "e"),
             ("ETCD_DATA_DIR", ""),
@@ -123,8 +123,9 @@ mod tests {
         let flags = parse("", &environment).unwrap();
         assert_eq!(flags.text("name"), "e");
         assert!(!flags.is_given("data-dir"));
-        let used = |name: &str, value: &str| Remark::UsedVariable { name: name.into(), value: value.into() };
-        let unknown = |text: &str| Remark::UnknownVariable(text.into());
+        let used =
+            |name: &str, value: &str| ConfigNote::UsedVariable { name: name.into(), value: value.into() };
+        let unknown = |text: &str| ConfigNote::UnknownVariable(text.into());
         let expected = [
             used("ETCD_NAME", "e"),
             used("ETCD_FORCE", "1"),
@@ -157,13 +158,13 @@ mod tests {
     fn the_version_is_no_variable() {
         let flags = parse("", &[("ETCD_VERSION", "3.7")]).unwrap();
         assert!(!flags.asks_for_version());
-        assert_eq!(flags.remarks, [Remark::SpecialVariable { key: SPECIAL.into(), value: "3.7".into() }]);
+        assert_eq!(flags.remarks, [ConfigNote::SpecialVariable { key: SPECIAL.into(), value: "3.7".into() }]);
         // Who asks for it gets it, whatever the environment is like.
         assert!(parse("--version", &[("ETCD_SNAPSHOT_COUNT", "x")]).unwrap().asks_for_version());
     }
 
     #[test]
-    fn a_configuration_file_is_alone() {
+    fn a_configuration_file_overrides_flags_and_environment() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.yml");
         std::fs::write(&path, "name: f\n").unwrap();
@@ -174,8 +175,8 @@ mod tests {
         for flags in [by_flag, by_variable] {
             let flags = flags.unwrap();
             assert_eq!((flags.text("name"), flags.uint("max-wals")), ("f", 5));
-            let beside = Remark::BesideFile("--name, ETCD_MAX_WALS".to_owned());
-            assert_eq!(flags.remarks, [Remark::File(path.into()), beside]);
+            let beside = ConfigNote::BesideFile("--name, ETCD_MAX_WALS".to_owned());
+            assert_eq!(flags.remarks, [ConfigNote::File(path.into()), beside]);
         }
         let none = format!("{path}.none");
         let text = format!("open {none}: no such file or directory");

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use super::{ConfigError, refuse, values};
+use super::{ConfigError, reject, values};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -23,7 +23,7 @@ impl Stage {
 }
 
 #[derive(Debug)]
-struct Known {
+struct KnownGate {
     name: &'static str,
     default: bool,
     stage: Stage,
@@ -31,20 +31,20 @@ struct Known {
     here: Option<&'static str>,
 }
 
-const fn known(name: &'static str, default: bool, stage: Stage, here: &'static str) -> Known {
-    Known { name, default, stage, here: Some(here) }
+const fn known(name: &'static str, default: bool, stage: Stage, here: &'static str) -> KnownGate {
+    KnownGate { name, default, stage, here: Some(here) }
 }
 
 /// One that does what it does in etcd.
-const fn used(name: &'static str) -> Known {
-    Known { name, default: false, stage: Stage::Alpha, here: None }
+const fn used(name: &'static str) -> KnownGate {
+    KnownGate { name, default: false, stage: Stage::Alpha, here: None }
 }
 
 const ALL_ALPHA: &str = "AllAlpha";
 const ALL_BETA: &str = "AllBeta";
 
 /// By name, as etcd lists them.
-const KNOWN: [Known; 11] = [
+const KNOWN: [KnownGate; 11] = [
     used(ALL_ALPHA),
     known(ALL_BETA, false, Stage::Beta, "sets every BETA gate that is not set by itself"),
     used("CompactHashCheck"),
@@ -60,7 +60,7 @@ const KNOWN: [Known; 11] = [
 
 /// A feature gate with its setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gate {
+pub struct FeatureGate {
     /// etcd's name.
     pub name: &'static str,
     /// `ALPHA` or `BETA`.
@@ -70,13 +70,13 @@ pub struct Gate {
 }
 
 /// Every gate, as `text`, the flag's value, has set it.
-pub(super) fn parse(text: &str) -> Result<Vec<Gate>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<FeatureGate>, String> {
     let mut set = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').map_or((part, None), |(name, value)| (name, Some(value)));
         let name = name.trim();
         let value = value.ok_or_else(|| format!("missing bool value for {name}"))?.trim();
-        let enabled = values::switch(value).map_err(|_| {
+        let enabled = values::boolean(value).map_err(|_| {
             format!(
                 "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
             )
@@ -90,19 +90,19 @@ pub(super) fn parse(text: &str) -> Result<Vec<Gate>, String> {
     let gates = KNOWN.iter().map(|known| {
         let all = if known.stage == Stage::Alpha { ALL_ALPHA } else { ALL_BETA };
         let enabled = last(known.name).or(last(all)).unwrap_or(known.default);
-        Gate { name: known.name, stage: known.stage.name(), enabled }
+        FeatureGate { name: known.name, stage: known.stage.name(), enabled }
     });
     Ok(gates.collect())
 }
 
-pub(super) fn is_on(gates: &[Gate], name: &str) -> bool {
+pub(super) fn is_on(gates: &[FeatureGate], name: &str) -> bool {
     gates.iter().any(|gate| gate.name == name && gate.enabled)
 }
 
 /// Refuses what does not go together.
-pub(super) fn check(gates: &[Gate]) -> Result<(), ConfigError> {
+pub(super) fn check(gates: &[FeatureGate]) -> Result<(), ConfigError> {
     match is_on(gates, "LeaseCheckpointPersist") && !is_on(gates, "LeaseCheckpoint") {
-        true => refuse(
+        true => reject(
             "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint",
         ),
         false => Ok(()),
@@ -110,7 +110,7 @@ pub(super) fn check(gates: &[Gate]) -> Result<(), ConfigError> {
 }
 
 /// What setting some of them has come to, a line for each.
-pub(super) fn notices(gates: &[Gate]) -> impl Iterator<Item = String> {
+pub(super) fn notices(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
     gates.iter().zip(&KNOWN).filter(|(gate, known)| gate.enabled != known.default).filter_map(
         |(gate, known)| {
             Some(format!("feature gate {}={} changes nothing here: {}", gate.name, gate.enabled, known.here?))
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_etcds() {
+    fn errors_match_etcd() {
         for (text, expected) in [
             ("Nonsense=true", "unrecognized feature gate: Nonsense"),
             ("initialcorruptcheck=true", "unrecognized feature gate: initialcorruptcheck"),
@@ -167,11 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_without_an_effect_is_told() {
+    fn warns_about_gates_without_effect() {
         assert_eq!(notices(&parse("FastLeaseKeepAlive=true").unwrap()).count(), 0);
-        let told: Vec<_> =
+        let reported: Vec<_> =
             notices(&parse("InitialCorruptCheck=true,PriorityRequest=true").unwrap()).collect();
-        assert_eq!(told.len(), 1);
-        assert!(told[0].starts_with("feature gate PriorityRequest=true changes nothing here: "), "{told:?}");
+        assert_eq!(reported.len(), 1);
+        assert!(
+            reported[0].starts_with("feature gate PriorityRequest=true changes nothing here: "),
+            "{reported:?}"
+        );
     }
 }

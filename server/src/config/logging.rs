@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::flags::Flags;
-use super::{ConfigError, refuse};
+use super::command_line::Flags;
+use super::{ConfigError, reject};
 
 /// Settings of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ impl Logging {
     pub fn from_flags(flags: &Flags) -> Result<Logging, ConfigError> {
         match flags.text("logger") {
             "zap" => {}
-            "capnslog" => return refuse("--logger=capnslog is removed in v3.5"),
-            other => return refuse(format!("unknown logger option {other:?}")),
+            "capnslog" => return reject("--logger=capnslog is removed in v3.5"),
+            other => return reject(format!("unknown logger option {other:?}")),
         }
         let names = names(flags);
         if names.len() > 1 && names.contains(&"default") {
-            return refuse("multi logoutput for \"default\" is not supported yet");
+            return reject("multi logoutput for \"default\" is not supported yet");
         }
         let rotation = match flags.bool("enable-log-rotation") {
             true => Some(rotation(&names, flags.text("log-rotation-config-json"))?),
@@ -74,7 +74,7 @@ impl Logging {
         };
         if names.len() > 1 && names.contains(&"systemd/journal") {
             let list = names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(" ");
-            return refuse(format!(
+            return reject(format!(
                 "running with systemd/journal but other '--log-outputs' values ([{list}]) are configured with 'default'; override 'default' value with something else"
             ));
         }
@@ -82,7 +82,7 @@ impl Logging {
         let format = match flags.text("log-format") {
             "json" | "" => LogFormat::Json,
             "console" => LogFormat::Console,
-            other => return refuse(format!("unknown log format: {other}, supported values json, console")),
+            other => return reject(format!("unknown log format: {other}, supported values json, console")),
         };
         Ok(Logging { level, format, outputs: outputs(&names)?, rotation })
     }
@@ -126,7 +126,7 @@ fn outputs(names: &[&str]) -> Result<Vec<LogOutput>, ConfigError> {
                     LogOutput::File(PathBuf::from(path["file:".len()..].trim_start_matches("//")))
                 }
                 Some(scheme) => {
-                    return refuse(format!("open sink {path:?}: no sink found for scheme {scheme:?}"));
+                    return reject(format!("open sink {path:?}: no sink found for scheme {scheme:?}"));
                 }
             },
         });
@@ -148,7 +148,7 @@ fn scheme(path: &str) -> Option<&str> {
 fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
     let files = names.iter().filter(|name| !["default", "stderr", "stdout"].contains(name)).count();
     if files > 1 || files == 0 && names.len() == 1 {
-        return refuse("--log-outputs requires a single file path when --log-rotate-config-json is defined");
+        return reject("--log-outputs requires a single file path when --log-rotate-config-json is defined");
     }
     let malformed =
         |reason: String| ConfigError::new(format!("improperly formatted log rotation config: {reason}"));
@@ -172,12 +172,12 @@ fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
         // What is below nothing is nothing.
         value => value.as_i64().map(|number| number.max(0) as u64).ok_or_else(|| wrong(name, value, "int")),
     };
-    let switch = |name: &str| match &settings[name] {
+    let boolean = |name: &str| match &settings[name] {
         serde_json::Value::Null => Ok(false),
         value => value.as_bool().ok_or_else(|| wrong(name, value, "bool")),
     };
     // Names of files are in UTC whatever this says.
-    switch("localtime")?;
+    boolean("localtime")?;
     let mebibytes = match number("maxsize")? {
         0 => DEFAULT_MEBIBYTES,
         given => given,
@@ -186,13 +186,13 @@ fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
         largest_bytes: mebibytes.saturating_mul(MEBIBYTE),
         days: number("maxage")?,
         backups: usize::try_from(number("maxbackups")?).unwrap_or(usize::MAX),
-        compress: switch("compress")?,
+        compress: boolean("compress")?,
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::flags::Parsed;
+    use super::super::command_line::Parsed;
     use super::*;
 
     fn logging(line: &str) -> Result<Logging, ConfigError> {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused() {
+    fn rejects_conflicting_outputs() {
         for (outputs, text) in [
             ("default,stderr", "multi logoutput for \"default\" is not supported yet"),
             ("http://x/y", "open sink \"http://x/y\": no sink found for scheme \"http\""),

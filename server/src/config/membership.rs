@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::flags::Flags;
-use super::gates::{Gate, is_on};
-use super::{ConfigError, refuse};
+use super::command_line::Flags;
+use super::gates::{FeatureGate, is_on};
+use super::{ConfigError, reject};
 use crate::version::ETCD_VERSION;
 
 /// The releases of etcd that a member can stand in for, and the version it reports for each. Clients such as Kubernetes
@@ -52,7 +52,7 @@ impl Default for ClusterOptions {
 
 pub(super) fn from_flags(
     flags: &Flags,
-    gates: &[Gate],
+    gates: &[FeatureGate],
     election: Duration,
 ) -> Result<ClusterOptions, ConfigError> {
     Ok(ClusterOptions {
@@ -78,7 +78,7 @@ fn reported_version(text: &str) -> Result<String, ConfigError> {
     });
     match version {
         Some(version) => Ok(version),
-        None => refuse(format!(
+        None => reject(format!(
             "--reported-version must be 3.5, 3.6 or 3.7, with or without a patch (set to {text:?})"
         )),
     }

@@ -11,20 +11,20 @@
 mod auth;
 mod backup;
 mod bootstrap;
-mod browsers;
 mod clients;
 mod cluster;
+mod command_line;
 mod compaction;
 mod environment;
 mod file;
-mod flags;
+pub mod flag_table;
 mod gates;
+mod http;
 mod logging;
 mod membership;
-mod remarks;
+mod notes;
 mod slow;
 mod storage;
-pub mod table;
 mod tls;
 mod traces;
 mod urls;
@@ -35,16 +35,16 @@ use std::time::Duration;
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
-pub use browsers::{Browsers, Names};
 pub use clients::Clients;
 pub use cluster::Cluster;
+pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
 pub use compaction::AutoCompaction;
-pub use flags::{FlagError, Flags, Parsed, SHADOWED, help};
-pub use gates::Gate;
+pub use gates::FeatureGate;
+pub use http::{AllowList, HttpOptions};
 pub use logging::{LogFormat, LogOutput, Logging, Rotation};
 pub use membership::ClusterOptions;
-pub use remarks::Remark;
-pub use slow::Slow;
+pub use notes::ConfigNote;
+pub use slow::SlowThresholds;
 pub use storage::Storage;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
@@ -68,7 +68,7 @@ impl ConfigError {
     }
 }
 
-fn refuse<T>(text: impl Into<String>) -> Result<T, ConfigError> {
+fn reject<T>(text: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError::new(text))
 }
 
@@ -98,7 +98,7 @@ pub struct Config {
     /// Where the log goes.
     pub logging: Logging,
     /// What is slow, and logged.
-    pub slow: Slow,
+    pub slow: SlowThresholds,
     /// Where traces go, if anywhere.
     pub traces: Option<spans::Options>,
     /// `--metrics extensive`.
@@ -106,11 +106,11 @@ pub struct Config {
     /// SO_REUSEPORT on listeners.
     pub reuse_port: bool,
     /// Every feature gate.
-    pub gates: Vec<Gate>,
+    pub gates: Vec<FeatureGate>,
     /// Warnings to log once there is a log.
     pub notices: Vec<String>,
     /// What else to log then.
-    pub remarks: Vec<Remark>,
+    pub remarks: Vec<ConfigNote>,
 }
 
 impl Config {
@@ -128,7 +128,7 @@ impl Config {
         let cluster = Cluster::from_flags(flags, &gates)?;
         let storage = Storage::from_flags(flags, &name, clients.max_request_bytes, &mut notices)?;
         let auto_compaction = AutoCompaction::from_flags(flags)?;
-        refuse_nonsense(flags)?;
+        reject_meaningless_values(flags)?;
         let client_tls = Tls::of_clients(flags, &storage.data_dir, &clients.all_listeners())?;
         let peer_tls = Tls::of_peers(flags, &storage.data_dir, &cluster.listeners)?;
         let traces = traces::from_flags(flags, &mut notices)?;
@@ -148,7 +148,7 @@ impl Config {
             storage,
             auto_compaction,
             logging,
-            slow: Slow::from_flags(flags),
+            slow: SlowThresholds::from_flags(flags),
             traces,
             extensive_metrics: flags.text("metrics") == "extensive",
             reuse_port,
@@ -160,13 +160,13 @@ impl Config {
 }
 
 /// Values that mean nothing to etcd either.
-fn refuse_nonsense(flags: &Flags) -> Result<(), ConfigError> {
+fn reject_meaningless_values(flags: &Flags) -> Result<(), ConfigError> {
     if flags.text("discovery-fallback") == "proxy" {
-        return refuse("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"");
+        return reject("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"");
     }
     let text = flags.text("compact-hash-check-time");
     match text::parse_duration(text.as_bytes()) {
-        Ok(nanoseconds @ ..=0) => refuse(format!(
+        Ok(nanoseconds @ ..=0) => reject(format!(
             "--compact-hash-check-time must be >0 (set to {})",
             text::format_duration(nanoseconds)
         )),
@@ -176,9 +176,9 @@ fn refuse_nonsense(flags: &Flags) -> Result<(), ConfigError> {
 
 fn at_least_one(flags: &Flags, name: &str) -> Result<usize, ConfigError> {
     match usize::try_from(flags.uint(name)) {
-        Ok(0) => refuse(format!("--{name} must be >0 (set to 0)")),
+        Ok(0) => reject(format!("--{name} must be >0 (set to 0)")),
         Ok(n) => Ok(n),
-        Err(_) => refuse(format!("--{name} is too large")),
+        Err(_) => reject(format!("--{name} is too large")),
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
     }
 
     /// Why a new member does not start with this line.
-    fn refusal(line: &str) -> String {
+    fn rejection(line: &str) -> String {
         match Flags::parse(line.split_whitespace().map(str::to_owned), []) {
             Ok(_) => initial(line).unwrap_err().to_string(),
             Err(error) => error.to_string(),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_moves_the_default_cluster_along() {
+    fn the_default_cluster_uses_the_member_name() {
         let line = "--name a --initial-advertise-peer-urls http://10.0.0.1:2380";
         let members = initial(line).unwrap();
         assert_eq!(
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_etcds_texts() {
+    fn errors_have_etcds_texts() {
         let cases = [
             (
                 "--listen-client-urls http://127.0.0.1:1",
@@ -484,7 +484,7 @@ mod tests {
             ("--loops 100000", "--loops must be at most 256 (set to 100000)"),
         ];
         for (line, text) in cases {
-            assert_eq!(refusal(line), text, "{line}");
+            assert_eq!(rejection(line), text, "{line}");
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use engine::CheckpointPolicy;
 
-use super::flags::Flags;
-use super::{ConfigError, nonzero, refuse};
-use crate::limits::{DEFAULT_QUOTA_BYTES, LARGEST_SEGMENT_BYTES, least_segment_bytes};
+use super::command_line::Flags;
+use super::{ConfigError, nonzero, reject};
+use crate::limits::{DEFAULT_QUOTA_BYTES, MAX_SEGMENT_BYTES, min_segment_bytes};
 use crate::memory;
 
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
@@ -86,10 +86,10 @@ impl Storage {
 /// A segment must be able to carry the largest entry twice, and is written in whole blocks.
 fn segment_bytes(flags: &Flags, max_request_bytes: usize) -> Result<u64, ConfigError> {
     let bytes = flags.uint("wal-segment-bytes");
-    let least = least_segment_bytes(max_request_bytes);
-    if bytes < least || bytes > LARGEST_SEGMENT_BYTES || !bytes.is_multiple_of(4096) {
-        return refuse(format!(
-            "--wal-segment-bytes must be a multiple of 4096 from {least} to {LARGEST_SEGMENT_BYTES} (set to {bytes})"
+    let min = min_segment_bytes(max_request_bytes);
+    if bytes < min || bytes > MAX_SEGMENT_BYTES || !bytes.is_multiple_of(4096) {
+        return reject(format!(
+            "--wal-segment-bytes must be a multiple of 4096 from {min} to {MAX_SEGMENT_BYTES} (set to {bytes})"
         ));
     }
     Ok(bytes)

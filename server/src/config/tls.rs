@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use front::tls::{Allowed, Callers, Endpoint, Settings, Suite, SuiteError, Version};
 
-use super::flags::Flags;
+use super::command_line::Flags;
 use super::urls::{Listener, Security};
-use super::{ConfigError, refuse};
+use super::{ConfigError, reject};
 
 /// The TLS of one kind of listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct SelfSigned {
 }
 
 /// How one kind of listener calls its flags.
-struct Names {
+struct FlagNames {
     endpoint: Endpoint,
     /// Before each flag.
     prefix: &'static str,
@@ -39,25 +39,25 @@ struct Names {
     allowed_names: Option<&'static str>,
     allowed_hosts: &'static str,
     /// Below the data directory, as etcd has it.
-    folder: &'static str,
+    dir: &'static str,
 }
 
-const CLIENT: Names = Names {
+const CLIENT: FlagNames = FlagNames {
     endpoint: Endpoint::Client,
     prefix: "",
     revoked: "client-crl-file",
     allowed_names: None,
     allowed_hosts: "client-cert-allowed-hostname",
-    folder: "fixtures/client",
+    dir: "fixtures/client",
 };
 
-const PEER: Names = Names {
+const PEER: FlagNames = FlagNames {
     endpoint: Endpoint::Peer,
     prefix: "peer-",
     revoked: "peer-crl-file",
     allowed_names: Some("peer-cert-allowed-cn"),
     allowed_hosts: "peer-cert-allowed-hostname",
-    folder: "fixtures/peer",
+    dir: "fixtures/peer",
 };
 
 impl Tls {
@@ -65,7 +65,7 @@ impl Tls {
     pub(super) fn of_clients(flags: &Flags, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
         let tls = Tls::from_flags(flags, &CLIENT, data, urls)?;
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
-            return refuse(format!(
+            return reject(format!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url {} with HTTPS scheme",
                 url.url
             ));
@@ -79,7 +79,7 @@ impl Tls {
         {
             ["", ""] => None,
             [certificate, key] if certificate.is_empty() || key.is_empty() => {
-                return refuse(format!(
+                return reject(format!(
                     "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {certificate}]"
                 ));
             }
@@ -87,10 +87,10 @@ impl Tls {
         };
         let tls = Tls { dials_with, ..Tls::from_flags(flags, &PEER, data, urls)? };
         if flags.bool("peer-cert-bind-member") && tls.settings.callers.is_none() {
-            return refuse("--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file");
+            return reject("--peer-cert-bind-member needs certificates of peers: set --peer-trusted-ca-file");
         }
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
-            return refuse(format!(
+            return reject(format!(
                 "cannot listen on TLS for {}: KeyFile and CertFile are not presented",
                 url.address
             ));
@@ -103,7 +103,12 @@ impl Tls {
         self.settings.certificate.as_os_str().is_empty() && self.settings.key.as_os_str().is_empty()
     }
 
-    fn from_flags(flags: &Flags, names: &Names, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
+    fn from_flags(
+        flags: &Flags,
+        names: &FlagNames,
+        data: &Path,
+        urls: &[Listener],
+    ) -> Result<Tls, ConfigError> {
         let flag = |name: &str| format!("{}{name}", names.prefix);
         let path = |name: &str| PathBuf::from(flags.text(&flag(name)));
         let mut settings = Settings {
@@ -117,8 +122,8 @@ impl Tls {
         let given = settings.certificate.as_os_str().len() + settings.key.as_os_str().len() > 0;
         let auto = flags.bool(&flag("auto-tls"));
         let made = (auto && !given).then(|| {
-            let folder = data.join(names.folder);
-            (settings.certificate, settings.key) = (folder.join("cert.pem"), folder.join("key.pem"));
+            let dir = data.join(names.dir);
+            (settings.certificate, settings.key) = (dir.join("cert.pem"), dir.join("key.pem"));
             // As etcd, which takes the flags about callers for those of a certificate that was given.
             settings.callers = None;
             SelfSigned {
@@ -127,7 +132,7 @@ impl Tls {
             }
         });
         if made.as_ref().is_some_and(|made| made.years == 0) {
-            return refuse("selfSignedCertValidity is invalid,it should be greater than 0");
+            return reject("selfSignedCertValidity is invalid,it should be greater than 0");
         }
         Ok(Tls { settings, made, ignores_auto: auto && given, dials_with: None })
     }
@@ -139,7 +144,7 @@ impl Tls {
         }
         let (certificate, key) = (&self.settings.certificate, &self.settings.key);
         if certificate.as_os_str().is_empty() || key.as_os_str().is_empty() {
-            return refuse(format!(
+            return reject(format!(
                 "KeyFile and CertFile must both be present[key: {}, cert: {}]",
                 key.display(),
                 certificate.display()
@@ -160,7 +165,7 @@ fn host(listener: &Listener) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-fn callers(flags: &Flags, names: &Names) -> Result<Option<Callers>, ConfigError> {
+fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<Callers>, ConfigError> {
     let authorities = flags.text(&format!("{}trusted-ca-file", names.prefix));
     let tell_name = flags.bool(&format!("{}client-cert-auth", names.prefix));
     let list = |name: &str| -> Vec<String> {
@@ -177,7 +182,7 @@ fn callers(flags: &Flags, names: &Names) -> Result<Option<Callers>, ConfigError>
                 let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
                 names.join(" ")
             };
-            return refuse(format!(
+            return reject(format!(
                 "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[{}], hostnames=[{}])",
                 quoted(&cns),
                 quoted(&hosts)
@@ -203,14 +208,14 @@ fn versions(flags: &Flags) -> Result<(Version, Version), ConfigError> {
         "" => Ok(default),
         "TLS1.2" => Ok(Version::Tls12),
         "TLS1.3" => Ok(Version::Tls13),
-        _ => refuse(format!("unexpected TLS version {text:?} (must be one of: TLS1.2, TLS1.3)")),
+        _ => reject(format!("unexpected TLS version {text:?} (must be one of: TLS1.2, TLS1.3)")),
     };
     let versions = (read(lowest, Version::Tls12)?, read(highest, Version::Tls13)?);
     if versions.0 > versions.1 {
-        return refuse(format!("min version ({lowest}) is greater than max version ({highest})"));
+        return reject(format!("min version ({lowest}) is greater than max version ({highest})"));
     }
     if versions.0 == Version::Tls13 && !flags.text("cipher-suites").is_empty() {
-        return refuse("cipher suites cannot be configured when only TLS1.3 is enabled");
+        return reject("cipher suites cannot be configured when only TLS1.3 is enabled");
     }
     Ok(versions)
 }
@@ -219,8 +224,8 @@ fn suites(flags: &Flags) -> Result<Vec<Suite>, ConfigError> {
     let names = flags.text("cipher-suites").split(',').filter(|name| !name.is_empty());
     let named = names.map(|name| match Suite::named(name) {
         Ok(suite) => Ok(suite),
-        Err(SuiteError::Unknown) => refuse(format!("unexpected TLS cipher suite {name:?}")),
-        Err(SuiteError::Absent) => refuse(format!(
+        Err(SuiteError::Unknown) => reject(format!("unexpected TLS cipher suite {name:?}")),
+        Err(SuiteError::Absent) => reject(format!(
             "--cipher-suites: {name} is not supported; choose among those with ECDHE and GCM or CHACHA20_POLY1305"
         )),
     });

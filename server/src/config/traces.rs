@@ -1,6 +1,6 @@
 //! Where traces go, if anywhere.
 
-use super::{ConfigError, Flags, refuse};
+use super::{ConfigError, Flags, reject};
 
 const MILLION: i64 = 1_000_000;
 
@@ -13,7 +13,7 @@ pub(super) fn from_flags(
         return Ok(None);
     }
     // etcd's spelling.
-    let invalid = |why: &str| refuse(format!("distributed tracing configurition is not valid: ({why})"));
+    let invalid = |why: &str| reject(format!("distributed tracing configurition is not valid: ({why})"));
     let rate = flags.int("distributed-tracing-sampling-rate");
     let samples_per_million = match u32::try_from(rate) {
         Ok(_) if rate > MILLION => return invalid("tracing sampling rate must be less than 1000000"),

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use discovery::Location;
 pub(super) use discovery::{Url, without_passwords};
 
-use super::flags::{Flags, default_of};
-use super::{ConfigError, refuse};
+use super::command_line::{Flags, default_of};
+use super::{ConfigError, reject};
 
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,12 +67,12 @@ fn address(url: &Url) -> Result<Address, ConfigError> {
         "localhost" => Ipv4Addr::LOCALHOST.into(),
         host => match host.parse::<IpAddr>() {
             Ok(ip) => ip,
-            Err(_) => return refuse(format!("expected IP in URL for binding ({})", url.text)),
+            Err(_) => return reject(format!("expected IP in URL for binding ({})", url.text)),
         },
     };
     match port.parse() {
         Ok(port) => Ok(Address::Tcp(SocketAddr::new(ip, port))),
-        Err(_) => refuse(format!("listen tcp: address {port}: invalid port")),
+        Err(_) => reject(format!("listen tcp: address {port}: invalid port")),
     }
 }
 
@@ -90,7 +90,7 @@ pub(super) fn of_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, ConfigError
     for given in list.split(',').filter(|_| !list.is_empty()).map(str::trim) {
         match Url::parse(given) {
             Ok(url) => urls.push(url),
-            Err(reason) => return refuse(format!("--{name}: {reason}")),
+            Err(reason) => return reject(format!("--{name}: {reason}")),
         }
     }
     urls.sort_by(|a, b| a.text.cmp(&b.text));

@@ -6,7 +6,7 @@ const SYNTAX: &str = "parse error";
 const RANGE: &str = "value out of range";
 
 /// `true`, `false` and Go's other spellings.
-pub(super) fn switch(text: &str) -> Result<bool, &'static str> {
+pub(super) fn boolean(text: &str) -> Result<bool, &'static str> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

@@ -13,7 +13,7 @@ pub(super) struct Json {
     kind: Kind,
     values: Values,
     /// The request itself was wrong: nobody else has seen it.
-    refused: bool,
+    rejected: bool,
 }
 
 impl Json {
@@ -23,18 +23,18 @@ impl Json {
             rest.and_then(|rest| rest.strip_prefix('/')) == Some(method.name())
         };
         let call = CALLS.iter().find(is_it)?;
-        Some(Json { call, kind: method.kind(), values: Values::default(), refused: false })
+        Some(Json { call, kind: method.kind(), values: Values::default(), rejected: false })
     }
 
     fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
-        let is_alone = self.kind != Kind::BidiStream;
-        if is_alone && !all {
+        let is_single_request = self.kind != Kind::BidiStream;
+        if is_single_request && !all {
             // What follows the first value doesn't matter, but it must be there before the call begins.
             return Ok(None);
         }
         match self.values.next(input, all)? {
             Some(value) => json::read(&value, self.call.request).map(|message| Some(message.into())),
-            None => Ok(is_alone.then(Bytes::new)),
+            None => Ok(is_single_request.then(Bytes::new)),
         }
     }
 }
@@ -42,7 +42,7 @@ impl Json {
 impl Form for Json {
     fn request(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, Status> {
         self.next(input, all).map_err(|text| {
-            self.refused = true;
+            self.rejected = true;
             Status::new(Code::InvalidArgument, text)
         })
     }
@@ -53,22 +53,22 @@ impl Form for Json {
             text.push_str("{\"result\":");
         }
         if json::write(&message.message(), self.call.response, &mut text).is_none() {
-            return refusal(&Status::fixed(Code::Internal, "etcdserver: an answer that is none"));
+            return rejection(&Status::fixed(Code::Internal, "etcdserver: an answer that is none"));
         }
         if self.kind.is_stream() {
             text = escape_for_html(text) + "}\n";
         }
-        let mut answer = HttpAnswer::json(text);
-        answer.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
-        answer
+        let mut response = HttpAnswer::json(text);
+        response.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
+        response
     }
 
     fn end(&mut self, status: &Status) -> HttpAnswer {
         if status.code == Code::Ok {
             return HttpAnswer { content_type: "".into(), ..HttpAnswer::json("") };
         }
-        if !self.kind.is_stream() || self.refused {
-            return refusal(status);
+        if !self.kind.is_stream() || self.rejected {
+            return rejection(status);
         }
         let text = format!("{{\"error\":{}}}\n", escape_for_html(status_text(status)));
         HttpAnswer { status: http_status(status.code), ..HttpAnswer::json(text) }
@@ -76,12 +76,13 @@ impl Form for Json {
 }
 
 /// A call that ends without an answer.
-pub(super) fn refusal(status: &Status) -> HttpAnswer {
-    let mut answer = HttpAnswer { status: http_status(status.code), ..HttpAnswer::json(status_text(status)) };
+pub(super) fn rejection(status: &Status) -> HttpAnswer {
+    let mut response =
+        HttpAnswer { status: http_status(status.code), ..HttpAnswer::json(status_text(status)) };
     if status.code == Code::Unauthenticated {
-        answer.headers.push(("Www-Authenticate", status.message.to_string()));
+        response.headers.push(("Www-Authenticate", status.message.to_string()));
     }
-    answer
+    response
 }
 
 fn status_text(status: &Status) -> String {

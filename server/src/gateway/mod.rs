@@ -19,33 +19,33 @@ use front::grpc::{Code, Metadata, Status};
 use front::http::{HttpAnswer, HttpRequest, Rpc};
 
 /// Where etcd's gateway was before it was stable.
-const OLD: &str = "/v3beta/";
+const BETA_PREFIX: &str = "/v3beta/";
 
 /// Whether a path belongs to the gateway.
-pub(crate) fn is_below(path: &str) -> bool {
-    path.starts_with("/v3/") || path.starts_with(OLD)
+pub(crate) fn is_gateway_path(path: &str) -> bool {
+    path.starts_with("/v3/") || path.starts_with(BETA_PREFIX)
 }
 
 /// The RPC that a request asks for, or why it asks for none.
 pub(crate) fn rpc(head: &HttpRequest) -> Result<Rpc, HttpAnswer> {
-    let path = match head.path.strip_prefix(OLD) {
+    let path = match head.path.strip_prefix(BETA_PREFIX) {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(head.path.as_str()),
     };
-    let refuse = |code, text| Err(form::refusal(&Status::fixed(code, text)));
-    let Some(method) = routes::find(&path) else { return refuse(Code::NotFound, "Not Found") };
-    let from_websocket = head.is_for_websocket().then(|| behind_websocket(head));
+    let reject = |code, text| Err(form::rejection(&Status::fixed(code, text)));
+    let Some(method) = routes::find(&path) else { return reject(Code::NotFound, "Not Found") };
+    let from_websocket = head.is_for_websocket().then(|| from_websocket_upgrade(head));
     let head = from_websocket.as_ref().unwrap_or(head);
     if head.method != "POST" {
-        return refuse(Code::Unimplemented, "Method Not Allowed");
+        return reject(Code::Unimplemented, "Method Not Allowed");
     }
-    let metadata = Metadata::of_http(head).map_err(|status| form::refusal(&status))?;
+    let metadata = Metadata::of_http(head).map_err(|status| form::rejection(&status))?;
     let form = form::Json::of(method).expect("every path's method has a schema");
     Ok(Rpc { method, metadata, form: Box::new(form), headers: Vec::new() })
 }
 
 /// What a websocket stands for. Browsers can't give it headers: a token comes as one of its protocols, or as a cookie.
-fn behind_websocket(head: &HttpRequest) -> HttpRequest {
+fn from_websocket_upgrade(head: &HttpRequest) -> HttpRequest {
     let protocol =
         head.header("sec-websocket-protocol").and_then(|offered| std::str::from_utf8(offered).ok());
     let offered =

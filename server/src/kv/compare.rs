@@ -7,9 +7,9 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use engine::{Contents, Head, Item, KeyRange};
 
 /// Whether all compares hold at the view's own revision, and how many of them were looked at to find out.
-pub(crate) fn all_hold(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
+pub(crate) fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
     for (before, compare) in compares.iter().enumerate() {
-        if !holds(view, compare)? {
+        if !evaluate(view, compare)? {
             return Ok((false, before + 1));
         }
     }
@@ -18,7 +18,7 @@ pub(crate) fn all_hold(view: Contents<'_>, compares: &[Compare]) -> Result<(bool
 
 /// With a range, every key in it must satisfy; an absent key counts as one whose numbers are all 0, but has no
 /// value to compare with.
-fn holds(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error> {
+fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error> {
     let at = view.revision();
     if compare.range_end.is_empty() {
         return match view.get(&compare.key, at)? {
@@ -40,7 +40,7 @@ fn holds(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error> {
 
 fn absent(compare: &Compare) -> bool {
     compare.target != CompareTarget::Value as i32
-        && agrees(number_order(&Head::default(), compare).unwrap_or(Ordering::Equal), compare)
+        && matches_result(number_order(&Head::default(), compare).unwrap_or(Ordering::Equal), compare)
 }
 
 fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Error> {
@@ -53,7 +53,7 @@ fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Err
     } else {
         number_order(&item.head, compare).unwrap_or(Ordering::Equal)
     };
-    Ok(agrees(order, compare))
+    Ok(matches_result(order, compare))
 }
 
 /// How a key's number stands to the one given. A number given for another target counts as none, which is 0; an
@@ -94,7 +94,7 @@ fn number_order(head: &Head, compare: &Compare) -> Option<Ordering> {
 }
 
 /// An unknown relation always holds.
-fn agrees(order: Ordering, compare: &Compare) -> bool {
+fn matches_result(order: Ordering, compare: &Compare) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => order.is_eq(),
         Ok(CompareResult::NotEqual) => order.is_ne(),

@@ -6,7 +6,7 @@ use api::etcdserverpb::{
 use bytes::Bytes;
 use prost::Message;
 
-use super::operations::{Op, Txn};
+use super::flat_txn::{Op, Txn};
 use super::proposal::Operation;
 
 /// Of a longer key only the beginning is shown.

@@ -6,19 +6,19 @@ use front::grpc::Status;
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The client's business.
-    Refused(Status),
+    Rejected(Status),
     /// The member's end: storage is damaged.
-    Damaged(engine::Error),
+    Storage(engine::Error),
 }
 
 impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
-        Failure::Refused(status)
+        Failure::Rejected(status)
     }
 }
 
 impl From<engine::Error> for Failure {
     fn from(error: engine::Error) -> Failure {
-        Failure::Damaged(error)
+        Failure::Storage(error)
     }
 }

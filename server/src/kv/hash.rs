@@ -10,7 +10,7 @@ use front::grpc::{self, Status};
 use super::Failure;
 
 /// As many hashes as etcd keeps.
-const KEPT: usize = 10;
+const MAX_HASHES: usize = 10;
 
 /// CRC-32C of the bytes `key`: the hash of no records at all.
 const EMPTY_HASH: u32 = 1_084_519_789;
@@ -18,9 +18,9 @@ const EMPTY_HASH: u32 = 1_084_519_789;
 /// Hashes that were computed when history was compacted. `HashKV` at exactly such a revision answers with the one
 /// from then, so that members are comparable however far they have come with removing records.
 #[derive(Debug, Default)]
-pub struct Hashes(Mutex<Vec<HashKv>>);
+pub struct CompactionHashes(Mutex<Vec<HashKv>>);
 
-impl Hashes {
+impl CompactionHashes {
     fn kept(&self) -> MutexGuard<'_, Vec<HashKv>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -46,7 +46,7 @@ impl Hashes {
         }
         kept.push(hash);
         kept.sort_by_key(|hash| hash.revision);
-        let surplus = kept.len().saturating_sub(KEPT);
+        let surplus = kept.len().saturating_sub(MAX_HASHES);
         kept.drain(..surplus);
         Ok(())
     }
@@ -71,14 +71,14 @@ impl Hashes {
 const SLICE_RECORDS: usize = 4096;
 
 /// A compaction may overtake so many walks; then one holds its view until the end.
-const MOST_WALKS: usize = 3;
+const MAX_WALKS: usize = 3;
 
 /// Walks the history in slices, so that no view is held for long. When a compaction comes in between, records that the
 /// hash is made of may go, and the walk begins anew, as if it had been asked for then. So it does in another store.
 fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
-    for _ in 0..MOST_WALKS {
+    for _ in 0..MAX_WALKS {
         let mut view = reader.view();
-        view.check(revision).map_err(refused)?;
+        view.check(revision).map_err(to_status)?;
         let mut walk = view.hash_begin(revision)?;
         loop {
             match view.hash_slice(&mut walk, SLICE_RECORDS)? {
@@ -92,12 +92,16 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
         }
     }
     let view = reader.view();
-    view.check(revision).map_err(refused)?;
+    view.check(revision).map_err(to_status)?;
     Ok(view.hash_kv(revision)?)
 }
 
 /// The answer of `HashKV`, without its header. Walks the whole history unless it is kept.
-pub(crate) fn hash_kv(reader: &Reader, hashes: &Hashes, revision: i64) -> Result<HashKvResponse, Failure> {
+pub(crate) fn hash_kv(
+    reader: &Reader,
+    hashes: &CompactionHashes,
+    revision: i64,
+) -> Result<HashKvResponse, Failure> {
     let hash = match hashes.at(revision) {
         Some(hash) => hash,
         // etcd takes a negative revision at its word: no record is that old.
@@ -119,7 +123,7 @@ pub(crate) fn hash_all(view: &View) -> Result<HashResponse, Failure> {
     Ok(HashResponse { header: None, hash: view.hash_all()? })
 }
 
-fn refused(error: RevisionError) -> Status {
+fn to_status(error: RevisionError) -> Status {
     match error {
         RevisionError::Compacted { .. } => grpc::COMPACTED,
         RevisionError::Future { .. } => grpc::FUTURE_REV,
@@ -130,14 +134,14 @@ fn refused(error: RevisionError) -> Status {
 /// not the checkpoints.
 #[derive(Debug, Default)]
 pub struct StoreSizes {
-    file: Calm,
+    file: CachePadded,
     in_use: AtomicU64,
 }
 
 /// Looked at for every put, so that it lies apart from what changes with every batch.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Calm(AtomicU64);
+struct CachePadded(AtomicU64);
 
 impl StoreSizes {
     pub(crate) fn set(&self, store: &engine::Store) {

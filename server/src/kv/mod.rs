@@ -6,9 +6,9 @@
 mod compare;
 mod describe;
 mod failure;
-pub(crate) mod go_order;
+mod flat_txn;
+pub(crate) mod go_sort;
 mod hash;
-mod operations;
 mod overlap;
 mod proposal;
 mod quota;
@@ -21,15 +21,16 @@ mod validate;
 #[cfg(test)]
 mod tests;
 
+pub use crate::deprecated::kv::*;
 pub(crate) use describe::{Describe, describe};
 pub(crate) use failure::Failure;
-pub use hash::{Hashes, StoreSizes};
+pub(crate) use flat_txn::Op;
+pub use flat_txn::Txn;
+pub use hash::{CompactionHashes, StoreSizes};
 pub(crate) use hash::{hash_all, hash_kv};
-pub(crate) use operations::Op;
-pub use operations::Txn;
-pub use proposal::{Header, Operation, Proposal, RequestIds, Unreadable};
-pub(crate) use quota::Costs;
+pub use proposal::{Header, Operation, Proposal, ProposalDecodeError, RequestIds};
 pub use quota::Quota;
+pub(crate) use quota::QuotaCost;
 pub(crate) use range::{
     MAX_MESSAGE_BYTES, SortedKeys, append_one, append_response as append_range, effective_revision,
 };

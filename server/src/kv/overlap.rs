@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::etcdserverpb::DeleteRangeRequest;
 use front::grpc::{DUPLICATE_KEY, Status};
 
-use super::operations::{Op, Txn};
+use super::flat_txn::{Op, Txn};
 
 /// Checks both branches and everything nested in them.
 pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
     // What is nested stands behind what it is nested in, and is needed before it. Any conflict is the same refusal, so
     // that it does not matter which is found first.
     let parts = txn.parts();
-    let mut written: Vec<Written<'_>> = parts.iter().skip(1).map(|_| Written::default()).collect();
+    let mut written: Vec<WriteSet<'_>> = parts.iter().skip(1).map(|_| WriteSet::default()).collect();
     for (at, part) in parts.iter().enumerate().rev() {
-        let success = Written::of(&part.success, &mut written)?;
-        let failure = Written::of(&part.failure, &mut written)?;
+        let success = WriteSet::of(&part.success, &mut written)?;
+        let failure = WriteSet::of(&part.failure, &mut written)?;
         if at > 0 {
             written[at - 1] = success.or(failure);
         }
@@ -34,15 +34,15 @@ pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
 
 /// What a branch writes.
 #[derive(Default)]
-struct Written<'r> {
+struct WriteSet<'r> {
     puts: BTreeSet<&'r [u8]>,
     deletes: Intervals,
 }
 
-impl<'r> Written<'r> {
+impl<'r> WriteSet<'r> {
     /// `nested` holds what the parts of the transaction write, from the second on.
-    fn of(branch: &'r [Op], nested: &mut [Written<'r>]) -> Result<Written<'r>, Status> {
-        let mut written = Written::default();
+    fn of(branch: &'r [Op], nested: &mut [WriteSet<'r>]) -> Result<WriteSet<'r>, Status> {
+        let mut written = WriteSet::default();
         // Nearly every branch is one operation, and by itself that conflicts with nothing.
         if branch.len() < 2 && nested.is_empty() {
             return Ok(written);
@@ -69,22 +69,22 @@ impl<'r> Written<'r> {
 
     /// Adds what a nested transaction writes. Always the smaller set goes into the larger one, so that deep nesting does
     /// not copy the same keys level by level.
-    fn follow(&mut self, mut younger: Written<'r>) -> Result<(), Status> {
-        if self.deletes.meet(&younger.puts) {
+    fn follow(&mut self, mut later: WriteSet<'r>) -> Result<(), Status> {
+        if self.deletes.intersects(&later.puts) {
             return Err(DUPLICATE_KEY);
         }
-        if younger.puts.len() > self.puts.len() {
-            std::mem::swap(&mut self.puts, &mut younger.puts);
+        if later.puts.len() > self.puts.len() {
+            std::mem::swap(&mut self.puts, &mut later.puts);
         }
-        if !younger.puts.into_iter().all(|key| self.puts.insert(key)) {
+        if !later.puts.into_iter().all(|key| self.puts.insert(key)) {
             return Err(DUPLICATE_KEY);
         }
-        self.deletes.unite(younger.deletes);
+        self.deletes.unite(later.deletes);
         Ok(())
     }
 
     /// What one of two branches writes, of which only one is taken.
-    fn or(mut self, mut other: Written<'r>) -> Written<'r> {
+    fn or(mut self, mut other: WriteSet<'r>) -> WriteSet<'r> {
         if other.puts.len() > self.puts.len() {
             std::mem::swap(&mut self.puts, &mut other.puts);
         }
@@ -138,7 +138,7 @@ impl Intervals {
     }
 
     /// Whether any of the keys is in the set; takes as long as the smaller of the two.
-    fn meet(&self, keys: &BTreeSet<&[u8]>) -> bool {
+    fn intersects(&self, keys: &BTreeSet<&[u8]>) -> bool {
         if keys.len() <= self.0.len() {
             return keys.iter().any(|key| self.contain(key));
         }

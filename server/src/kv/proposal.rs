@@ -151,14 +151,15 @@ impl From<u64> for Header<'_> {
 }
 
 impl<'a> Header<'a> {
-    fn decode(mut bytes: &'a [u8]) -> Result<Header<'a>, Unreadable> {
+    fn decode(mut bytes: &'a [u8]) -> Result<Header<'a>, ProposalDecodeError> {
         let mut header = Header::default();
         while !bytes.is_empty() {
             match decode_key(&mut bytes)? {
                 (1, WireType::Varint) => header.id = decode_varint(&mut bytes)?,
                 (2, WireType::LengthDelimited) => {
                     let name = take_delimited(&mut bytes)?;
-                    header.username = std::str::from_utf8(name).map_err(|_| Unreadable::Malformed)?;
+                    header.username =
+                        std::str::from_utf8(name).map_err(|_| ProposalDecodeError::Malformed)?;
                 }
                 (3, WireType::Varint) => header.auth_revision = decode_varint(&mut bytes)?,
                 (field, wire_type) => skip_field(wire_type, field, &mut bytes, DecodeContext::default())?,
@@ -185,9 +186,9 @@ impl Proposal {
         request: &'a [u8],
     ) -> impl Buf + use<'a, H> {
         let Header { id, username, auth_revision } = header.into();
-        let mut key = Small::default();
+        let mut key = HeaderBuf::default();
         key.field(operation as u32, request.len());
-        let (mut name, mut revision) = (Small::default(), Small::default());
+        let (mut name, mut revision) = (HeaderBuf::default(), HeaderBuf::default());
         if auth_revision != 0 {
             revision.number(3, auth_revision);
         }
@@ -195,14 +196,14 @@ impl Proposal {
         if !username.is_empty() {
             name.field(2, username.len());
         }
-        let mut head = Small::default();
+        let mut head = HeaderBuf::default();
         head.field(HEADER, name.length + username.len() + revision.length);
         head.append(&name);
         // Fields go in the order of their numbers.
-        let nothing = (Small::default(), "", Small::default());
+        let nothing = (HeaderBuf::default(), "", HeaderBuf::default());
         let header = (head, username, revision);
         let (before, after) = if (operation as u32) < HEADER { (nothing, header) } else { (header, nothing) };
-        let parts = |(head, name, revision): (Small, &'a str, Small)| {
+        let parts = |(head, name, revision): (HeaderBuf, &'a str, HeaderBuf)| {
             head.into_buf().chain(name.as_bytes()).chain(revision.into_buf())
         };
         parts(before).chain(key.into_buf()).chain(request).chain(parts(after))
@@ -233,18 +234,18 @@ impl Proposal {
     }
 
     /// Unwraps.
-    pub fn decode(mut bytes: Bytes) -> Result<Proposal, Unreadable> {
+    pub fn decode(mut bytes: Bytes) -> Result<Proposal, ProposalDecodeError> {
         if let Some(request) = V2Request::of(&bytes) {
             return request.translate();
         }
         let parts = Parts::of(&bytes)?;
-        let (operation, place) = match (parts.request, parts.unknown) {
+        let (operation, position) = match (parts.request, parts.unknown) {
             (Some(request), _) => request,
-            (None, Some(field)) => return Err(Unreadable::Unknown { field }),
-            (None, None) => return Err(Unreadable::Nothing),
+            (None, Some(field)) => return Err(ProposalDecodeError::Unknown { field }),
+            (None, None) => return Err(ProposalDecodeError::Nothing),
         };
-        bytes.truncate(place.end);
-        bytes.advance(place.start);
+        bytes.truncate(position.end);
+        bytes.advance(position.start);
         Ok(Proposal { operation, body: bytes })
     }
 
@@ -257,7 +258,7 @@ impl Proposal {
     }
 
     /// Who proposed it.
-    pub fn header(bytes: &[u8]) -> Result<Header<'_>, Unreadable> {
+    pub fn header(bytes: &[u8]) -> Result<Header<'_>, ProposalDecodeError> {
         Header::decode(Parts::of(bytes)?.header)
     }
 }
@@ -273,7 +274,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn of(bytes: &'a [u8]) -> Result<Parts<'a>, Unreadable> {
+    fn of(bytes: &'a [u8]) -> Result<Parts<'a>, ProposalDecodeError> {
         let mut parts = Parts::default();
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -297,19 +298,19 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Unreadable> {
-    let length = usize::try_from(decode_varint(bytes)?).map_err(|_| Unreadable::Malformed)?;
-    bytes.split_off(..length).ok_or(Unreadable::Malformed)
+fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeError> {
+    let length = usize::try_from(decode_varint(bytes)?).map_err(|_| ProposalDecodeError::Malformed)?;
+    bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
 }
 
 /// Keys, lengths and numbers of a header.
 #[derive(Clone, Copy, Default)]
-struct Small {
+struct HeaderBuf {
     bytes: [u8; 32],
     length: usize,
 }
 
-impl Small {
+impl HeaderBuf {
     fn put(&mut self, write: impl FnOnce(&mut &mut [u8])) {
         let mut rest = &mut self.bytes[self.length..];
         write(&mut rest);
@@ -331,7 +332,7 @@ impl Small {
         });
     }
 
-    fn append(&mut self, other: &Small) {
+    fn append(&mut self, other: &HeaderBuf) {
         self.put(|out| out.put_slice(&other.bytes[..other.length]));
     }
 
@@ -342,7 +343,7 @@ impl Small {
 
 /// Why an entry can't be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum ProposalDecodeError {
     /// Not even a message.
     #[error("it holds no InternalRaftRequest")]
     Malformed,
@@ -360,9 +361,9 @@ pub enum Unreadable {
     },
 }
 
-impl From<prost::DecodeError> for Unreadable {
-    fn from(_: prost::DecodeError) -> Unreadable {
-        Unreadable::Malformed
+impl From<prost::DecodeError> for ProposalDecodeError {
+    fn from(_: prost::DecodeError) -> ProposalDecodeError {
+        ProposalDecodeError::Malformed
     }
 }
 
@@ -464,20 +465,23 @@ mod tests {
     }
 
     #[test]
-    fn damaged_proposals() {
+    fn rejects_truncated_proposals() {
         let bytes = wrapped(7, Operation::ClusterVersionSet, b"\x0a\x053.7.0");
         for end in 0..bytes.len() {
             let cut = bytes.slice(..end);
             assert_eq!(Proposal::identify(&cut), None);
             // Cut anywhere it is an error, or what is left is whole and has nothing to do.
             let error = Proposal::decode(cut).unwrap_err();
-            assert!(matches!(error, Unreadable::Malformed | Unreadable::Nothing), "{end}: {error}");
+            assert!(
+                matches!(error, ProposalDecodeError::Malformed | ProposalDecodeError::Nothing),
+                "{end}: {error}"
+            );
         }
     }
 
     /// Every field that etcd has, and some that nobody has: what is let in is what can be applied.
     #[test]
-    fn only_what_every_member_knows_is_let_into_the_log() {
+    fn only_operations_known_to_all_members_enter_the_log() {
         for field in (1..=1400).chain([9900, 20001, 20002]) {
             let mut bytes = Vec::new();
             encode_key(field, WireType::LengthDelimited, &mut bytes);
@@ -487,8 +491,8 @@ mod tests {
             assert_eq!(Proposal::identify(&bytes), admitted.then_some(0), "{field}");
             match Proposal::decode(bytes.clone().into()) {
                 Ok(proposal) => assert_eq!(Some(&proposal.operation), known),
-                Err(Unreadable::Nothing) => assert_eq!(field, HEADER),
-                Err(error) => assert_eq!((error, known), (Unreadable::Unknown { field }, None)),
+                Err(ProposalDecodeError::Nothing) => assert_eq!(field, HEADER),
+                Err(error) => assert_eq!((error, known), (ProposalDecodeError::Unknown { field }, None)),
             }
             // Beside something known it is kept out all the same.
             bytes.extend_from_slice(&wrapped(7, Operation::Put, b""));

@@ -31,7 +31,7 @@ impl Quota {
     }
 
     /// Told to whoever asks, and otherwise nothing.
-    pub(crate) fn only_told(self) -> Quota {
+    pub(crate) fn unenforced(self) -> Quota {
         Quota { is_enforced: false, ..self }
     }
 
@@ -40,42 +40,42 @@ impl Quota {
     }
 
     /// Whether a request of this cost may be proposed.
-    pub(crate) fn has_room(&self, cost: u64) -> bool {
+    pub(crate) fn has_capacity(&self, cost: u64) -> bool {
         cost == 0 || !self.is_enforced || self.sizes.file_bytes() + cost < self.bytes.unsigned_abs()
     }
 
     /// Data was added. Others may have proposed it, who have room.
     pub(crate) fn note_added(&self) {
-        if !self.has_room(1) {
+        if !self.has_capacity(1) {
             self.is_exceeded.store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether data was added beyond the quota since the last call, and the store is still as large.
     pub(crate) fn take_exceeded(&self) -> bool {
-        self.is_exceeded.swap(false, Ordering::Relaxed) && !self.has_room(1)
+        self.is_exceeded.swap(false, Ordering::Relaxed) && !self.has_capacity(1)
     }
 }
 
 /// A request that may add data.
-pub(crate) trait Costs {
+pub(crate) trait QuotaCost {
     /// Bytes, roughly; 0 if it adds nothing.
     fn cost(&self) -> u64;
 }
 
-impl Costs for PutRequest {
+impl QuotaCost for PutRequest {
     fn cost(&self) -> u64 {
         KEY_BYTES + (self.key.len() + self.value.len()) as u64
     }
 }
 
-impl Costs for LeaseGrantRequest {
+impl QuotaCost for LeaseGrantRequest {
     fn cost(&self) -> u64 {
         LEASE_BYTES
     }
 }
 
-impl Costs for Txn {
+impl QuotaCost for Txn {
     /// The dearer branch, of nested transactions too.
     fn cost(&self) -> u64 {
         let mut costs = vec![0; self.parts().len()];
@@ -119,13 +119,13 @@ mod tests {
     }
 
     #[test]
-    fn what_reaches_the_quota_has_no_room() {
+    fn rejects_a_cost_that_reaches_the_quota() {
         let quota = |bytes| Quota::new(bytes, Arc::default());
-        let rooms = |quota: &Quota| [0, 999, 1000].map(|cost| quota.has_room(cost));
+        let rooms = |quota: &Quota| [0, 999, 1000].map(|cost| quota.has_capacity(cost));
         assert_eq!(rooms(&quota(1000)), [true, true, false]);
         assert_eq!(rooms(&quota(0)), [true, false, false]);
         assert_eq!(rooms(&quota(-1)), [true; 3]);
-        assert_eq!(rooms(&quota(1000).only_told()), [true; 3]);
+        assert_eq!(rooms(&quota(1000).unenforced()), [true; 3]);
 
         let full = quota(1);
         assert!(!full.take_exceeded(), "nothing was added");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_costs_its_dearer_branch() {
+    fn a_txn_costs_as_much_as_its_costlier_branch() {
         let range = || op(Request::RequestRange(RangeRequest { key: "k".into(), ..Default::default() }));
         assert_eq!(cost(vec![], vec![]), 0);
         assert_eq!(cost(vec![range()], vec![range()]), 0);

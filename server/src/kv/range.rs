@@ -13,7 +13,7 @@ use engine::{Contents, Head, Item, KeyRange};
 use front::grpc::{self, Code, Status};
 
 use super::failure::Failure;
-use super::go_order;
+use super::go_sort;
 use super::record::{append_key, append_record, append_without_value};
 use super::validate::{has_revision_filters, is_default_order};
 use crate::wire;
@@ -61,7 +61,7 @@ pub(crate) fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64,
     if at < view.compact_revision() { Err(grpc::COMPACTED) } else { Ok(at) }
 }
 
-struct Found {
+struct RangeSummary {
     more: bool,
     count: i64,
 }
@@ -100,24 +100,26 @@ fn append_in_key_order(
     range: &KeyRange,
     at: i64,
     out: &mut BytesMut,
-) -> Result<Found, Failure> {
+) -> Result<RangeSummary, Failure> {
     let form = Form::of(request);
     if request.range_end.is_empty() {
-        let Some(item) = view.get(&request.key, at)? else { return Ok(Found { more: false, count: 0 }) };
+        let Some(item) = view.get(&request.key, at)? else {
+            return Ok(RangeSummary { more: false, count: 0 });
+        };
         append_item(&item, form, out)?;
-        return Ok(Found { more: false, count: 1 });
+        return Ok(RangeSummary { more: false, count: 1 });
     }
     let mut sent = 0;
     let mut keys = keys_of(view, range, at, form);
     while let Some(item) = keys.try_next()? {
         if request.limit > 0 && sent == request.limit {
-            return Ok(Found { more: true, count: count(view, range, at)? });
+            return Ok(RangeSummary { more: true, count: count(view, range, at)? });
         }
         append_item(&item, form, out)?;
         sent += 1;
         check_size(out)?;
     }
-    Ok(Found { more: false, count: sent })
+    Ok(RangeSummary { more: false, count: sent })
 }
 
 /// The keys of a range; where no record goes into the answer, none is fetched ahead of time.
@@ -150,7 +152,7 @@ fn append_sorted(
     range: &KeyRange,
     at: i64,
     out: &mut BytesMut,
-) -> Result<Found, Failure> {
+) -> Result<RangeSummary, Failure> {
     let form = Form::of(request);
     let Gathered { rows, more, count } = gather(view, request, range, at, form)?;
     for row in &rows {
@@ -161,7 +163,7 @@ fn append_sorted(
         }
         check_size(out)?;
     }
-    Ok(Found { more, count })
+    Ok(RangeSummary { more, count })
 }
 
 /// The keys of a range in the order in which a request wants them, without what belongs to them.
@@ -260,8 +262,8 @@ fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
 fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
     let descending = request.sort_order == SortOrder::Descend as i32;
     let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| match descending {
-        false => go_order::sort(rows, |a, b| compare(a, b).is_lt()),
-        true => go_order::sort(rows, |a, b| compare(b, a).is_lt()),
+        false => go_sort::sort(rows, |a, b| compare(a, b).is_lt()),
+        true => go_sort::sort(rows, |a, b| compare(b, a).is_lt()),
     };
     match SortTarget::try_from(request.sort_target) {
         Ok(SortTarget::Key) | Err(_) => {

@@ -9,7 +9,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::operations::{Op, Txn};
+use super::flat_txn::{Op, Txn};
 use super::validate::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
 /// `check_txn` for a message that is not flat.
@@ -80,7 +80,7 @@ fn success(success: Vec<RequestOp>) -> TxnRequest {
 type Case<'c> = (&'c str, Result<(), Status>, Option<(Code, &'c str)>);
 
 /// `None`: let through. Else the code and the text on the wire.
-fn told(result: Result<(), Status>) -> Option<(Code, String)> {
+fn reported(result: Result<(), Status>) -> Option<(Code, String)> {
     result.err().map(|status| (status.code, status.message.into_owned()))
 }
 
@@ -215,7 +215,7 @@ fn every_check_has_etcds_code_and_text() {
         ),
     ];
     for (name, result, expected) in cases {
-        assert_eq!(told(result), expected.map(|(code, text)| (code, text.to_string())), "{name}");
+        assert_eq!(reported(result), expected.map(|(code, text)| (code, text.to_string())), "{name}");
     }
 }
 
@@ -369,7 +369,7 @@ fn a_flat_transaction_is_what_prost_decodes() {
 
 /// Deeper than any stack would last if it were used.
 #[test]
-fn nesting_is_bounded_by_gos_decoder_and_by_no_stack() {
+fn nesting_is_limited_as_in_go_and_not_by_the_stack() {
     // Each transaction is two levels, and the operation in the innermost one more.
     let deepest = 4998;
     let work = move || {
@@ -378,16 +378,16 @@ fn nesting_is_bounded_by_gos_decoder_and_by_no_stack() {
             assert_eq!(txn.is_ok(), taken, "within {others} others");
             match txn {
                 Ok(txn) => {
-                    assert_eq!(told(check_txn(&txn, usize::MAX)), None);
+                    assert_eq!(reported(check_txn(&txn, usize::MAX)), None);
                     let many = Some((
                         Code::InvalidArgument,
                         "etcdserver: too many operations in txn request".into(),
                     ));
-                    assert_eq!(told(check_txn(&txn, 128)), many);
+                    assert_eq!(reported(check_txn(&txn, 128)), many);
                 }
                 Err(error) => {
                     let text = "grpc: error unmarshalling request: proto: exceeded maximum recursion depth";
-                    assert_eq!(told(Err(error.into())), Some((Code::Internal, text.into())));
+                    assert_eq!(reported(Err(error.into())), Some((Code::Internal, text.into())));
                 }
             }
             // A log may hold what another member took.
@@ -398,7 +398,7 @@ fn nesting_is_bounded_by_gos_decoder_and_by_no_stack() {
 }
 
 #[test]
-fn keys_written_twice_are_found_at_any_depth_in_no_time() {
+fn finds_duplicate_keys_at_any_depth() {
     // Thousands of keys at the bottom of thousands of levels, each of which puts one of its own.
     let levels = 2000;
     let mut op = txn_op((0..5000).map(|at| put_op(&format!("bottom{at}"))).collect(), vec![]);

@@ -5,9 +5,9 @@ use bytes::BytesMut;
 use engine::Contents;
 use front::grpc::{self, Status};
 
-use super::compare::all_hold;
+use super::compare::all_succeed;
 use super::failure::Failure;
-use super::operations::{Op, Txn};
+use super::flat_txn::{Op, Txn};
 use super::range::append_response;
 use crate::metrics::Operations;
 use crate::wire;
@@ -40,7 +40,7 @@ impl<'t> Path<'t> {
             if path.succeeded[at].is_none() {
                 continue;
             }
-            let (succeeded, compared) = all_hold(view, &part.compare)?;
+            let (succeeded, compared) = all_succeed(view, &part.compare)?;
             path.succeeded[at] = Some(succeeded);
             path.compared += compared as u64;
             for op in path.branch(at) {
@@ -123,7 +123,7 @@ impl Txn {
     }
 
     /// True if it looks at no more keys than it names, whichever way it goes: it takes no longer than as many puts.
-    pub(crate) fn names_its_keys(&self) -> bool {
+    pub(crate) fn has_only_single_keys(&self) -> bool {
         self.parts().iter().flat_map(|part| &part.compare).all(|compare| compare.range_end.is_empty())
             && self.operations().all(|op| match op {
                 Op::Range(range) => range.range_end.is_empty(),

@@ -4,7 +4,7 @@
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use prost::Message;
 
-use super::{Operation, Proposal, Unreadable};
+use super::{Operation, Proposal, ProposalDecodeError};
 
 /// `etcdserverpb.Request`
 #[derive(Clone, PartialEq, Message)]
@@ -28,21 +28,23 @@ impl V2Request {
         V2Request::decode(entry).ok().filter(|request| !request.method.is_empty())
     }
 
-    pub(super) fn translate(self) -> Result<Proposal, Unreadable> {
+    pub(super) fn translate(self) -> Result<Proposal, ProposalDecodeError> {
         let member = self.path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes"));
         let (operation, body) = match (self.method.as_str(), member) {
             ("QGET" | "SYNC", _) => (Operation::Range, Vec::new()),
             ("PUT", Some(id)) => {
-                let member_id = u64::from_str_radix(id, 16).map_err(|_| Unreadable::Malformed)?;
-                let told = snapshot::member_in(self.value.as_bytes()).ok_or(Unreadable::Malformed)?;
-                let member_attributes = Some(Attributes { name: told.name, client_urls: told.client_urls });
+                let member_id = u64::from_str_radix(id, 16).map_err(|_| ProposalDecodeError::Malformed)?;
+                let reported =
+                    snapshot::member_in(self.value.as_bytes()).ok_or(ProposalDecodeError::Malformed)?;
+                let member_attributes =
+                    Some(Attributes { name: reported.name, client_urls: reported.client_urls });
                 let request = ClusterMemberAttrSetRequest { member_id, member_attributes };
                 (Operation::ClusterMemberAttrSet, request.encode_to_vec())
             }
             ("PUT", None) if self.path == "/0/version" => {
                 (Operation::ClusterVersionSet, ClusterVersionSetRequest { ver: self.value }.encode_to_vec())
             }
-            _ => return Err(Unreadable::V2Keys),
+            _ => return Err(ProposalDecodeError::V2Keys),
         };
         Ok(Proposal { operation, body: body.into() })
     }
@@ -78,11 +80,11 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_neither_let_in_nor_skipped() {
+    fn rejects_other_v2_requests() {
         for (entry, why) in [
-            (entry("PUT", "/1/key", "value"), Unreadable::V2Keys),
-            (entry("PUT", "/0/members/xyz/attributes", "{}"), Unreadable::Malformed),
-            (entry("PUT", "/0/members/3e/attributes", "{"), Unreadable::Malformed),
+            (entry("PUT", "/1/key", "value"), ProposalDecodeError::V2Keys),
+            (entry("PUT", "/0/members/xyz/attributes", "{}"), ProposalDecodeError::Malformed),
+            (entry("PUT", "/0/members/3e/attributes", "{"), ProposalDecodeError::Malformed),
         ] {
             assert_eq!(Proposal::identify(&entry), None);
             assert_eq!(Proposal::decode(entry).unwrap_err(), why);

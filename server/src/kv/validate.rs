@@ -4,7 +4,7 @@ use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use front::grpc::{self, Code, Status};
 
-use super::operations::{Op, Part, Txn};
+use super::flat_txn::{Op, Part, Txn};
 use super::overlap;
 
 const STREAM_SORT_ORDER: Status =

@@ -6,20 +6,20 @@
 
 use std::time::Duration;
 
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 /// A checkpoint is renewed when it is off by a fiftieth of the time to live, within these bounds in seconds.
-const LEAST_DRIFT: i64 = 5;
-const MOST_DRIFT: i64 = 300;
+const MIN_DRIFT: i64 = 5;
+const MAX_DRIFT: i64 = 300;
 
 /// The time between two looks at so many leases: about 100 of them a second.
-pub(crate) fn round_interval(leases: usize) -> Duration {
-    Duration::from_secs((leases as u64 / 100).clamp(1, MOST_DRIFT.unsigned_abs()))
+pub(crate) fn checkpoint_interval(leases: usize) -> Duration {
+    Duration::from_secs((leases as u64 / 100).clamp(1, MAX_DRIFT.unsigned_abs()))
 }
 
 /// What a leader does about checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checkpoints {
+pub(crate) enum CheckpointMode {
     /// It keeps them up to date.
     Kept,
     /// It clears them: a leader of etcd's honors a checkpoint, but by default does not clear it when it renews the lease.
@@ -39,23 +39,24 @@ pub(super) struct Checkpoint {
 
 impl Checkpoint {
     /// Whether the next leader may find one.
-    pub(super) fn stands(&self) -> bool {
+    pub(super) fn may_exist(&self) -> bool {
         self.seconds > 0 || self.proposed
     }
 
     /// The seconds that a new leader gives the lease.
-    pub(super) fn left_of(&self, ttl: i64) -> i64 {
-        if self.seconds > 0 && !mutated(Mutant::TimeToLiveReset) { self.seconds.min(ttl) } else { ttl }
+    pub(super) fn remaining_ttl(&self, ttl: i64) -> i64 {
+        fault!(Mutant::TimeToLiveReset, return ttl);
+        if self.seconds > 0 { self.seconds.min(ttl) } else { ttl }
     }
 
     /// The seconds to record, if it is time for that.
-    pub(super) fn due(&self, wanted: Checkpoints, ttl: i64, left: Duration) -> Option<i64> {
+    pub(super) fn due(&self, mode: CheckpointMode, ttl: i64, left: Duration) -> Option<i64> {
         let left = left.as_secs().cast_signed() + 1;
         // Clients renew after a third or a half of the time.
-        if wanted == Checkpoints::Cleared || left >= ttl || (self.renewed && left > ttl / 5 * 2) {
+        if mode == CheckpointMode::Cleared || left >= ttl || (self.renewed && left > ttl / 5 * 2) {
             return (self.seconds > 0).then_some(0);
         }
-        ((self.left_of(ttl) - left).abs() >= (ttl / 50).clamp(LEAST_DRIFT, MOST_DRIFT)).then_some(left)
+        ((self.remaining_ttl(ttl) - left).abs() >= (ttl / 50).clamp(MIN_DRIFT, MAX_DRIFT)).then_some(left)
     }
 }
 
@@ -78,8 +79,8 @@ mod tests {
         ] {
             let checkpoint = Checkpoint { seconds, proposed: false, renewed };
             let left = Duration::from_secs_f64(left);
-            assert_eq!(checkpoint.due(Checkpoints::Kept, ttl, left), due, "{ttl} {left:?} {checkpoint:?}");
-            assert_eq!(checkpoint.due(Checkpoints::Cleared, ttl, left), (seconds > 0).then_some(0));
+            assert_eq!(checkpoint.due(CheckpointMode::Kept, ttl, left), due, "{ttl} {left:?} {checkpoint:?}");
+            assert_eq!(checkpoint.due(CheckpointMode::Cleared, ttl, left), (seconds > 0).then_some(0));
         }
     }
 }

@@ -8,25 +8,25 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
-use super::checkpoint::{Checkpoint, Checkpoints};
+use super::checkpoint::{Checkpoint, CheckpointMode};
 
 /// How long an expired lease that is still there is left alone before its revocation is proposed again.
-const RETRY: Duration = Duration::from_secs(3);
+const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// From this many leases on, a new leader spreads their deadlines.
-const CROWD: usize = 1000;
+const SPREAD_THRESHOLD: usize = 1000;
 
 /// How many of a crowd may expire in one second.
-const CROWD_PER_SECOND: usize = 750;
+const MAX_EXPIRIES_PER_SECOND: usize = 750;
 
 /// Leases and their deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     leases: HashMap<i64, Lease>,
     /// (when to look, lease): the deadline, or for an expired lease the next attempt.
-    agenda: BTreeSet<(Instant, i64)>,
+    queue: BTreeSet<(Instant, i64)>,
     /// The term in which this member counts.
     term: Option<u64>,
 }
@@ -36,13 +36,13 @@ struct Lease {
     ttl: i64,
     /// `None` while this member doesn't count.
     expiry: Option<Instant>,
-    look_at: Option<Instant>,
+    check_at: Option<Instant>,
     checkpoint: Checkpoint,
 }
 
 impl Lease {
-    fn due(&self, wanted: Checkpoints, now: Instant) -> Option<i64> {
-        self.checkpoint.due(wanted, self.ttl, self.expiry?.checked_duration_since(now)?)
+    fn due(&self, mode: CheckpointMode, now: Instant) -> Option<i64> {
+        self.checkpoint.due(mode, self.ttl, self.expiry?.checked_duration_since(now)?)
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Renewal {
     /// Expired, and its revocation isn't applied yet: the answer is known only then.
     Expiring,
     /// Another member counts.
-    NotCounting,
+    NotPrimary,
 }
 
 /// What is left of a lease, in whole seconds.
@@ -72,7 +72,8 @@ pub(crate) struct Remaining {
 
 impl Deadlines {
     pub(crate) fn granted(&mut self, id: i64, ttl: i64, now: Instant) {
-        self.leases.insert(id, Lease { ttl, expiry: None, look_at: None, checkpoint: Checkpoint::default() });
+        self.leases
+            .insert(id, Lease { ttl, expiry: None, check_at: None, checkpoint: Checkpoint::default() });
         if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
@@ -90,8 +91,8 @@ impl Deadlines {
     /// Whether the lease was there.
     pub(crate) fn revoked(&mut self, id: i64) -> bool {
         let Some(lease) = self.leases.remove(&id) else { return false };
-        if let Some(at) = lease.look_at {
-            self.agenda.remove(&(at, id));
+        if let Some(at) = lease.check_at {
+            self.queue.remove(&(at, id));
         }
         true
     }
@@ -103,10 +104,10 @@ impl Deadlines {
     /// Starts to count: this member leads now.
     pub(crate) fn promote(&mut self, term: u64, extend: Duration, now: Instant) {
         self.term = Some(term);
-        let left = |lease: &Lease| seconds(lease.checkpoint.left_of(lease.ttl));
+        let left = |lease: &Lease| seconds(lease.checkpoint.remaining_ttl(lease.ttl));
         let mut due: Vec<(Instant, i64)> =
             self.leases.iter().map(|(&id, lease)| (now + left(lease) + extend, id)).collect();
-        if due.len() >= CROWD {
+        if due.len() >= SPREAD_THRESHOLD {
             due.sort_unstable();
             spread(&mut due);
         }
@@ -120,23 +121,25 @@ impl Deadlines {
         if self.term.take().is_none() {
             return;
         }
-        self.agenda.clear();
+        self.queue.clear();
         for lease in self.leases.values_mut() {
             lease.expiry = None;
-            lease.look_at = None;
+            lease.check_at = None;
         }
     }
 
     pub(crate) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
-        let Some(term) = self.term else { return Renewal::NotCounting };
+        let Some(term) = self.term else { return Renewal::NotPrimary };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
-        if lease.expiry.is_some_and(|at| at <= now) && !mutated(Mutant::RevokedLeaseRenewed) {
+        let is_expired = lease.expiry.is_some_and(|at| at <= now);
+        fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
+        if is_expired {
             return Renewal::Expiring;
         }
         lease.checkpoint.renewed = true;
-        let (ttl, stands) = (lease.ttl, lease.checkpoint.stands());
+        let (ttl, may_exist) = (lease.ttl, lease.checkpoint.may_exist());
         self.set(id, now + seconds(ttl));
-        if stands { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
+        if may_exist { Renewal::Checkpointed { term } } else { Renewal::Renewed(ttl) }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -151,19 +154,19 @@ impl Deadlines {
     }
 
     /// Leases whose checkpoints are out of date.
-    pub(crate) fn outdated(&self, wanted: Checkpoints, now: Instant) -> Vec<i64> {
-        self.leases.iter().filter(|(_, lease)| lease.due(wanted, now).is_some()).map(|(&id, _)| id).collect()
+    pub(crate) fn outdated(&self, mode: CheckpointMode, now: Instant) -> Vec<i64> {
+        self.leases.iter().filter(|(_, lease)| lease.due(mode, now).is_some()).map(|(&id, _)| id).collect()
     }
 
     /// The checkpoint to propose for a lease now. It stands until `end_checkpoint`, whether it is applied or not.
     pub(crate) fn begin_checkpoint(
         &mut self,
         id: i64,
-        wanted: Checkpoints,
+        mode: CheckpointMode,
         now: Instant,
     ) -> Option<LeaseCheckpoint> {
         let lease = self.leases.get_mut(&id)?;
-        let remaining_ttl = lease.due(wanted, now)?;
+        let remaining_ttl = lease.due(mode, now)?;
         lease.checkpoint.proposed = true;
         Some(LeaseCheckpoint { id, remaining_ttl })
     }
@@ -197,12 +200,12 @@ impl Deadlines {
     pub(crate) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
         let mut found = Vec::new();
         while found.len() < limit {
-            match self.agenda.first().copied() {
+            match self.queue.first().copied() {
                 Some((at, id)) if at <= now => {
-                    self.agenda.remove(&(at, id));
+                    self.queue.remove(&(at, id));
                     let lease = self.leases.get_mut(&id).expect("the agenda holds only leases that exist");
-                    lease.look_at = Some(now + RETRY);
-                    self.agenda.insert((now + RETRY, id));
+                    lease.check_at = Some(now + REVOKE_RETRY_INTERVAL);
+                    self.queue.insert((now + REVOKE_RETRY_INTERVAL, id));
                     found.push(id);
                 }
                 _ => break,
@@ -213,15 +216,15 @@ impl Deadlines {
 
     fn set(&mut self, id: i64, at: Instant) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        if let Some(old) = lease.look_at.replace(at) {
-            self.agenda.remove(&(old, id));
+        if let Some(old) = lease.check_at.replace(at) {
+            self.queue.remove(&(old, id));
         }
         lease.expiry = Some(at);
-        self.agenda.insert((at, id));
+        self.queue.insert((at, id));
     }
 }
 
-/// Moves sorted deadlines back so that no second holds more than [`CROWD_PER_SECOND`] of them.
+/// Moves sorted deadlines back so that no second holds more than [`MAX_EXPIRIES_PER_SECOND`] of them.
 fn spread(due: &mut [(Instant, i64)]) {
     let Some(&(mut window, _)) = due.first() else { return };
     let mut in_window = 0;
@@ -229,7 +232,7 @@ fn spread(due: &mut [(Instant, i64)]) {
         if *at >= window + Duration::from_secs(1) {
             window = *at;
             in_window = 0;
-        } else if in_window == CROWD_PER_SECOND {
+        } else if in_window == MAX_EXPIRIES_PER_SECOND {
             window += Duration::from_secs(1);
             in_window = 0;
         }
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_lives_and_expires() {
+    fn a_lease_is_renewed_and_expires() {
         let start = Instant::now();
         let mut d = leader(start);
         d.granted(7, 10, start);
@@ -278,12 +281,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_counts() {
+    fn only_the_primary_expires_leases() {
         let start = Instant::now();
         let mut d = Deadlines::default();
         d.granted(1, 5, start);
         assert!(d.expired(10, start + 100 * SECOND).is_empty());
-        assert_eq!(d.renew(1, start), Renewal::NotCounting);
+        assert_eq!(d.renew(1, start), Renewal::NotPrimary);
         // From promotion on the whole time runs again, and an election timeout.
         let later = start + 100 * SECOND;
         d.promote(1, SECOND, later);
@@ -291,11 +294,11 @@ mod tests {
         assert_eq!(d.expired(10, later + 6 * SECOND), [1]);
         d.demote();
         assert!(d.expired(10, later + 100 * SECOND).is_empty());
-        assert_eq!(d.renew(1, later), Renewal::NotCounting);
+        assert_eq!(d.renew(1, later), Renewal::NotPrimary);
     }
 
     #[test]
-    fn the_next_leader_goes_on_from_a_checkpoint() {
+    fn a_new_leader_continues_from_the_checkpoint() {
         let start = Instant::now();
         let mut d = Deadlines::default();
         let lease = |id, remaining_ttl| leasepb::Lease { id, ttl: 60, remaining_ttl };
@@ -305,13 +308,13 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_outlasts_a_checkpoint_that_is_under_way() {
+    fn a_renewal_waits_for_a_checkpoint_in_flight() {
         let start = Instant::now();
         let mut d = leader(start);
         d.granted(7, 60, start);
         let now = start + 20 * SECOND;
-        assert_eq!(d.outdated(Checkpoints::Kept, now), [7]);
-        let checkpoint = d.begin_checkpoint(7, Checkpoints::Kept, now).unwrap();
+        assert_eq!(d.outdated(CheckpointMode::Kept, now), [7]);
+        let checkpoint = d.begin_checkpoint(7, CheckpointMode::Kept, now).unwrap();
         let held = Renewal::Checkpointed { term: 1 };
         assert_eq!(d.renew(7, now), held);
         d.checkpointed(7, checkpoint.remaining_ttl);
@@ -349,16 +352,16 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_spreads_a_crowd() {
+    fn a_new_leader_spreads_many_expiries() {
         let start = Instant::now();
         let mut d = Deadlines::default();
         for id in 0..5000 {
             d.granted(id, 10 + id % 2, start);
         }
         d.promote(1, Duration::ZERO, start);
-        let mut due: Vec<Duration> = d.agenda.iter().map(|(at, _)| *at - start).collect();
+        let mut due: Vec<Duration> = d.queue.iter().map(|(at, _)| *at - start).collect();
         due.sort_unstable();
-        for (at, limit) in due.iter().zip(due.iter().skip(CROWD_PER_SECOND)) {
+        for (at, limit) in due.iter().zip(due.iter().skip(MAX_EXPIRIES_PER_SECOND)) {
             assert!(*limit - *at >= SECOND, "{at:?} {limit:?}");
         }
         assert!(due[0] >= 10 * SECOND && due[4999] < 20 * SECOND);

@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
 use api::leasepb;
+use mutants::fault;
 
-use super::Checkpoints;
+use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
 
 /// Where the time comes from.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 /// Most leases found expired by one scan.
-const SCAN: usize = 500;
+const MAX_EXPIRED_PER_SCAN: usize = 500;
 
 /// Most revocations under way.
-const IN_FLIGHT: usize = 16;
+const MAX_IN_FLIGHT: usize = 16;
 
 /// A lease whose time is up. It is revoked only in the term of the leader that found it: one that was away for a while
 /// must not revoke what its successor has renewed. Logs of the first format have such messages in them.
@@ -38,7 +39,7 @@ pub struct Lessor {
     extend: Duration,
     state: Mutex<State>,
     /// Rung when a revocation has ended and more are due, and at the end.
-    bell: Condvar,
+    wakeup: Condvar,
 }
 
 #[derive(Default)]
@@ -53,7 +54,7 @@ struct State {
 impl Lessor {
     /// A lessor without leases that doesn't count yet. `election_timeout` is what a new leader adds to every lease.
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
-        Lessor { clock, extend: election_timeout, state: Mutex::default(), bell: Condvar::new() }
+        Lessor { clock, extend: election_timeout, state: Mutex::default(), wakeup: Condvar::new() }
     }
 
     /// The lessor's time.
@@ -97,6 +98,7 @@ impl Lessor {
 
     /// This member doesn't lead any more.
     pub(crate) fn demote(&self) {
+        fault!(Mutant::FormerLeaderKeepsLeases, return);
         let mut state = self.state();
         state.deadlines.demote();
         state.due.clear();
@@ -122,16 +124,16 @@ impl Lessor {
     }
 
     /// Leases whose checkpoints are out of date.
-    pub(crate) fn outdated(&self, wanted: Checkpoints) -> Vec<i64> {
+    pub(crate) fn outdated(&self, mode: CheckpointMode) -> Vec<i64> {
         let now = (self.clock)();
-        self.state().deadlines.outdated(wanted, now)
+        self.state().deadlines.outdated(mode, now)
     }
 
     /// Checkpoints for those of `ids` that still need one, to be proposed before any further renewal clears one.
-    pub(crate) fn begin_checkpoints(&self, ids: &[i64], wanted: Checkpoints) -> Vec<LeaseCheckpoint> {
+    pub(crate) fn begin_checkpoints(&self, ids: &[i64], mode: CheckpointMode) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
         let mut state = self.state();
-        ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, wanted, now)).collect()
+        ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, mode, now)).collect()
     }
 
     /// They were applied or refused.
@@ -156,7 +158,7 @@ impl Lessor {
         let mut state = self.state();
         // Like etcd: while one scan's leases are still waiting to be proposed, the next finds nothing new.
         if state.due.is_empty() {
-            let found = state.deadlines.expired(SCAN, now);
+            let found = state.deadlines.expired(MAX_EXPIRED_PER_SCAN, now);
             state.due.extend(found);
         }
         state.take_due()
@@ -167,15 +169,15 @@ impl Lessor {
         let mut state = self.state();
         state.in_flight = state.in_flight.saturating_sub(1);
         if !state.due.is_empty() {
-            self.bell.notify_all();
+            self.wakeup.notify_all();
         }
     }
 
     /// Waits until more can be proposed, at most `limit`; returns that. `None` once closed.
     pub(crate) fn wait(&self, limit: Duration) -> Option<Vec<ExpiredLease>> {
         let idle =
-            |state: &mut State| !state.closed && (state.due.is_empty() || state.in_flight >= IN_FLIGHT);
-        let waited = self.bell.wait_timeout_while(self.state(), limit, idle);
+            |state: &mut State| !state.closed && (state.due.is_empty() || state.in_flight >= MAX_IN_FLIGHT);
+        let waited = self.wakeup.wait_timeout_while(self.state(), limit, idle);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if state.closed { None } else { Some(state.take_due()) }
     }
@@ -183,13 +185,13 @@ impl Lessor {
     /// Ends whoever is in `wait`.
     pub(crate) fn close(&self) {
         self.state().closed = true;
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 }
 
 impl State {
     fn take_due(&mut self) -> Vec<ExpiredLease> {
-        let free = IN_FLIGHT.saturating_sub(self.in_flight).min(self.due.len());
+        let free = MAX_IN_FLIGHT.saturating_sub(self.in_flight).min(self.due.len());
         self.in_flight += free;
         let term = self.deadlines.term().unwrap_or_default();
         self.due.drain(..free).map(|id| ExpiredLease { id, term }).collect()
@@ -216,7 +218,7 @@ mod tests {
 
     /// while the revocation of an expired lease is under way nobody is told that it was renewed.
     #[test]
-    fn renewing_an_expired_lease_waits_for_its_end() {
+    fn renewing_an_expired_lease_waits_for_its_revocation() {
         let (lessor, clock) = lessor();
         lessor.granted(7, 2);
         assert_eq!(lessor.renew(7), Renewal::Renewed(2));
@@ -227,17 +229,17 @@ mod tests {
     }
 
     #[test]
-    fn losing_the_lead_ends_the_waiting_too() {
+    fn demotion_ends_the_wait_for_a_revocation() {
         let (lessor, clock) = lessor();
         lessor.granted(7, 2);
         *clock.lock().unwrap() += Duration::from_secs(2);
         assert_eq!(lessor.renew(7), Renewal::Expiring);
         lessor.demote();
-        assert_eq!(lessor.renew(7), Renewal::NotCounting);
+        assert_eq!(lessor.renew(7), Renewal::NotPrimary);
     }
 
     #[test]
-    fn whoever_waits_for_work_is_let_go_at_the_end() {
+    fn wait_returns_none_after_close() {
         let (lessor, _) = lessor();
         assert_eq!(lessor.wait(Duration::ZERO), Some(Vec::new()));
         lessor.close();

@@ -8,7 +8,7 @@ mod checkpoint;
 mod deadlines;
 mod lessor;
 
-pub(crate) use checkpoint::{Checkpoints, round_interval};
+pub(crate) use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::Renewal;
 pub use lessor::{Clock, ExpiredLease, Lessor};
 

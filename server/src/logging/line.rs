@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use tracing::Level;
 use tracing::field::{Field, Visit};
 
-use super::moment::Moment;
+use super::timestamp;
 use crate::config::LogFormat;
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ fn render(format: LogFormat, now: SystemTime, level: Level, caller: &str, fields
         Level::INFO => "info",
         _ => "debug",
     };
-    let ts = Moment::of(now).log();
+    let ts = timestamp::for_line(now);
     let mut rest = serde_json::Map::new();
     for (name, value) in &fields.rest {
         rest.insert(name.replace('_', "-"), value.clone());
@@ -108,12 +108,12 @@ fn render(format: LogFormat, now: SystemTime, level: Level, caller: &str, fields
     }
 }
 
-/// `folder/file.rs:line`, as zap shortens it.
+/// `dir/file.rs:line`, as zap shortens it.
 fn caller(file: &str, line: u32) -> String {
     let mut parts = file.rsplit('/');
     let name = parts.next().unwrap_or(file);
     match parts.find(|part| *part != "src") {
-        Some(folder) => format!("{folder}/{name}:{line}"),
+        Some(dir) => format!("{dir}/{name}:{line}"),
         None => format!("{name}:{line}"),
     }
 }

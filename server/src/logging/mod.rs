@@ -2,9 +2,9 @@
 
 mod journal;
 mod line;
-mod moment;
 mod rotated;
 mod sinks;
+mod timestamp;
 
 use std::sync::Mutex;
 use std::time::SystemTime;
@@ -21,13 +21,13 @@ use crate::config::{LogFormat, LogOutput, Logging};
 /// can't, and why.
 pub fn start(logging: &Logging) -> Result<(), String> {
     let sinks = sinks::open(logging)?;
-    let most = match logging.level.as_str() {
+    let max = match logging.level.as_str() {
         "debug" => Level::DEBUG,
         "info" => Level::INFO,
         "warn" => Level::WARN,
         _ => Level::ERROR,
     };
-    let lines = Lines { most, format: logging.format, sinks: Mutex::new(sinks) };
+    let lines = Lines { max, format: logging.format, sinks: Mutex::new(sinks) };
     let subscriber = tracing_subscriber::registry().with(lines);
     tracing::subscriber::set_global_default(subscriber).map_err(|error| error.to_string())
 }
@@ -41,7 +41,7 @@ pub fn start_default() {
 }
 
 /// An error with its causes in one line. Many errors name their cause themselves: it is not said again.
-pub fn reasons(error: &dyn std::error::Error) -> String {
+pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
@@ -56,7 +56,7 @@ pub fn reasons(error: &dyn std::error::Error) -> String {
 }
 
 struct Lines {
-    most: Level,
+    max: Level,
     format: LogFormat,
     sinks: Mutex<Vec<Sink>>,
 }
@@ -65,7 +65,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
     fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
         // The libraries below us speak of every frame at debug; that is their business.
         let ours = !metadata.target().starts_with("h2") && !metadata.target().starts_with("mio");
-        *metadata.level() <= if ours { self.most } else { Level::WARN }
+        *metadata.level() <= if ours { self.max } else { Level::WARN }
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -87,14 +87,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_stands_once() {
+    fn a_cause_is_not_repeated() {
         #[derive(Debug, thiserror::Error)]
         #[error("cannot open db: {source}")]
         struct Failed {
             source: io::Error,
         }
-        let refused = Failed { source: io::Error::from_raw_os_error(13) };
-        let told = anyhow::Error::from(refused).context("no start");
-        assert_eq!(reasons(told.as_ref()), "no start: cannot open db: Permission denied (os error 13)");
+        let failed = Failed { source: io::Error::from_raw_os_error(13) };
+        let reported = anyhow::Error::from(failed).context("no start");
+        assert_eq!(
+            error_chain(reported.as_ref()),
+            "no start: cannot open db: Permission denied (os error 13)"
+        );
     }
 }

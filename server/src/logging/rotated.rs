@@ -15,12 +15,12 @@ use std::time::{Duration, SystemTime};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::moment::Moment;
+use super::timestamp;
 use crate::config::Rotation;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// As long as [`Moment::file_name`].
+/// As long as [`timestamp::for_file_name`].
 const STAMP_BYTES: usize = "2025-01-31T10-11-12.123".len();
 
 pub(super) struct RotatedFile {
@@ -29,22 +29,24 @@ pub(super) struct RotatedFile {
     file: File,
     bytes: u64,
     /// Asks for a look at old files. One that is due already is enough.
-    tidy: SyncSender<()>,
+    clean_up: SyncSender<()>,
 }
 
 impl RotatedFile {
     /// Goes on with the file that is there.
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+        if let Some(dir) = path.parent() {
+            fs::create_dir_all(dir)?;
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
         let bytes = file.metadata()?.len();
-        let (tidy, due) = sync_channel(1);
+        let (clean_up, due) = sync_channel(1);
         let place = path.to_owned();
-        thread::Builder::new().name("graven-log".into()).spawn(move || keep_tidy(&place, rotation, &due))?;
-        let _ = tidy.try_send(());
-        Ok(RotatedFile { path: path.to_owned(), rotation, file, bytes, tidy })
+        thread::Builder::new()
+            .name("graven-log".into())
+            .spawn(move || run_cleanup(&place, rotation, &due))?;
+        let _ = clean_up.try_send(());
+        Ok(RotatedFile { path: path.to_owned(), rotation, file, bytes, clean_up })
     }
 
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
@@ -59,8 +61,8 @@ impl RotatedFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         let mode = self.file.metadata()?.permissions().mode();
-        let (before, after) = around_stamp(&self.path);
-        let stamp = Moment::of(SystemTime::now()).file_name();
+        let (before, after) = name_prefix_and_suffix(&self.path);
+        let stamp = timestamp::for_file_name(SystemTime::now());
         match fs::rename(&self.path, self.path.with_file_name(format!("{before}{stamp}{after}"))) {
             // Somebody has taken it away: a new one begins all the same.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -69,38 +71,38 @@ impl RotatedFile {
         self.file = OpenOptions::new().create(true).append(true).mode(mode).open(&self.path)?;
         self.file.set_permissions(Permissions::from_mode(mode))?;
         self.bytes = 0;
-        let _ = self.tidy.try_send(());
+        let _ = self.clean_up.try_send(());
         Ok(())
     }
 }
 
 /// What stands before and after the time in the name of a file that was put aside.
-fn around_stamp(path: &Path) -> (String, String) {
+fn name_prefix_and_suffix(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
     (format!("{}-", text(path.file_stem())), extension.unwrap_or_default())
 }
 
 /// Until the file is closed.
-fn keep_tidy(path: &Path, rotation: Rotation, due: &Receiver<()>) {
+fn run_cleanup(path: &Path, rotation: Rotation, due: &Receiver<()>) {
     while due.recv().is_ok() {
         // What can't be removed or compressed stays, and is tried again after the next rotation.
-        let _ = tidy(path, rotation, SystemTime::now());
+        let _ = clean_up(path, rotation, SystemTime::now());
     }
 }
 
-fn tidy(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> {
+fn clean_up(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> {
     let oldest = match rotation.days {
         0 => String::new(),
         days => {
             let age = DAY.saturating_mul(u32::try_from(days).unwrap_or(u32::MAX));
-            Moment::of(now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)).file_name()
+            timestamp::for_file_name(now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))
         }
     };
-    let most = if rotation.backups == 0 { usize::MAX } else { rotation.backups };
+    let max = if rotation.backups == 0 { usize::MAX } else { rotation.backups };
     // From the oldest, for what is removed makes room for what is compressed.
-    for (number, (stamp, file)) in put_aside(path)?.into_iter().enumerate().rev() {
-        if number >= most || stamp < oldest {
+    for (number, (stamp, file)) in rotated_files(path)?.into_iter().enumerate().rev() {
+        if number >= max || stamp < oldest {
             fs::remove_file(&file)?;
         } else if rotation.compress && file.extension() != Some(OsStr::new("gz")) {
             compress(&file)?;
@@ -110,11 +112,11 @@ fn tidy(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> {
 }
 
 /// The files that were put aside, with their times, the newest first.
-fn put_aside(path: &Path) -> io::Result<Vec<(String, PathBuf)>> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (before, after) = around_stamp(path);
+fn rotated_files(path: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let (before, after) = name_prefix_and_suffix(path);
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let Some(rest) = name.strip_prefix(&before) else { continue };
@@ -166,15 +168,15 @@ mod tests {
 
     const NO_LIMIT: Rotation = Rotation { largest_bytes: 1 << 20, days: 0, backups: 0, compress: false };
 
-    fn names(folder: &Path) -> Vec<String> {
+    fn names(dir: &Path) -> Vec<String> {
         let mut names: Vec<_> =
-            fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+            fs::read_dir(dir).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
 
     #[test]
-    fn a_full_file_is_put_aside_and_lines_stay_whole() {
+    fn rotates_a_full_file_between_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/etcd.log");
         let mut file = RotatedFile::open(&path, Rotation { largest_bytes: 25, ..NO_LIMIT }).unwrap();
@@ -184,9 +186,9 @@ mod tests {
         let mut file = RotatedFile::open(&path, Rotation { largest_bytes: 25, ..NO_LIMIT }).unwrap();
         file.write(b"line 2\n").unwrap();
         file.write(b"a line that is longer than a whole file may be\n").unwrap();
-        let aside = put_aside(&path).unwrap();
-        assert_eq!(aside.len(), 1, "{:?}", names(path.parent().unwrap()));
-        assert_eq!(fs::read(&aside[0].1).unwrap(), b"line number 1\nline 2\n");
+        let rotated = rotated_files(&path).unwrap();
+        assert_eq!(rotated.len(), 1, "{:?}", names(path.parent().unwrap()));
+        assert_eq!(fs::read(&rotated[0].1).unwrap(), b"line number 1\nline 2\n");
         assert_eq!(fs::read(&path).unwrap(), b"a line that is longer than a whole file may be\n");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
     }
@@ -196,29 +198,29 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
         let day =
-            |number: u64| format!("etcd-{}.log", Moment::of(UNIX_EPOCH + DAY * number as u32).file_name());
-        let strangers = ["etcd-.log", "etcd-2025-01-31.log", "etcd.log", "other-1970-01-02T00-00-00.000.log"];
-        for name in (1..=6).map(day).chain(strangers.map(str::to_owned)) {
+            |number: u64| format!("etcd-{}.log", timestamp::for_file_name(UNIX_EPOCH + DAY * number as u32));
+        let unrelated = ["etcd-.log", "etcd-2025-01-31.log", "etcd.log", "other-1970-01-02T00-00-00.000.log"];
+        for name in (1..=6).map(day).chain(unrelated.map(str::to_owned)) {
             fs::write(dir.path().join(&name), &name).unwrap();
         }
-        let with_strangers = |kept: &[String]| {
-            let mut all: Vec<_> = kept.iter().cloned().chain(strangers.map(str::to_owned)).collect();
+        let with_unrelated = |kept: &[String]| {
+            let mut all: Vec<_> = kept.iter().cloned().chain(unrelated.map(str::to_owned)).collect();
             all.sort();
             all
         };
         let now = UNIX_EPOCH + DAY * 7;
-        tidy(&path, NO_LIMIT, now).unwrap();
-        assert_eq!(names(dir.path()).len(), 6 + strangers.len());
-        tidy(&path, Rotation { days: 4, ..NO_LIMIT }, now).unwrap();
-        assert_eq!(names(dir.path()), with_strangers(&[day(3), day(4), day(5), day(6)]));
-        tidy(&path, Rotation { backups: 2, compress: true, ..NO_LIMIT }, now).unwrap();
+        clean_up(&path, NO_LIMIT, now).unwrap();
+        assert_eq!(names(dir.path()).len(), 6 + unrelated.len());
+        clean_up(&path, Rotation { days: 4, ..NO_LIMIT }, now).unwrap();
+        assert_eq!(names(dir.path()), with_unrelated(&[day(3), day(4), day(5), day(6)]));
+        clean_up(&path, Rotation { backups: 2, compress: true, ..NO_LIMIT }, now).unwrap();
         let compressed = [5, 6].map(|number| day(number) + ".gz");
-        assert_eq!(names(dir.path()), with_strangers(&compressed));
+        assert_eq!(names(dir.path()), with_unrelated(&compressed));
         let mut text = String::new();
         let packed = File::open(dir.path().join(&compressed[1])).unwrap();
         flate2::read::GzDecoder::new(packed).read_to_string(&mut text).unwrap();
         assert_eq!(text, day(6));
-        tidy(&path, Rotation { backups: 2, compress: true, ..NO_LIMIT }, now).unwrap();
-        assert_eq!(names(dir.path()), with_strangers(&compressed));
+        clean_up(&path, Rotation { backups: 2, compress: true, ..NO_LIMIT }, now).unwrap();
+        assert_eq!(names(dir.path()), with_unrelated(&compressed));
     }
 }

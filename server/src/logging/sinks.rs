@@ -69,7 +69,7 @@ mod tests {
     use crate::config::LogFormat;
 
     #[test]
-    fn what_cannot_be_written_is_named_with_its_reason() {
+    fn reports_every_sink_that_cannot_be_opened() {
         let dir = tempfile::tempdir().unwrap();
         let logging = |names: &[&str]| Logging {
             level: "info".into(),

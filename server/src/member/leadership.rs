@@ -8,13 +8,13 @@ use front::grpc::{self, Code, Status};
 use tokio::time::{sleep, timeout};
 
 use super::Member;
-use super::peering::RETRY;
+use super::peering::RETRY_INTERVAL;
 
 /// Where all disks are slow, the lead must not go round.
-const STALL_HAND_OVER_INTERVAL: Duration = Duration::from_secs(60);
+const STALL_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Election timeouts without a leader after which streams end that require one, as in etcd.
-const OUTAGE_ELECTIONS: u32 = 3;
+const LEADER_LOSS_ELECTIONS: u32 = 3;
 
 const TRANSFER_TOO_LONG: Status =
     Status::fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
@@ -32,7 +32,7 @@ impl Member {
     }
 
     /// Before it stops, a leader hands over, which spares the others an election timeout. Blocks for two of those at most.
-    pub fn hand_over(self: &Arc<Self>) {
+    pub fn transfer_leadership_before_stop(self: &Arc<Self>) {
         let Some(to) = self.status.successor() else { return };
         let (member, limit) = (Arc::clone(self), 2 * self.members.options().election);
         let task = async move {
@@ -44,16 +44,16 @@ impl Member {
     }
 
     async fn transfer(&self, to: u64, limit: Duration, is_done: impl Fn(u64) -> bool) -> Result<(), Status> {
-        let begun = Instant::now();
+        let started = Instant::now();
         tracing::info!("transferee-member-id" = format!("{to:x}"), "leadership transfer starting");
         self.proposer.transfer_leader(to);
         while !is_done(self.status.leader()) {
-            if begun.elapsed() > limit {
+            if started.elapsed() > limit {
                 return Err(TRANSFER_TOO_LONG);
             }
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
-        tracing::info!(took = ?begun.elapsed(), "leadership transfer finished");
+        tracing::info!(took = ?started.elapsed(), "leadership transfer finished");
         Ok(())
     }
 
@@ -61,8 +61,8 @@ impl Member {
     /// no heartbeats leave, so that the others elect a leader by themselves.
     pub fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
-        let mut last = self.peering.stall_hand_over.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| last.elapsed() < STALL_HAND_OVER_INTERVAL) {
+        let mut last = self.peering.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|last| last.elapsed() < STALL_TRANSFER_INTERVAL) {
             return;
         }
         *last = Some(Instant::now());
@@ -73,14 +73,14 @@ impl Member {
         self.proposer.transfer_leader(to);
     }
 
-    /// Tells [`Outages`] when there has been no leader for a while.
-    pub(super) async fn monitor_leader(&self) {
+    /// Tells [`LeaderLossListeners`] when there has been no leader for a while.
+    pub(crate) async fn monitor_leader(&self) {
         let mut leadership = self.peering.notices.leadership();
-        let limit = OUTAGE_ELECTIONS * self.members.options().election;
+        let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
-                let listeners = std::mem::take(&mut *self.peering.outages.listeners());
+                let listeners = std::mem::take(&mut *self.peering.leader_loss.listeners());
                 listeners.into_values().for_each(|listener| listener());
             }
         }
@@ -91,9 +91,9 @@ type Listeners = HashMap<u64, Box<dyn FnOnce() + Send>>;
 
 /// Who wants to hear of the next time without a leader.
 #[derive(Default)]
-pub(crate) struct Outages(Mutex<Listeners>);
+pub(crate) struct LeaderLossListeners(Mutex<Listeners>);
 
-impl Outages {
+impl LeaderLossListeners {
     fn listeners(&self) -> MutexGuard<'_, Listeners> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

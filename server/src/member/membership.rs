@@ -3,20 +3,17 @@
 use std::time::Duration;
 
 use api::graven::MemberRecord;
-use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use bytes::Bytes;
 use front::grpc::{self, Status};
 use peers::{Answer, Request};
 use replication::{MembershipChange, MembershipKind};
-use tokio::time::sleep;
 
 use super::Member;
-use crate::cluster::{Connections, context_of, is_caught_up, members_in, promotion_of};
-use crate::kv::Operation;
+use crate::cluster::{Connections, context_of, is_caught_up, members_from_json, promotion_context};
 use crate::metrics;
 
 /// How the leader's refusals of a promotion travel between peers: etcd's members know the first three by status and text.
-pub(crate) const PROMOTION_REFUSALS: [(Status, u16, &str); 8] = [
+pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
     (grpc::MEMBER_NOT_FOUND, 404, "membership: ID not found"),
     (grpc::MEMBER_NOT_LEARNER, 412, "membership: can only promote a learner member"),
     (
@@ -36,46 +33,14 @@ pub(crate) const PROMOTION_REFUSALS: [(Status, u16, &str); 8] = [
 ];
 
 impl Member {
-    /// Tells the cluster its name and client URLs, unless they are known.
-    pub(super) async fn publish(&self, attributes: Attributes) {
-        let request = ClusterMemberAttrSetRequest {
-            member_id: self.member_id,
-            member_attributes: Some(attributes.clone()),
-        };
-        let is_it = |known: &MemberRecord| {
-            known.name == attributes.name && known.client_urls == attributes.client_urls
-        };
-        let is_known = || self.members.get().member(self.member_id).is_some_and(is_it);
-        let mut leadership = self.peering.notices.leadership();
-        loop {
-            _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
-            let attempt = async {
-                // The rest of the log may have others, from an earlier start.
-                self.catch_up().await?;
-                if is_known() {
-                    Ok(())
-                } else {
-                    self.agree(Operation::ClusterMemberAttrSet, &request, None).await
-                }
-            };
-            match self.in_time(attempt).await {
-                Ok(()) => return,
-                Err(status) => {
-                    tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
-                }
-            }
-            sleep(self.members.options().election / 2).await;
-        }
-    }
-
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
-        self.strictly("add", self.members.get().may_add(new, &self.connections()))?;
+        self.check_strict_reconfig("add", self.members.get().may_add(new, &self.connections()))?;
         let kind = if new.is_learner { MembershipKind::AddLearner } else { MembershipKind::AddVoter };
         self.change(kind, new.id, context_of(new)).await
     }
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
-        self.strictly("remove", self.members.get().may_remove(id, &self.connections()))?;
+        self.check_strict_reconfig("remove", self.members.get().may_remove(id, &self.connections()))?;
         self.change(MembershipKind::Remove, id, Bytes::new()).await
     }
 
@@ -97,20 +62,20 @@ impl Member {
         if let Some(token) = token {
             request = request.header("Authorization", &token);
         }
-        let read = |answer: Answer| {
-            if answer.status == 200 {
-                return members_in(&answer.body).map(Ok);
+        let read = |response: Answer| {
+            if response.status == 200 {
+                return members_from_json(&response.body).map(Ok);
             }
-            let said = (answer.status, answer.body.trim_ascii());
+            let received = (response.status, response.body.trim_ascii());
             let known =
-                PROMOTION_REFUSALS.into_iter().find(|(_, code, text)| (*code, text.as_bytes()) == said);
+                PROMOTION_ERRORS.into_iter().find(|(_, code, text)| (*code, text.as_bytes()) == received);
             known.map(|(status, ..)| Err(status))
         };
-        self.at_leader(|| self.promote_here(id), || request.clone(), read).await
+        self.run_on_leader(|| self.promote_as_leader(id), || request.clone(), read).await
     }
 
     /// The members after the promotion. `None`: this member does not lead.
-    pub(crate) async fn promote_here(&self, id: u64) -> Option<Result<Vec<MemberRecord>, Status>> {
+    pub(crate) async fn promote_as_leader(&self, id: u64) -> Option<Result<Vec<MemberRecord>, Status>> {
         // Before the round, in which a learner that keeps up gets this far.
         let goal = self.status.commit();
         self.catch_up().await.ok().and(self.lessor.term())?;
@@ -130,24 +95,9 @@ impl Member {
         Some(outcome.map(|()| self.members.get().members.clone()))
     }
 
-    /// `--learner-auto-promote`. A learner that can serve a linearizable read within an election timeout has caught up,
-    /// so it needs nobody's word for that, and no user's token.
-    pub(super) async fn promote_itself(&self) {
-        let options = self.members.options();
-        let is_learner = || self.members.get().member(self.member_id).is_some_and(|own| own.is_learner);
-        while options.auto_promote && is_learner() {
-            if let Ok(Ok(())) = tokio::time::timeout(options.election, self.catch_up()).await
-                && let Err(status) = self.propose_promotion(self.member_id).await
-            {
-                tracing::warn!(error = %status.message, "failed to promote the local member");
-            }
-            sleep(options.election).await;
-        }
-    }
-
-    async fn propose_promotion(&self, id: u64) -> Result<(), Status> {
-        self.strictly("promote", self.members.get().may_promote())?;
-        self.change(MembershipKind::AddVoter, id, promotion_of(id)).await
+    pub(crate) async fn propose_promotion(&self, id: u64) -> Result<(), Status> {
+        self.check_strict_reconfig("promote", self.members.get().may_promote())?;
+        self.change(MembershipKind::AddVoter, id, promotion_context(id)).await
     }
 
     async fn change(&self, kind: MembershipKind, member_id: u64, context: Bytes) -> Result<(), Status> {
@@ -160,15 +110,15 @@ impl Member {
         let propose = |id, waiter| {
             self.proposer.propose_membership(MembershipChange { id, kind, member_id, context }, waiter)
         };
-        self.in_time(self.verdict_on(metrics::Request::ConfChange, propose)).await
+        self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await
     }
 
     /// A strict check's verdict, where it counts.
-    fn strictly(&self, what: &str, verdict: Result<(), Status>) -> Result<(), Status> {
+    fn check_strict_reconfig(&self, what: &str, result: Result<(), Status>) -> Result<(), Status> {
         if !self.members.options().strict_reconfig_check {
             return Ok(());
         }
-        verdict
+        result
             .inspect_err(|status| tracing::warn!(error = %status.message, "rejecting member {what} request"))
     }
 

@@ -11,22 +11,22 @@ use front::Counters;
 use front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
 
+mod definitions;
+mod initial_series;
 mod latencies;
-mod names;
 mod operations;
 mod process;
 mod registry;
 mod requests;
 mod traced;
 mod wal_sync;
-mod zeros;
 
-pub use names::Families;
+pub use definitions::Families;
+pub(crate) use initial_series::init_for_member;
 pub(crate) use operations::{Executed, Operations};
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
 pub(crate) use wal_sync::render as render_wal_sync;
-pub(crate) use zeros::begin_for_member;
 
 /// Default of `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ impl Metrics {
         let registry = Registry::new();
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
-        zeros::begin(&families);
+        initial_series::begin(&families);
         Metrics {
             families,
             registry,
@@ -121,8 +121,8 @@ impl Metrics {
         success: bool,
         times: ReadTimes,
     ) -> Option<Duration> {
-        let ReadTimes { asked, begun, ended } = times;
-        let (whole, read) = (ended.duration_since(asked), ended.duration_since(begun));
+        let ReadTimes { received_at, started, ended } = times;
+        let (whole, read) = (ended.duration_since(received_at), ended.duration_since(started));
         let cells = self.of_loop(at);
         // etcd's clock for a transaction starts when its turn has come.
         let counted = if kind == Request::ReadonlyTxn { read } else { whole };
@@ -172,7 +172,7 @@ impl Metrics {
         TextEncoder::new()
             .encode(&self.registry.gather(), &mut text)
             .expect("registered families have values of their own type");
-        let mut text = with_gos_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
+        let mut text = with_go_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
         self.front.render(&mut text);
         requests::render(&self.times, &mut text);
         process::render(&mut text);
@@ -192,7 +192,7 @@ impl Metrics {
 }
 
 /// Bounds of buckets are labels, so that their spelling counts: Go writes a million and more with an exponent.
-fn with_gos_bounds(text: &str) -> String {
+fn with_go_bounds(text: &str) -> String {
     const LABEL: &str = "le=\"";
     let mut out = String::with_capacity(text.len() + (64 << 10));
     for (number, part) in text.split(LABEL).enumerate() {
@@ -225,9 +225,9 @@ mod tests {
     fn every_family_is_there_from_the_start() {
         let metrics = Metrics::new(1, "3.7.1");
         metrics.set_cluster_version("3.7.0");
-        begin_for_member(&metrics, "8e9e05c52164694d");
+        init_for_member(&metrics, "8e9e05c52164694d");
         let text = metrics.render();
-        let named = include_str!("names.rs").lines().filter_map(|line| line.split('"').nth(1));
+        let named = include_str!("definitions.rs").lines().filter_map(|line| line.split('"').nth(1));
         let named: Vec<&str> = named.filter(|name| name.starts_with("etcd_")).collect();
         assert!(named.len() > 80);
         // These are of the member's own id and its flags.

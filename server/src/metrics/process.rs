@@ -44,9 +44,9 @@ pub(super) fn render(out: &mut String) {
     }
     let virtual_bytes = stat.virtual_bytes as f64;
     gauge("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", virtual_bytes);
-    let most = limit(Resource::As);
+    let max = limit(Resource::As);
     let help = "Maximum amount of virtual memory available in bytes.";
-    gauge("process_virtual_memory_max_bytes", "gauge", help, if most.is_finite() { most } else { -1.0 });
+    gauge("process_virtual_memory_max_bytes", "gauge", help, if max.is_finite() { max } else { -1.0 });
 }
 
 /// Bytes that have come in and gone out, of all processes that share this one's network, as etcd counts them.

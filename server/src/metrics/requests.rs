@@ -63,8 +63,8 @@ impl<L: Default> Default for PerKind<L> {
 /// When a read was asked for, and when it was carried out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadTimes {
-    pub(crate) asked: Instant,
-    pub(crate) begun: Instant,
+    pub(crate) received_at: Instant,
+    pub(crate) started: Instant,
     pub(crate) ended: Instant,
 }
 

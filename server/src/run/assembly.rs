@@ -1,7 +1,7 @@
 //! The state machine on the driver's thread and the services on the loops, over what both have in common.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use api::etcdserverpb::ResponseHeader;
@@ -10,47 +10,48 @@ use front::loops::{Listener, Loops, Prepared};
 use replication::{Driver, Identity, Opening, StateMachine as _};
 use tracing::info;
 
-use super::peering::Links;
-use super::repair::PeersKeeper;
-use super::storage::{Opened, fail, name_both, since_epoch};
+use super::peer_links::PeerLinks;
+use super::repair::PeersFileWriter;
+use super::storage::{Opened, add_paths, fail, since_epoch};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
-use crate::apply::{FailStop, Machine, Notices, Parts};
-use crate::auth::Rights;
+use crate::apply::{FailStop, Machine, Parts, TaskNotifier};
+use crate::auth::Authorizer;
 use crate::cluster::Members;
-use crate::compaction::Ended;
+use crate::compaction::AutoCompactionResult;
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::kv::{Hashes, Quota, RequestIds, StoreSizes};
+use crate::kv::{CompactionHashes, Quota, RequestIds, StoreSizes};
 use crate::lease::{Clock, Lessor};
 use crate::limits::GRPC_OVERHEAD_BYTES;
-use crate::member::{Errands, HubSink, LogDisk, Member, Peering, RequestLimits, Snapshots};
-use crate::metrics::Metrics;
-use crate::services::PeerPages;
-use crate::transport::Carrier;
-use crate::upkeep::{
-    CheckpointPolicy, Defragments, Gauge, LONG_VIEW, OnStall, ScrubParts, Stall, Upkeep, UpkeepParts,
-    Watchdog, Watched, Writes,
+use crate::maintenance::{
+    CheckpointPolicy, DefragmentRequests, Events, LONG_VIEW_THRESHOLD, Maintainer, MaintainerParts,
+    MemoryPressure, OnStall, ScrubParts, Stall, Watchdog, WatchedDisk, Writes,
 };
+use crate::member::{HubSink, LogDisk, Member, Peering, RequestLimits, SnapshotSlots};
+use crate::metrics::Metrics;
+use crate::services::PeerHttpHandler;
+use crate::tasks::BackgroundTasks;
+use crate::transport::RaftTransport;
 use crate::watch::{Hub, WatchOptions};
 
 /// A member that runs and listens to nobody yet. Its parts stand in the order in which they must end.
 pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
-    errands: Errands,
-    pub(super) links: Links,
-    carrier: Carrier,
+    tasks: BackgroundTasks,
+    pub(super) links: PeerLinks,
+    transport: RaftTransport,
     driver: Driver<Machine>,
     _watchdog: Option<Watchdog>,
-    _peers_keeper: PeersKeeper,
+    _peers_file: PeersFileWriter,
     data_dir: DataDir,
 }
 
 impl Assembled {
     pub(super) fn serve_peers(&self, listeners: Vec<Listener>) {
         readiness::finish_replay(&self.member);
-        let pages = PeerPages::new(&self.member);
-        self.links.peers.serve(listeners, Arc::new(self.carrier.clone()), Arc::new(pages));
+        let pages = PeerHttpHandler::new(&self.member);
+        self.links.peers.serve(listeners, Arc::new(self.transport.clone()), Arc::new(pages));
     }
 
     pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
@@ -58,7 +59,7 @@ impl Assembled {
     }
 
     pub(super) fn stop(self) -> Result<()> {
-        drop(self.errands);
+        drop(self.tasks);
         drop(self.links);
         self.driver.stop()?;
         Ok(())
@@ -70,82 +71,103 @@ pub(super) fn assemble(
     config: &Config,
     opened: Opened,
     client: peers::Client,
-    rights: Arc<Rights>,
+    rights: Arc<Authorizer>,
     metrics: Arc<Metrics>,
 ) -> Result<(Assembled, Prepared)> {
     let Opened { data_dir, io, replication, store, opening, first } = opened;
-    let links = Links::new(config, first, client, &metrics);
+    let links = PeerLinks::new(config, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
-    let (quota, verdict) = quota::settle(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
-    let common = Common::new(config, opening.identity(), store.reader(), quota, sizes, (rights, metrics));
+    let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
+    let (identity, hooks) = (opening.identity(), Hooks::production(config));
+    let components =
+        Components::new(config, identity, store.reader(), (quota, sizes), (rights, metrics), hooks);
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
-    let upkeep = common.start_upkeep(config, scrub)?;
-    let database_watch = upkeep.writes();
-    let mut machine = common.machine(store, upkeep)?;
-    let log = replay(opening, &mut machine).map_err(|error| name_both(error, &data_dir))?;
-    links.follow(&common.members);
+    let (mut machine, database_watch) = components.machine(config, store, scrub)?;
+    let log = replay(opening, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
+    links.follow(&components.members);
     links.removal.check()?;
     // The driver writes to the log.
     data_dir.raise_format()?;
-    verdict.keep();
-    let _peers_keeper = PeersKeeper::start(&data_dir, common.identity, &common.members)?;
-    let carrier = common.carrier(config, &links, &data_dir);
-    let driver = replication::start_with(replication, log, machine, Box::new(links.guard(carrier.clone())))
-        .map_err(|error| name_both(error, &data_dir))?;
-    carrier.connect(driver.peers().clone(), common.reader.clone());
-    common.status.set(driver.status().clone()).expect("set once, here");
+    decision.keep();
+    let _peers_file = PeersFileWriter::start(&data_dir, components.identity, &components.members)?;
+    let transport = components.transport(config, &links, &data_dir);
+    let driver = replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
+        .map_err(|error| add_paths(error, &data_dir))?;
+    transport.connect(driver.peers().clone(), components.reader.clone());
 
-    let (member, loops) = common.into_member(config, &driver, log_watch.clone());
+    let (member, loops) = components.into_member(config, &driver, log_watch.clone());
     let member = Arc::new(member);
     member.peering.connect(links.peers.clone());
     let watchdog = start_watchdog(config, &member, log_watch, database_watch)?;
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
-    let errands = Errands::start(Arc::clone(&member), attributes, config.auto_compaction)?;
+    let tasks = BackgroundTasks::start(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
     Ok((
-        Assembled { member, errands, links, carrier, driver, _watchdog: watchdog, _peers_keeper, data_dir },
+        Assembled { member, tasks, links, transport, driver, _watchdog: watchdog, _peers_file, data_dir },
         loops,
     ))
 }
 
-/// What the state machine shares with the services.
-struct Common {
+/// The parts of a member that tests replace.
+#[doc(hidden)]
+pub struct Hooks {
+    pub clock: Clock,
+    pub fail_stop: FailStop,
+    pub checkpoints: CheckpointPolicy,
+    pub long_view: Duration,
+    pub events: Events,
+}
+
+impl Hooks {
+    fn production(config: &Config) -> Hooks {
+        let (dirty_bytes, entries) = (config.storage.checkpoint_bytes, config.storage.snapshot_count);
+        Hooks {
+            clock: Arc::new(Instant::now),
+            fail_stop: Arc::new(|error| fail(error)),
+            checkpoints: CheckpointPolicy { dirty_bytes, entries, ..CheckpointPolicy::default() },
+            long_view: LONG_VIEW_THRESHOLD,
+            events: Arc::new(|_| {}),
+        }
+    }
+}
+
+/// The components that the state machine shares with the services.
+#[doc(hidden)]
+pub struct Components {
     identity: Identity,
     loops: Prepared,
-    clock: Clock,
+    hooks: Hooks,
     reader: engine::Reader,
     lessor: Arc<Lessor>,
     members: Members,
-    notices: Arc<Notices>,
+    notices: Arc<TaskNotifier>,
     alarms: Alarms,
-    rights: Arc<Rights>,
-    hashes: Arc<Hashes>,
-    compactions: Arc<Ended>,
+    rights: Arc<Authorizer>,
+    hashes: Arc<CompactionHashes>,
+    compactions: Arc<AutoCompactionResult>,
     sizes: Arc<StoreSizes>,
     quota: Arc<Quota>,
-    memory: Arc<Gauge>,
-    defragments: Arc<Defragments>,
+    memory: Arc<MemoryPressure>,
+    defragments: Arc<DefragmentRequests>,
     hub: Arc<Hub>,
     /// There is one as soon as the driver runs.
     status: Arc<OnceLock<replication::Status>>,
     metrics: Arc<Metrics>,
-    fail_stop: FailStop,
 }
 
-impl Common {
-    fn new(
+impl Components {
+    pub fn new(
         config: &Config,
         identity: Identity,
         reader: engine::Reader,
-        quota: Quota,
-        sizes: Arc<StoreSizes>,
-        (rights, metrics): (Arc<Rights>, Arc<Metrics>),
-    ) -> Common {
+        (quota, sizes): (Quota, Arc<StoreSizes>),
+        (rights, metrics): (Arc<Authorizer>, Arc<Metrics>),
+        hooks: Hooks,
+    ) -> Components {
         let loops = Loops::prepare(config.clients.loops);
-        let clock: Clock = Arc::new(Instant::now);
         let status = Arc::new(OnceLock::<replication::Status>::new());
         let term_of = Arc::clone(&status);
         let header = move |revision| ResponseHeader {
@@ -158,10 +180,10 @@ impl Common {
             progress_interval: config.clients.progress_interval,
             fragment_bytes: config.clients.max_request_bytes + GRPC_OVERHEAD_BYTES,
         };
-        Common {
+        Components {
             identity,
             rights,
-            lessor: Arc::new(Lessor::new(Arc::clone(&clock), config.cluster.election)),
+            lessor: Arc::new(Lessor::new(Arc::clone(&hooks.clock), config.cluster.election)),
             members: Members::new(config.membership.clone()),
             notices: Arc::default(),
             alarms: Alarms::default(),
@@ -170,25 +192,20 @@ impl Common {
             sizes,
             quota: Arc::new(quota),
             memory: Arc::default(),
-            defragments: Arc::new(Defragments::new(loops.completions())),
+            defragments: Arc::new(DefragmentRequests::new(loops.completions())),
             hub: Arc::new(Hub::new(reader.clone(), loops.inbox(), Box::new(header), options)),
-            fail_stop: Arc::new(|error| fail(error)),
             loops,
-            clock,
+            hooks,
             reader,
             status,
             metrics,
         }
     }
 
-    fn start_upkeep(&self, config: &Config, log: impl FnOnce() -> wal::Scrub) -> Result<Upkeep> {
+    fn start_maintainer(&self, config: &Config, log: impl FnOnce() -> wal::Scrub) -> Result<Maintainer> {
         let storage = &config.storage;
-        let parts = UpkeepParts {
-            checkpoints: CheckpointPolicy {
-                dirty_bytes: storage.checkpoint_bytes,
-                entries: storage.snapshot_count,
-                ..CheckpointPolicy::default()
-            },
+        let parts = MaintainerParts {
+            checkpoints: self.hooks.checkpoints,
             auto_defragment: storage.auto_defragment,
             scrub: storage.scrub_interval.map(|interval| ScrubParts {
                 interval,
@@ -196,17 +213,25 @@ impl Common {
                 log: log(),
                 sizes: Arc::clone(&self.sizes),
             }),
-            clock: Arc::clone(&self.clock),
+            clock: Arc::clone(&self.hooks.clock),
             metrics: Arc::clone(&self.metrics),
             gauge: Arc::clone(&self.memory),
             defragments: Arc::clone(&self.defragments),
-            long_view: LONG_VIEW,
-            events: Arc::new(|_| {}),
+            long_view: self.hooks.long_view,
+            events: Arc::clone(&self.hooks.events),
         };
-        Upkeep::start(parts).context("no thread for upkeep")
+        Maintainer::start(parts).context("no thread for upkeep")
     }
 
-    fn machine(&self, store: engine::Store, upkeep: Upkeep) -> Result<Machine> {
+    /// Also returns the watch on the database's writes.
+    pub fn machine(
+        &self,
+        config: &Config,
+        store: engine::Store,
+        log: impl FnOnce() -> wal::Scrub,
+    ) -> Result<(Machine, wal::Watch)> {
+        let upkeep = self.start_maintainer(config, log)?;
+        let database_watch = upkeep.writes();
         let parts = Parts {
             cluster_id: self.identity.cluster_id,
             member_id: self.identity.member_id,
@@ -222,16 +247,16 @@ impl Common {
             sizes: Arc::clone(&self.sizes),
             quota: Arc::clone(&self.quota),
             metrics: Arc::clone(&self.metrics),
-            clock: Arc::clone(&self.clock),
+            clock: Arc::clone(&self.hooks.clock),
             upkeep,
-            fail_stop: Arc::clone(&self.fail_stop),
+            fail_stop: Arc::clone(&self.hooks.fail_stop),
         };
-        Ok(Machine::new(store, parts)?)
+        Ok((Machine::new(store, parts)?, database_watch))
     }
 
-    fn carrier(&self, config: &Config, links: &Links, data_dir: &DataDir) -> Carrier {
-        let (metrics, fail_stop) = (Arc::clone(&self.metrics), Arc::clone(&self.fail_stop));
-        Carrier::new(
+    fn transport(&self, config: &Config, links: &PeerLinks, data_dir: &DataDir) -> RaftTransport {
+        let (metrics, fail_stop) = (Arc::clone(&self.metrics), Arc::clone(&self.hooks.fail_stop));
+        RaftTransport::new(
             links.peers.clone(),
             data_dir.engine_file(),
             config.storage.lock_memory,
@@ -240,7 +265,13 @@ impl Common {
         )
     }
 
-    fn into_member(self, config: &Config, driver: &Driver<Machine>, log: wal::Watch) -> (Member, Prepared) {
+    pub fn into_member(
+        self,
+        config: &Config,
+        driver: &Driver<Machine>,
+        log: wal::Watch,
+    ) -> (Member, Prepared) {
+        self.status.set(driver.status().clone()).expect("set once, here");
         let clients = &config.clients;
         let member = Member {
             cluster_id: self.identity.cluster_id,
@@ -263,16 +294,16 @@ impl Common {
             hashes: self.hashes,
             compactions: self.compactions,
             sizes: self.sizes,
-            log_disk: LogDisk::new(log, self.clock),
+            log_disk: LogDisk::new(log, self.hooks.clock),
             quota: self.quota,
             memory: self.memory,
             defragments: self.defragments,
-            snapshots: Snapshots::default(),
+            snapshots: SnapshotSlots::default(),
             metrics: self.metrics,
             hub: self.hub,
             completions: self.loops.completions(),
             inbox: self.loops.inbox(),
-            fail_stop: self.fail_stop,
+            fail_stop: self.hooks.fail_stop,
         };
         (member, self.loops)
     }
@@ -295,8 +326,12 @@ fn start_watchdog(
     });
     let metrics = &member.metrics;
     let watched = vec![
-        Watched { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
-        Watched { writes: Writes::Database, watch: database, stalls: metrics.database_stalls_total.clone() },
+        WatchedDisk { writes: Writes::Log, watch: log, stalls: metrics.disk_stalls_total.clone() },
+        WatchedDisk {
+            writes: Writes::Database,
+            watch: database,
+            stalls: metrics.database_stalls_total.clone(),
+        },
     ];
     let watchdog = Watchdog::start(watched, limit, Arc::new(Instant::now), on_stall);
     Ok(Some(watchdog.context("no thread for the watchdog")?))
@@ -304,13 +339,13 @@ fn start_watchdog(
 
 /// Applies what the log calls committed.
 fn replay(opening: Opening, machine: &mut Machine) -> Result<replication::Log, replication::Error> {
-    let (begun, before) = (Instant::now(), machine.applied().index);
+    let (started, before) = (Instant::now(), machine.applied().index);
     let log = opening.replay(machine)?;
     info!(
         entries = machine.applied().index - before,
         proposals = log.replayed(),
         applied_index = machine.applied().index,
-        took = ?begun.elapsed(),
+        took = ?started.elapsed(),
         "read the log and applied what it calls committed"
     );
     Ok(log)

@@ -1,18 +1,17 @@
 //! A member put together: storage, state machine and driver, peers, then clients; and taken apart in the opposite order.
 
-mod archiving;
 mod assembly;
 mod bootstrap;
-mod peering;
+mod continuous_backup;
+mod listener_tls;
+mod peer_links;
 mod quota;
 mod readiness;
 mod removal;
 mod repair;
-mod secrets;
 mod self_signed;
 mod sockets;
 mod storage;
-mod whole_file;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,17 +22,18 @@ use front::loops::{Loops, Options, Prepared};
 use spans::Exporter;
 use tracing::info;
 
-use crate::auth::Rights;
+use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::services::Router;
-use crate::systemd::Pulse;
+use crate::systemd::LivenessProbe;
 
-use archiving::Archiving;
 use assembly::Assembled;
+pub use assembly::{Components, Hooks};
+use continuous_backup::BackupSetup;
+use listener_tls::ListenerTls;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
-use secrets::Secrets;
 use sockets::{Audience, Sockets};
 
 /// A running member.
@@ -59,27 +59,27 @@ impl Server {
     fn try_start(config: &Config) -> Result<Server> {
         // Sockets first: an address in use is found before anything is touched.
         let mut sockets = Sockets::bind(config)?;
-        let mut secrets = Secrets::open(config)?;
-        let mut archiving = Archiving::prepare(config)?;
-        let rights = Rights::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let mut listener_tls = ListenerTls::open(config)?;
+        let mut backup_setup = BackupSetup::prepare(config)?;
+        let rights = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
         let metrics = Arc::new(if config.extensive_metrics { metrics.extensive() } else { metrics });
-        let client = peering::client(config)?;
-        repair::carry_out(config, &metrics)?;
+        let client = peer_links::client(config)?;
+        repair::run_pending(config, &metrics)?;
         let mut opened = storage::open(config, &client, &metrics)?;
-        archiving.attach(config, &mut opened.store);
+        backup_setup.attach(config, &mut opened.store);
         // Those that the member makes lie in its directory, which is its own from here on.
-        secrets.make(config)?;
+        listener_tls.make(config)?;
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
-        server.assembled.serve_peers(sockets.take(Audience::Peers, &secrets));
-        server.loops.listen(sockets.take(Audience::Metrics, &secrets));
+        server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls));
+        server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         server.assembled.wait_until_ready(config)?;
-        repair::tidy(config);
-        server.backup = archiving.start(config, &server.assembled.member)?;
+        repair::remove_old_quarantines(config);
+        server.backup = backup_setup.start(config, &server.assembled.member)?;
         info!("ready to serve client requests");
-        server.loops.listen(sockets.take(Audience::Clients, &secrets));
+        server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
         Ok(server)
     }
 
@@ -116,8 +116,8 @@ impl Server {
     }
 
     /// Tells whether the member still serves.
-    pub fn pulse(&self) -> Pulse {
-        Pulse::new(self.assembled.member.inbox.clone())
+    pub fn liveness_probe(&self) -> LivenessProbe {
+        LivenessProbe::new(self.assembled.member.inbox.clone())
     }
 
     /// Tells when the cluster has removed it.
@@ -128,7 +128,7 @@ impl Server {
     /// Hands over if it leads, lets requests in progress end, then closes the log and the engine.
     pub fn stop(self) -> Result<()> {
         info!("closing etcd server");
-        self.assembled.member.hand_over();
+        self.assembled.member.transfer_leadership_before_stop();
         // May take minutes, and nobody is to wait for it now.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use text::byte_size;
 use tracing::{info, warn};
 
-use super::whole_file::write_whole;
 use crate::config::Storage;
 use crate::kv::{Quota, StoreSizes};
 use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES};
@@ -19,60 +18,67 @@ use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES};
 /// Whether the default quota holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DefaultQuota {
-    Holds,
+    Enforced,
     /// The store was larger before there was one.
-    IsLifted,
+    Lifted,
 }
 
 impl DefaultQuota {
     const TEXTS: [(DefaultQuota, &str); 2] =
-        [(DefaultQuota::Holds, "holds\n"), (DefaultQuota::IsLifted, "lifted\n")];
+        [(DefaultQuota::Enforced, "holds\n"), (DefaultQuota::Lifted, "lifted\n")];
 
     fn text(self) -> &'static str {
         Self::TEXTS[self as usize].1
     }
 
     /// What holds for a store, by what was kept about it.
-    fn of(kept: Option<&str>, is_larger: bool) -> DefaultQuota {
-        let kept = Self::TEXTS.iter().find(|(_, text)| kept == Some(text)).map(|(kept, _)| *kept);
-        match kept {
-            Some(DefaultQuota::Holds) => DefaultQuota::Holds,
-            _ if is_larger => DefaultQuota::IsLifted,
-            _ => DefaultQuota::Holds,
+    fn of(stored_text: Option<&str>, is_larger: bool) -> DefaultQuota {
+        let stored_text = Self::TEXTS
+            .iter()
+            .find(|(_, text)| stored_text == Some(text))
+            .map(|(stored_text, _)| *stored_text);
+        match stored_text {
+            Some(DefaultQuota::Enforced) => DefaultQuota::Enforced,
+            _ if is_larger => DefaultQuota::Lifted,
+            _ => DefaultQuota::Enforced,
         }
     }
 }
 
 /// What holds for this store, and whether the file that keeps it says so.
-pub(super) struct Verdict {
-    memory: PathBuf,
+pub(super) struct QuotaDecision {
+    path: PathBuf,
     default: DefaultQuota,
-    is_kept: bool,
+    is_stored: bool,
 }
 
-impl Verdict {
-    fn reach(memory: PathBuf, is_larger: bool) -> Verdict {
-        let kept = fs::read_to_string(&memory).ok();
-        let default = DefaultQuota::of(kept.as_deref(), is_larger);
-        Verdict { is_kept: kept.as_deref() == Some(default.text()), memory, default }
+impl QuotaDecision {
+    fn decide(path: PathBuf, is_larger: bool) -> QuotaDecision {
+        let stored_text = fs::read_to_string(&path).ok();
+        let default = DefaultQuota::of(stored_text.as_deref(), is_larger);
+        QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default }
     }
 
     /// Writes to the data directory, which nobody may before it is known to be sound.
     pub(super) fn keep(&self) {
-        if !self.is_kept
-            && let Err(error) = write_whole(&self.memory, 0o600, self.default.text())
+        if !self.is_stored
+            && let Err(error) = files::write_atomic(&self.path, 0o600, self.default.text().as_bytes())
         {
             // A full disk is no reason not to start.
-            warn!(%error, path = %self.memory.display(), "can't remember whether the default quota holds");
+            warn!(%error, path = %self.path.display(), "can't remember whether the default quota holds");
         }
     }
 }
 
-/// The quota by its flag, for a store of these sizes. `memory` is the file that keeps the verdict about the default.
-pub(super) fn settle(storage: &Storage, memory: PathBuf, sizes: Arc<StoreSizes>) -> (Quota, Verdict) {
-    let verdict = Verdict::reach(memory, sizes.file_bytes() >= DEFAULT_QUOTA_BYTES.unsigned_abs());
-    let is_lifted = storage.quota_is_default && verdict.default == DefaultQuota::IsLifted;
-    (quota(storage, is_lifted, sizes), verdict)
+/// The quota by its flag, for a store of these sizes. `path` is the file that keeps the verdict about the default.
+pub(super) fn initial_quota(
+    storage: &Storage,
+    path: PathBuf,
+    sizes: Arc<StoreSizes>,
+) -> (Quota, QuotaDecision) {
+    let decision = QuotaDecision::decide(path, sizes.file_bytes() >= DEFAULT_QUOTA_BYTES.unsigned_abs());
+    let is_lifted = storage.quota_is_default && decision.default == DefaultQuota::Lifted;
+    (quota(storage, is_lifted, sizes), decision)
 }
 
 fn quota(storage: &Storage, is_lifted: bool, sizes: Arc<StoreSizes>) -> Quota {
@@ -89,7 +95,7 @@ fn quota(storage: &Storage, is_lifted: bool, sizes: Arc<StoreSizes>) -> Quota {
             "current-db-size-bytes" = stored,
             "the database was larger than the default quota before that was enforced, and goes on growing; --quota-backend-bytes sets a limit"
         );
-        return quota.only_told();
+        return quota.unenforced();
     }
     if bytes > ADVISED_QUOTA_BYTES {
         warn!(
@@ -119,31 +125,31 @@ mod tests {
 
     use super::*;
 
-    fn start(memory: &Path, is_larger: bool) -> DefaultQuota {
-        let verdict = Verdict::reach(memory.to_owned(), is_larger);
-        verdict.keep();
-        verdict.default
+    fn start(path: &Path, is_larger: bool) -> DefaultQuota {
+        let decision = QuotaDecision::decide(path.to_owned(), is_larger);
+        decision.keep();
+        decision.default
     }
 
     #[test]
-    fn a_store_that_was_larger_at_first_goes_on_until_it_was_smaller() {
-        let folder = tempfile::tempdir().unwrap();
-        let memory = folder.path().join("quota");
-        let found = [true, true, false, true].map(|is_larger| start(&memory, is_larger));
+    fn the_default_quota_is_lifted_until_the_store_shrinks() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quota");
+        let found = [true, true, false, true].map(|is_larger| start(&path, is_larger));
         assert_eq!(
             found,
-            [DefaultQuota::IsLifted, DefaultQuota::IsLifted, DefaultQuota::Holds, DefaultQuota::Holds]
+            [DefaultQuota::Lifted, DefaultQuota::Lifted, DefaultQuota::Enforced, DefaultQuota::Enforced]
         );
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn one_that_reaches_the_quota_has_reached_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let memory = folder.path().join("quota");
-        assert_eq!([false, true].map(|is_larger| start(&memory, is_larger)), [DefaultQuota::Holds; 2]);
+    fn an_enforced_quota_stays_enforced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quota");
+        assert_eq!([false, true].map(|is_larger| start(&path, is_larger)), [DefaultQuota::Enforced; 2]);
         // Of a file that says nothing nobody is refused.
-        fs::write(&memory, b"\xff").unwrap();
-        assert_eq!(start(&memory, true), DefaultQuota::IsLifted);
+        fs::write(&path, b"\xff").unwrap();
+        assert_eq!(start(&path, true), DefaultQuota::Lifted);
     }
 }

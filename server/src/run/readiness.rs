@@ -10,22 +10,22 @@ use engine::KeyRange;
 use replication::ReadGate;
 use tracing::{info, warn};
 
-use super::peering::Links;
+use super::peer_links::PeerLinks;
 use crate::config::Config;
 use crate::member::Member;
 
 /// How long a member without peers may take, once its log is read, to apply the rest and become the leader of itself.
-const ALONE_LIMIT: Duration = Duration::from_secs(60);
+const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks: a tenth of the time waited so far, within these.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the driver has applied what the log calls committed: before that, peers would be told of a past membership.
 pub(super) fn finish_replay(member: &Member) {
-    let (begun, committed) = (Instant::now(), member.status.commit());
-    while member.status.applied() < committed && begun.elapsed() < ALONE_LIMIT {
-        std::thread::sleep(SHORTEST_PAUSE);
+    let (started, committed) = (Instant::now(), member.status.commit());
+    while member.status.applied() < committed && started.elapsed() < SINGLE_MEMBER_TIMEOUT {
+        std::thread::sleep(MIN_POLL_INTERVAL);
     }
 }
 
@@ -33,29 +33,32 @@ pub(super) fn finish_replay(member: &Member) {
 pub(super) fn wait(
     config: &Config,
     member: &Arc<Member>,
-    links: &mut Links,
+    links: &mut PeerLinks,
     first_peers: &Path,
 ) -> Result<()> {
-    let check_is_due = config.cluster.initial_corrupt_check && !check_in_silence(config, member)?;
-    let (begun, patience) = (Instant::now(), config.cluster.request_timeout());
-    let mut warned = begun;
+    let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
+    let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
+    let mut warned = started;
     loop {
         links.removal.check()?;
-        let lack = match links.confirm(first_peers)? {
-            true => lack(config, member),
+        let not_ready_reason = match links.confirm(first_peers)? {
+            true => not_ready_reason(config, member),
             false => Some("no answer from a majority of the initial cluster"),
         };
-        let Some(lack) = lack else { break };
-        ensure!(!is_alone(member) || begun.elapsed() < ALONE_LIMIT, "{lack} after {ALONE_LIMIT:?}");
-        if warned.elapsed() > patience {
-            warn!(error = lack, "failed to publish local member to cluster through raft");
+        let Some(not_ready_reason) = not_ready_reason else { break };
+        ensure!(
+            !is_single_member(member) || started.elapsed() < SINGLE_MEMBER_TIMEOUT,
+            "{not_ready_reason} after {SINGLE_MEMBER_TIMEOUT:?}"
+        );
+        if warned.elapsed() > timeout {
+            warn!(error = not_ready_reason, "failed to publish local member to cluster through raft");
             warned = Instant::now();
         }
-        std::thread::sleep((begun.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
+        std::thread::sleep((started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
     member.check_version()?;
     if check_is_due {
-        member.check_initial_hashes(patience)?;
+        member.check_initial_hashes(timeout)?;
     }
     info!("published local member to cluster through raft");
     Ok(())
@@ -63,21 +66,21 @@ pub(super) fn wait(
 
 /// Compares hashes before raft speaks, so that a member with other data neither votes nor leads. Returns whether that was
 /// possible: peers may be down, or have compacted since. The quorum may be waiting, so they get little time.
-fn check_in_silence(config: &Config, member: &Arc<Member>) -> Result<bool> {
+fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<bool> {
     // Without a living key the hash differs from the one that a peer has kept of a compaction at this revision.
     let has_keys = {
         let view = member.reader.view();
         view.count(&KeyRange::all(), view.revision())? > 0
     };
-    Ok(has_keys && !is_alone(member) && member.check_initial_hashes(2 * config.cluster.election)?)
+    Ok(has_keys && !is_single_member(member) && member.check_initial_hashes(2 * config.cluster.election)?)
 }
 
-fn lack(config: &Config, member: &Member) -> Option<&'static str> {
+fn not_ready_reason(config: &Config, member: &Member) -> Option<&'static str> {
     let membership = member.members.get();
     let is_published = membership.member(member.member_id).is_some_and(|known| {
         // A sole member whose disk is full can't publish new URLs, and needs a client to delete something.
         let has_urls = known.client_urls == config.clients.advertise_urls
-            || is_alone(member) && !known.client_urls.is_empty();
+            || is_single_member(member) && !known.client_urls.is_empty();
         known.name == config.name && has_urls
     });
     if member.status.leader() == 0 {
@@ -86,20 +89,20 @@ fn lack(config: &Config, member: &Member) -> Option<&'static str> {
         Some("no entry with this member's name and client URLs")
     } else if membership.cluster_version.is_none() {
         Some("no cluster version")
-    } else if !is_alone(member) && !has_caught_up(member, config.cluster.request_timeout()) {
+    } else if !is_single_member(member) && !has_caught_up(member, config.cluster.request_timeout()) {
         Some("not caught up with the leader")
     } else {
         None
     }
 }
 
-fn is_alone(member: &Member) -> bool {
+fn is_single_member(member: &Member) -> bool {
     matches!(member.members.get().members.as_slice(), [only] if only.id == member.member_id)
 }
 
-fn has_caught_up(member: &Member, patience: Duration) -> bool {
+fn has_caught_up(member: &Member, timeout: Duration) -> bool {
     let ReadGate::Wait(waiter) = member.reads.read_index() else { return true };
     let (sender, outcome) = mpsc::channel();
     waiter.then(move |read| _ = sender.send(read.is_ok()));
-    outcome.recv_timeout(patience) == Ok(true)
+    outcome.recv_timeout(timeout) == Ok(true)
 }

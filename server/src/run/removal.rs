@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::warn;
 
 /// For the answer to whoever asked for the removal, and for the others to hear that it is committed.
-const FAREWELL: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a member does not start. Nothing is wrong: as etcd's, the process ends with status 0.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ impl Removal {
     /// Returns when the member was removed and should stop, which may be never.
     pub fn wait(&self) {
         self.0.wait();
-        std::thread::sleep(FAREWELL);
+        std::thread::sleep(SHUTDOWN_GRACE);
     }
 
     pub(super) fn announce(&self) {

@@ -12,12 +12,11 @@ use rcgen::{
 };
 use tracing::{info, warn};
 
-use super::whole_file::write_whole;
 use crate::config::SelfSigned;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates can't name a year of five digits.
-const LONGEST_YEARS: u32 = 1000;
+const MAX_YEARS: u32 = 1000;
 
 /// Puts a certificate and its key there, unless both are there.
 pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
@@ -29,7 +28,7 @@ pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     let now = SystemTime::now();
-    let end = now + DAY * 365 * u32::try_from(made.years).unwrap_or(u32::MAX).min(LONGEST_YEARS);
+    let end = now + DAY * 365 * u32::try_from(made.years).unwrap_or(u32::MAX).min(MAX_YEARS);
     (params.not_before, params.not_after) = (now.into(), end.into());
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages =
@@ -41,10 +40,11 @@ pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<
     );
     let pair = KeyPair::generate()?;
     let text = params.self_signed(&pair)?.pem();
-    let folder = certificate.parent().context("a file lies in a folder")?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let dir = certificate.parent().context("a file lies in a folder")?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let write = |path: &Path, mode, text: &str| {
-        write_whole(path, mode, text).with_context(|| format!("cannot write {}", path.display()))
+        files::write_atomic(path, mode, text.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
     };
     write(certificate, 0o644, &text)?;
     info!(path = %certificate.display(), "created cert file");

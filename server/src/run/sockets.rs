@@ -12,10 +12,10 @@ use anyhow::{Result, anyhow};
 use front::loops::{self, Bound, Serves};
 use tracing::{info, warn};
 
-use super::secrets::Secrets;
+use super::listener_tls::ListenerTls;
 use crate::config::{Address, Config, Listener, Security};
 use crate::descriptors;
-use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MOST_STREAMS, unsent_bytes};
+use crate::limits::{GRPC_OVERHEAD_BYTES, JSON_PER_BYTE, MAX_STREAMS, unsent_bytes};
 use crate::memory;
 use crate::os_error::reason;
 use crate::services::METRICS;
@@ -27,10 +27,10 @@ const BACKLOG: i32 = 4096;
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Bound, and not served yet.
-pub(super) struct Sockets(Vec<Place>);
+pub(super) struct Sockets(Vec<BoundSocket>);
 
 /// What is served at one address.
-struct Place {
+struct BoundSocket {
     socket: Bound,
     /// With the port that was chosen.
     address: Address,
@@ -50,7 +50,7 @@ impl Sockets {
     pub(super) fn bind(config: &Config) -> Result<Sockets> {
         let clients = &config.clients;
         let for_clients = if clients.http_listeners.is_empty() { Serves::EVERYTHING } else { Serves::GRPC };
-        let mut places = Vec::new();
+        let mut sockets = Vec::new();
         for (listeners, audience, serves) in [
             (&clients.listeners, Audience::Clients, for_clients),
             (&clients.http_listeners, Audience::Clients, Serves::HTTP),
@@ -63,16 +63,16 @@ impl Sockets {
                     Bound::Tcp(socket) => Address::Tcp(socket.local_addr()?),
                     Bound::Unix(_) => address.clone(),
                 };
-                places.push(Place { socket, address, security: *security, audience, serves });
+                sockets.push(BoundSocket { socket, address, security: *security, audience, serves });
             }
         }
-        Ok(Sockets(places))
+        Ok(Sockets(sockets))
     }
 
     /// Where clients connect over the network.
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
-        let of_clients = self.0.iter().filter(|place| place.audience == Audience::Clients);
-        let address = |place: &Place| match place.address {
+        let of_clients = self.0.iter().filter(|bound| bound.audience == Audience::Clients);
+        let address = |bound: &BoundSocket| match bound.address {
             Address::Tcp(address) => Some(address),
             Address::Unix(_) => None,
         };
@@ -80,17 +80,17 @@ impl Sockets {
     }
 
     /// Those for some, which the log is told are served from now on.
-    pub(super) fn take(&mut self, audience: Audience, secrets: &Secrets) -> Vec<loops::Listener> {
-        let taken = self.0.extract_if(.., |place| place.audience == audience);
-        taken.inspect(Place::log).map(|place| place.open(secrets)).collect()
+    pub(super) fn take(&mut self, audience: Audience, listener_tls: &ListenerTls) -> Vec<loops::Listener> {
+        let taken = self.0.extract_if(.., |bound| bound.audience == audience);
+        taken.inspect(BoundSocket::log).map(|bound| bound.open(listener_tls)).collect()
     }
 }
 
-impl Place {
-    fn open(self, secrets: &Secrets) -> loops::Listener {
-        let Place { socket, security, audience, serves, .. } = self;
+impl BoundSocket {
+    fn open(self, listener_tls: &ListenerTls) -> loops::Listener {
+        let BoundSocket { socket, security, audience, serves, .. } = self;
         let tls = || {
-            let tls = if audience == Audience::Peers { secrets.peers() } else { secrets.clients() };
+            let tls = if audience == Audience::Peers { listener_tls.peers() } else { listener_tls.clients() };
             Arc::clone(tls.expect("opened if a listener needs it"))
         };
         loops::Listener {
@@ -105,7 +105,7 @@ impl Place {
     }
 
     fn log(&self) {
-        let Place { audience, address, security, serves, .. } = self;
+        let BoundSocket { audience, address, security, serves, .. } = self;
         match audience {
             Audience::Clients => {
                 let traffic = match (serves.grpc, serves.http) {
@@ -164,7 +164,7 @@ pub(super) fn options(config: &Config) -> loops::Options {
     loops::Options {
         max_receive_bytes: clients.max_request_bytes + GRPC_OVERHEAD_BYTES,
         max_http_body: JSON_PER_BYTE * (clients.max_request_bytes + GRPC_OVERHEAD_BYTES),
-        max_concurrent_streams: clients.max_concurrent_streams.min(MOST_STREAMS),
+        max_concurrent_streams: clients.max_concurrent_streams.min(MAX_STREAMS),
         keepalive_interval: clients.keepalive_interval.unwrap_or(NEVER),
         keepalive_timeout: clients.keepalive_timeout.unwrap_or(NEVER),
         keepalive_min_time: clients.keepalive_min_time,
@@ -182,7 +182,7 @@ mod tests {
     use crate::config::{Flags, Parsed};
 
     #[test]
-    fn keepalive_that_is_off_is_a_time_that_never_comes() {
+    fn disabled_keepalive_uses_a_very_long_interval() {
         let line = ["--grpc-keepalive-interval=0", "--grpc-keepalive-timeout=0"];
         let Parsed::Run(flags) = Flags::parse(line.map(str::to_owned), []).expect("known flags") else {
             panic!("asked for help");

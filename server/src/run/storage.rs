@@ -9,8 +9,8 @@ use anyhow::{Context, Result, bail};
 use replication::{Identity, Opening};
 use tracing::{error, info, warn};
 
-use super::bootstrap::{self, FirstPeers, Standing};
-use super::repair::{self, Lost};
+use super::bootstrap::{self, InitialPeers, Origin};
+use super::repair::{self, DataLost};
 use crate::config::{Config, MemberSource};
 use crate::data_dir::{self, DataDir};
 use crate::limits::batch_bytes;
@@ -25,13 +25,13 @@ pub(super) struct Opened {
     pub(super) replication: replication::Config,
     pub(super) store: engine::Store,
     pub(super) opening: Opening,
-    pub(super) first: FirstPeers,
+    pub(super) first: InitialPeers,
 }
 
 /// Takes the data directory, and makes a member in one that is new.
 pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
     let is_forced = config.cluster.force_new && has_log(config);
-    let (data_dir, mut first) = take_directory(config, client)?;
+    let (data_dir, mut first) = lock_directory(config, client)?;
     let io: Arc<dyn wal::Io> = Arc::new(wal::OsIo::new());
     let mut replication = replication_config(config, &first, &data_dir);
     let stored = Stored::find(&data_dir, &*io)?;
@@ -43,17 +43,17 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
         &metrics.wal_probe_median_seconds,
     );
     let (store, opening) =
-        open_both(&replication, Arc::clone(&io), &data_dir, &stored, config.storage.lock_memory)?;
+        open_log_and_database(&replication, Arc::clone(&io), &data_dir, &stored, config.storage.lock_memory)?;
     let Identity { cluster_id, member_id } = opening.identity();
-    let opening = refuse_foreign_engine(&store, opening, first.standing, &data_dir)?;
+    let opening = reject_foreign_database(&store, opening, first.origin, &data_dir)?;
     first.adopt(opening.identity());
     if is_forced {
         first.confirm(&data_dir.first_peers_file())?;
-        replication.force_new_cluster = Some(crate::cluster::promotion_of(member_id));
+        replication.force_new_cluster = Some(crate::cluster::promotion_context(member_id));
         warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
     }
-    if first.standing != Standing::Unconfirmed && knows(&store, member_id)? {
-        FirstPeers::forget(&data_dir.first_peers_file())?;
+    if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {
+        InitialPeers::forget(&data_dir.first_peers_file())?;
     }
     if let Some(reason) = store.opened().fell_back {
         warn!(
@@ -74,12 +74,12 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
 }
 
 fn has_log(config: &Config) -> bool {
-    data_dir::holds_log(&config.storage.data_dir, config.storage.wal_dir.as_deref())
+    data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }
 
 /// A member without a log finds its cluster before a directory is made, so that a refusal leaves nothing behind. One that
 /// is there is taken before: nobody is asked on behalf of a directory that is etcd's or in use.
-fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, FirstPeers)> {
+fn lock_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, InitialPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
     if has_log(config) {
@@ -87,16 +87,16 @@ fn take_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, F
             warn!("discovery token is ignored since cluster already initialized; valid logs are found");
         }
         let taken = take()?;
-        let first = FirstPeers::read(&taken.first_peers_file());
-        let first = first.or_else(|damaged| repair::known_peers(&taken).map(Some).ok_or(damaged))?;
-        return Ok((taken, first.unwrap_or_else(|| bootstrap::alone(config))));
+        let first = InitialPeers::read(&taken.first_peers_file());
+        let first = first.or_else(|corrupt| repair::known_peers(&taken).map(Some).ok_or(corrupt))?;
+        return Ok((taken, first.unwrap_or_else(|| bootstrap::single_member(config))));
     }
     let taken = path.join("member").exists().then(take).transpose()?;
     let first =
-        taken.as_ref().and_then(repair::under_way).map_or_else(|| bootstrap::begin(config, client), Ok)?;
+        taken.as_ref().and_then(repair::in_progress).map_or_else(|| bootstrap::begin(config, client), Ok)?;
     let taken = taken.map_or_else(take, Ok)?;
-    if first.standing != Standing::Recovering && !taken.engine_file().exists() {
-        repair::forget_peers(&taken)?;
+    if first.origin != Origin::Recovering && !taken.engine_file().exists() {
+        repair::remove_peers_file(&taken)?;
     }
     first.keep(&taken.first_peers_file())?;
     Ok((taken, first))
@@ -141,7 +141,7 @@ impl Stored {
 
 fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<()> {
     match restored {
-        Some(restored) if revision < restored => bail!(Lost(format!(
+        Some(restored) if revision < restored => bail!(DataLost(format!(
             "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is not in \
              its log: restore it again, or put the database back",
             path.display()
@@ -157,7 +157,7 @@ fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<(
 /// Of what is refused, state and entries are left as they are. Opening an engine file that holds a state writes
 /// nothing, and neither does the replay of the log, so that such a file is opened before the log is verified; any other
 /// file is touched afterwards. A sound log may have its spare segments put in order although its state is refused.
-fn open_both(
+fn open_log_and_database(
     config: &replication::Config,
     io: Arc<dyn wal::Io>,
     data_dir: &DataDir,
@@ -169,7 +169,7 @@ fn open_both(
     let mut opening = Opening::begin(config, io, stored.applied)?;
     repair::check_identity(data_dir, opening.identity())?;
     if stored.applied.index == 0 {
-        opening = opening.verify().map_err(|error| name_both(error, data_dir))?;
+        opening = opening.verify().map_err(|error| add_paths(error, data_dir))?;
     }
     let mut file = engine::OsFile::open(&path).with_context(cannot_open)?;
     if lock_memory {
@@ -183,7 +183,7 @@ fn open_both(
 }
 
 /// Where log and state do not belong together, or one of them holds what is not understood, it is said which.
-pub(super) fn name_both(error: replication::Error, data_dir: &DataDir) -> anyhow::Error {
+pub(super) fn add_paths(error: replication::Error, data_dir: &DataDir) -> anyhow::Error {
     use replication::Error::{LogBehindCommit, LogBehindState, Malformed, StateBehindLog, TermMismatch};
     let disagree = matches!(
         error,
@@ -205,26 +205,26 @@ pub(super) fn name_both(error: replication::Error, data_dir: &DataDir) -> anyhow
 }
 
 /// Whether the database lists the member, or has done so.
-fn knows(store: &engine::Store, member_id: u64) -> Result<bool> {
+fn lists_member(store: &engine::Store, member_id: u64) -> Result<bool> {
     let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
     Ok(has(engine::SystemBucket::Members)? || has(engine::SystemBucket::MembersRemoved)?)
 }
 
 /// Log and engine must be of one member: after the first applied entry the engine knows who that is, unless the member has
 /// joined and is still reading what happened before.
-fn refuse_foreign_engine(
+fn reject_foreign_database(
     store: &engine::Store,
     opening: Opening,
-    standing: Standing,
+    origin: Origin,
     data_dir: &DataDir,
 ) -> Result<Opening> {
     let member_id = opening.identity().member_id;
     if store.applied().index > 0
-        && !matches!(standing, Standing::Joiner | Standing::Recovering)
-        && !knows(store, member_id)?
+        && !matches!(origin, Origin::Joiner | Origin::Recovering)
+        && !lists_member(store, member_id)?
     {
         // A log with a strange segment among its own is damaged, and is told so.
-        opening.verify().map_err(|error| name_both(error, data_dir))?;
+        opening.verify().map_err(|error| add_paths(error, data_dir))?;
         bail!(
             "{} does not know member {member_id:x}, whose log is in {}: they do not belong together",
             data_dir.engine_file().display(),
@@ -237,7 +237,7 @@ fn refuse_foreign_engine(
 /// Storage can't be trusted any more: nothing may be acknowledged from here on, so the process ends.
 pub(super) fn fail(error: &(dyn std::error::Error + 'static)) -> ! {
     repair::attempt(error);
-    error!(error = logging::reasons(error), "storage failed; the member stops");
+    error!(error = logging::error_chain(error), "storage failed; the member stops");
     std::process::exit(1);
 }
 
@@ -245,7 +245,7 @@ pub(super) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-fn replication_config(config: &Config, first: &FirstPeers, data_dir: &DataDir) -> replication::Config {
+fn replication_config(config: &Config, first: &InitialPeers, data_dir: &DataDir) -> replication::Config {
     let (cluster, storage) = (&config.cluster, &config.storage);
     let log_failed: replication::FailStop = Arc::new(|error| fail(error));
     let mut replicated = replication::Config::new(

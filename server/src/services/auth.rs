@@ -12,14 +12,14 @@ use front::grpc::{self, Call, Frame, Outcome, Status};
 use prost::Message;
 use replication::ReadGate;
 
-use super::gate::Admitted;
+use super::admission::Admitted;
 use crate::apply::{Ticket, Waiter};
-use crate::auth::{Caller, Claim, Turn, Waiting, check_password};
+use crate::auth::{Caller, LoginDecision, LoginRequest, LoginWaiter, check_password};
 use crate::kv::Operation;
-use crate::member::{Member, read_refusal};
+use crate::member::{Member, read_rejection};
 
 /// A shorter password is taken, as in etcd, with a warning.
-const ADVISED_PASSWORD_LETTERS: usize = 8;
+const ADVISED_PASSWORD_CHARS: usize = 8;
 
 /// A request that becomes its entry as it is.
 macro_rules! proposed {
@@ -58,7 +58,7 @@ pub(super) fn check_user_add(request: &AuthUserAddRequest) -> Result<(), Status>
 }
 
 /// The same for another password.
-pub(super) fn check_change(request: &AuthUserChangePasswordRequest) -> Result<(), Status> {
+pub(super) fn check_password_change(request: &AuthUserChangePasswordRequest) -> Result<(), Status> {
     check_password(&request.password)
 }
 
@@ -105,15 +105,15 @@ impl Member {
         request: impl FnOnce(String) -> Vec<u8> + Send + 'static,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
-        if password.chars().count() < ADVISED_PASSWORD_LETTERS {
-            tracing::warn!("a new password has fewer than {ADVISED_PASSWORD_LETTERS} characters");
+        if password.chars().count() < ADVISED_PASSWORD_CHARS {
+            tracing::warn!("a new password has fewer than {ADVISED_PASSWORD_CHARS} characters");
         }
-        let taken = self.with_password(call.id, move |member| {
+        let taken = self.run_on_password_thread(call.id, move |member| {
             let request = request(STANDARD.encode(member.rights.passwords.hash(&password)?));
-            Ok(move |member: &Arc<Member>| member.propose_late(waiter, &caller, operation, &request))
+            Ok(move |member: &Arc<Member>| member.propose_deferred(waiter, &caller, operation, &request))
         });
         match taken {
-            true => Outcome::Pending(self.patience()),
+            true => Outcome::Pending(self.request_timeout()),
             false => grpc::REQUEST_TOO_MANY_REQUESTS.into(),
         }
     }
@@ -124,52 +124,52 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<AuthenticateRequest>,
     ) -> Outcome {
-        let (waiting, from) = (Waiting { call: call.id, since: call.now }, call.address);
+        let (waiting, from) = (LoginWaiter { call: call.id, since: call.now }, call.address);
         let request = admitted.request;
         match self.reads.read_index() {
             ReadGate::Now => match self.log_in(waiting, &request, from) {
-                Ok(()) => Outcome::Pending(self.patience()),
+                Ok(()) => Outcome::Pending(self.request_timeout()),
                 Err(status) => status.into(),
             },
             ReadGate::Wait(waiter) => {
                 let member = Arc::clone(self);
-                waiter.then(move |turn| {
-                    let turn = turn.map_err(read_refusal);
-                    member.go_on(waiting.call, move |member| {
-                        if let Err(status) = turn.and_then(|_| member.log_in(waiting, &request, from)) {
+                waiter.then(move |read_index| {
+                    let read_index = read_index.map_err(read_rejection);
+                    member.resume_on_loop(waiting.call, move |member| {
+                        if let Err(status) = read_index.and_then(|_| member.log_in(waiting, &request, from)) {
                             member.completions.complete(waiting.call, Err(status));
                         }
                     });
                 });
-                Outcome::Pending(self.patience())
+                Outcome::Pending(self.request_timeout())
             }
         }
     }
 
     fn log_in(
         self: &Arc<Self>,
-        waiting: Waiting,
+        waiting: LoginWaiter,
         request: &AuthenticateRequest,
         from: Option<IpAddr>,
     ) -> Result<(), Status> {
-        let (rules, passwords) = (self.rights.rules(), &self.rights.passwords);
-        if !rules.enabled {
+        let (policy, passwords) = (self.rights.policy(), &self.rights.passwords);
+        if !policy.enabled {
             return Err(grpc::AUTH_NOT_ENABLED);
         }
-        let claim = passwords.claim(&rules, &request.name, &request.password, from);
-        if passwords.knows(&claim) {
-            self.let_in(waiting, &claim);
+        let login = passwords.login(&policy, &request.name, &request.password, from);
+        if passwords.is_cached(&login) {
+            self.issue_token(waiting, &login);
             return Ok(());
         }
-        match passwords.begin(&claim, waiting) {
-            Turn::First => {}
-            Turn::Joined => return Ok(()),
-            Turn::Refused => return Err(grpc::REQUEST_TOO_MANY_REQUESTS),
+        match passwords.begin(&login, waiting) {
+            LoginDecision::First => {}
+            LoginDecision::Joined => return Ok(()),
+            LoginDecision::Rejected => return Err(grpc::REQUEST_TOO_MANY_REQUESTS),
         }
-        let (member, claim) = (Arc::clone(self), Arc::new(claim));
-        let asked = Arc::clone(&claim);
+        let (member, login) = (Arc::clone(self), Arc::new(login));
+        let asked = Arc::clone(&login);
         if !passwords.run(move || member.compare(asked)) {
-            for Waiting { call, .. } in passwords.give_up(&claim) {
+            for LoginWaiter { call, .. } in passwords.abandon(&login) {
                 self.completions.complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
             }
         }
@@ -177,26 +177,28 @@ impl Member {
     }
 
     /// On a thread for passwords.
-    fn compare(&self, claim: Arc<Claim>) {
-        let (verdict, all) = self.rights.passwords.settle(&claim);
+    fn compare(&self, login: Arc<LoginRequest>) {
+        let (result, all) = self.rights.passwords.verify(&login);
         for waiting in all {
-            let claim = Arc::clone(&claim);
-            match &verdict {
+            let login = Arc::clone(&login);
+            match &result {
                 // Nobody waits for a thread twice.
                 Ok(()) if self.rights.token_prefix().is_none() => {
-                    let answer = self.signed_token(claim.name(), claim.password_number());
-                    self.completions.complete(waiting.call, answer);
+                    let response = self.signed_token(login.name(), login.password_id());
+                    self.completions.complete(waiting.call, response);
                 }
-                Ok(()) => self.go_on(waiting.call, move |member| member.let_in(waiting, &claim)),
+                Ok(()) => {
+                    self.resume_on_loop(waiting.call, move |member| member.issue_token(waiting, &login))
+                }
                 Err(status) => self.completions.complete(waiting.call, Err(status.clone())),
             }
         }
     }
 
     /// The password was right. The token has to be known to all members, or says everything itself.
-    fn let_in(self: &Arc<Self>, waiting: Waiting, claim: &Claim) {
-        let Waiting { call, since } = waiting;
-        let (name, password) = (Arc::clone(claim.name()), claim.password_number());
+    fn issue_token(self: &Arc<Self>, waiting: LoginWaiter, login: &LoginRequest) {
+        let LoginWaiter { call, since } = waiting;
+        let (name, password) = (Arc::clone(login.name()), login.password_id());
         let Some(simple_token) = self.rights.token_prefix() else {
             let member = Arc::clone(self);
             let sign = move || member.completions.complete(call, member.signed_token(&name, password));
@@ -209,17 +211,17 @@ impl Member {
         let waiter = Waiter { ticket: Ticket::Login { call, password }, kind: operation.kind(), since };
         let request =
             InternalAuthenticateRequest { name: name.to_string(), simple_token, ..Default::default() };
-        self.propose_late(waiter, &Caller::default(), operation, &request.encode_to_vec());
+        self.propose_deferred(waiter, &Caller::default(), operation, &request.encode_to_vec());
     }
 
     /// Under the rules of now, if the password is still the one that was compared.
     fn signed_token(&self, name: &str, password: u64) -> Result<Frame, Status> {
-        let rules = self.rights.rules();
-        if rules.user(name).is_none_or(|user| user.password_number() != password) {
+        let policy = self.rights.policy();
+        if policy.user(name).is_none_or(|user| user.password_id() != password) {
             return Err(grpc::AUTH_OLD_REVISION);
         }
-        let token = self.rights.sign(name, rules.revision)?;
-        let answer = AuthenticateResponse { header: Some(self.header_now()), token };
-        Ok(Frame::encode(&answer, &mut BytesMut::new()))
+        let token = self.rights.sign(name, policy.revision)?;
+        let response = AuthenticateResponse { header: Some(self.header_now()), token };
+        Ok(Frame::encode(&response, &mut BytesMut::new()))
     }
 }

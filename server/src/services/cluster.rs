@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use discovery::Url;
 use front::grpc::{self, Call, Frame, Outcome, Status};
 
-use super::gate::Admitted;
+use super::admission::Admitted;
 use crate::cluster::{listed, member_id};
 use crate::member::Member;
 
@@ -39,7 +39,7 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<MemberAddRequest>,
     ) -> Outcome {
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             let (peer_urls, is_learner) =
                 (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
@@ -58,7 +58,7 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<MemberRemoveRequest>,
     ) -> Outcome {
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             member.remove_member(admitted.request.id).await?;
             Ok(MemberRemoveResponse {
                 header: Some(member.header(0)),
@@ -72,7 +72,7 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<MemberUpdateRequest>,
     ) -> Outcome {
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
             Ok(MemberUpdateResponse {
                 header: Some(member.header(0)),
@@ -87,7 +87,7 @@ impl Member {
         admitted: Admitted<MemberPromoteRequest>,
     ) -> Outcome {
         let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             let members = member.promote_member(admitted.request.id, token).await?;
             Ok(MemberPromoteResponse {
                 header: Some(member.header(0)),
@@ -102,12 +102,12 @@ impl Member {
         admitted: Admitted<MemberListRequest>,
     ) -> Outcome {
         if !admitted.request.linearizable {
-            return self.answer_members(call.buffer).into();
+            return self.member_list_response(call.buffer).into();
         }
-        self.read_linearizably(call, None, (), |member, _, buffer| Ok(member.answer_members(buffer)))
+        self.read_linearizably(call, None, (), |member, _, buffer| Ok(member.member_list_response(buffer)))
     }
 
-    fn answer_members(&self, buffer: &mut BytesMut) -> Frame {
+    fn member_list_response(&self, buffer: &mut BytesMut) -> Frame {
         let members = self.members.get().listed();
         Frame::encode(&MemberListResponse { header: Some(self.header(0)), members }, buffer)
     }

@@ -7,7 +7,7 @@ use api::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, He
 use bytes::BytesMut;
 use front::grpc::{Call, Code, Frame, Outcome, Status, StreamOut};
 
-use super::gate::{Admitted, Handler};
+use super::admission::{Admitted, Handler};
 use crate::member::Member;
 
 impl Member {

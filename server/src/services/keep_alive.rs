@@ -3,20 +3,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ::spans::Span;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, ResponseHeader};
 use front::grpc::{self, Code, Frame, Status, StreamOut, StreamWaker};
+use spans::Span;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::gate::Handler;
-use super::spans;
+use super::admission::Handler;
+use super::tracing_spans;
 use crate::member::Member;
 
 /// Requests a client may have waiting behind one whose answer isn't known yet.
-const MOST_WAITING: usize = 65_536;
+const MAX_WAITING: usize = 65_536;
 
 /// Renewals of one stream that are under way at once. They share rounds to the quorum.
-const MOST_UNDER_WAY: usize = 256;
+const MAX_IN_FLIGHT: usize = 256;
 
 /// One call of LeaseKeepAlive.
 pub(crate) struct KeepAlive {
@@ -25,7 +25,7 @@ pub(crate) struct KeepAlive {
     span: Option<Span>,
     waiting: VecDeque<Waiting>,
     /// For the first of those that wait.
-    under_way: VecDeque<oneshot::Receiver<Result<i64, Status>>>,
+    in_flight: VecDeque<oneshot::Receiver<Result<i64, Status>>>,
     half_closed: bool,
 }
 
@@ -45,28 +45,28 @@ impl KeepAlive {
             waker,
             span,
             waiting: VecDeque::new(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             half_closed: false,
         }
     }
 
     /// What has become of the first request, which is for this lease.
     fn first_outcome(&mut self, id: i64) -> Option<Result<i64, Status>> {
-        let Some(first) = self.under_way.front_mut() else { return self.member.renew_now(id).map(Ok) };
+        let Some(first) = self.in_flight.front_mut() else { return self.member.try_renew(id).map(Ok) };
         let outcome = match first.try_recv() {
             Ok(outcome) => outcome,
             Err(TryRecvError::Empty) => return None,
             Err(TryRecvError::Closed) => Err(grpc::STOPPED),
         };
-        self.under_way.pop_front();
+        self.in_flight.pop_front();
         Some(outcome)
     }
 
     fn begin_renewals(&mut self) {
-        for &Waiting { id, .. } in self.waiting.iter().take(MOST_UNDER_WAY).skip(self.under_way.len()) {
+        for &Waiting { id, .. } in self.waiting.iter().take(MAX_IN_FLIGHT).skip(self.in_flight.len()) {
             let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
             let renewal = async move { member.renew(id).await };
-            self.under_way.push_back(self.member.peering.run(renewal, move || waker.wake()));
+            self.in_flight.push_back(self.member.peering.run(renewal, move || waker.wake()));
         }
     }
 
@@ -93,10 +93,10 @@ impl KeepAlive {
 
 impl Handler<LeaseKeepAliveRequest> for KeepAlive {
     fn request(&mut self, request: LeaseKeepAliveRequest, out: &mut StreamOut<'_>) {
-        if self.waiting.len() == MOST_WAITING {
+        if self.waiting.len() == MAX_WAITING {
             return out.finish(Status::fixed(Code::ResourceExhausted, "etcdserver: too many requests"));
         }
-        let span = self.span.as_ref().map(|span| span.child("lease_renew", spans::lease(request.id)));
+        let span = self.span.as_ref().map(|span| span.child("lease_renew", tracing_spans::lease(request.id)));
         self.waiting.push_back(Waiting { id: request.id, header: self.member.header_now(), _span: span });
         self.advance(out);
     }

@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use front::grpc::{self, Call, Frame, Outcome, Patience, Status};
 use replication::Room;
 
-use super::gate::Admitted;
-use super::spans;
+use super::admission::Admitted;
+use super::tracing_spans;
 use crate::kv::{Operation, Txn, append_range, append_read_only};
-use crate::limits::MAINTENANCE_LIMIT;
+use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 use crate::metrics::{Operations, Request};
 use crate::wire::build;
@@ -19,22 +19,22 @@ impl Member {
     pub(crate) fn range(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<RangeRequest>) -> Outcome {
         let Admitted { request, caller, .. } = admitted;
         let kind = Some(Request::Range);
-        spans::begin(call.metadata, "range", || spans::range(&request));
+        tracing_spans::begin(call.metadata, "range", || tracing_spans::range(&request));
         if self.status.is_learner() && !request.serializable {
             return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
         }
         let is_local = request.serializable;
-        let answer = move |member: &Member, request: &RangeRequest, buffer: &mut BytesMut| {
-            let answer = member.answer_range(request, buffer)?;
-            member.rights.confirm(&caller).map(|()| answer)
+        let response = move |member: &Member, request: &RangeRequest, buffer: &mut BytesMut| {
+            let response = member.range_response(request, buffer)?;
+            member.rights.confirm(&caller).map(|()| response)
         };
         match is_local {
-            true => self.read_now(call, kind, &request, answer),
-            false => self.read_linearizably(call, kind, request, answer),
+            true => self.read_now(call, kind, &request, response),
+            false => self.read_linearizably(call, kind, request, response),
         }
     }
 
-    fn answer_range(&self, request: &RangeRequest, buffer: &mut BytesMut) -> Result<Frame, Status> {
+    fn range_response(&self, request: &RangeRequest, buffer: &mut BytesMut) -> Result<Frame, Status> {
         Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
         let view = self.reader.view();
         let header = self.header(view.revision());
@@ -42,17 +42,18 @@ impl Member {
             .map_err(|failure| self.status_of(failure))
     }
 
-    fn answer_read_only(&self, txn: &Txn, buffer: &mut BytesMut) -> Result<Frame, Status> {
+    fn read_only_txn_response(&self, txn: &Txn, buffer: &mut BytesMut) -> Result<Frame, Status> {
         let view = self.reader.view();
         let header = self.header(view.revision());
         let mut counted = Operations::default();
-        let answer = build(buffer, |out| append_read_only(view.contents(), txn, &header, &mut counted, out));
+        let response =
+            build(buffer, |out| append_read_only(view.contents(), txn, &header, &mut counted, out));
         counted.report(&self.metrics);
-        answer.map_err(|failure| self.status_of(failure))
+        response.map_err(|failure| self.status_of(failure))
     }
 
     pub(crate) fn put(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
-        spans::begin(call.metadata, "put", || spans::put(&admitted.request));
+        tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
         self.propose(call, &admitted.caller, Operation::Put, &admitted.bytes)
     }
 
@@ -61,26 +62,28 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<DeleteRangeRequest>,
     ) -> Outcome {
-        spans::begin(call.metadata, "delete_range", || spans::delete_range(&admitted.request));
+        tracing_spans::begin(call.metadata, "delete_range", || {
+            tracing_spans::delete_range(&admitted.request)
+        });
         self.propose(call, &admitted.caller, Operation::DeleteRange, &admitted.bytes)
     }
 
     pub(crate) fn txn(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
         let Admitted { request, bytes, caller } = admitted;
-        spans::begin(call.metadata, "txn", || spans::txn(&bytes, request.is_read_only()));
+        tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
         if !request.is_read_only() {
             let room = if request.may_put() { Room::Needs } else { Room::Frees };
-            return self.propose_with(call, &caller, Operation::Txn, &bytes, room);
+            return self.propose_with_space_effect(call, &caller, Operation::Txn, &bytes, room);
         }
         let kind = Some(Request::ReadonlyTxn);
         let is_local = request.is_serializable();
-        let answer = move |member: &Member, txn: &Txn, buffer: &mut BytesMut| {
-            let answer = member.answer_read_only(txn, buffer)?;
-            member.rights.confirm(&caller).map(|()| answer)
+        let response = move |member: &Member, txn: &Txn, buffer: &mut BytesMut| {
+            let response = member.read_only_txn_response(txn, buffer)?;
+            member.rights.confirm(&caller).map(|()| response)
         };
         match is_local {
-            true => self.read_now(call, kind, &request, answer),
-            false => self.read_linearizably(call, kind, request, answer),
+            true => self.read_now(call, kind, &request, response),
+            false => self.read_linearizably(call, kind, request, response),
         }
     }
 
@@ -89,10 +92,10 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<CompactionRequest>,
     ) -> Outcome {
-        spans::begin(call.metadata, "compact", || spans::compact(&admitted.request));
+        tracing_spans::begin(call.metadata, "compact", || tracing_spans::compact(&admitted.request));
         match self.propose(call, &admitted.caller, Operation::Compaction, &admitted.bytes) {
-            Outcome::Pending(patience) if admitted.request.physical => {
-                Outcome::Pending(Patience { limit: MAINTENANCE_LIMIT, ..patience })
+            Outcome::Pending(timeout) if admitted.request.physical => {
+                Outcome::Pending(Patience { limit: MAINTENANCE_TIMEOUT, ..timeout })
             }
             outcome => outcome,
         }

@@ -9,8 +9,8 @@ use api::etcdserverpb::{
 use front::grpc::{Call, Frame, Outcome};
 use prost::Message;
 
-use super::gate::Admitted;
-use super::spans;
+use super::admission::Admitted;
+use super::tracing_spans;
 use crate::auth::Access;
 use crate::kv::Operation;
 use crate::member::Member;
@@ -30,7 +30,7 @@ impl Member {
         if request.id == 0 {
             request.id = self.ids.next_lease();
         }
-        spans::begin(call.metadata, "lease_grant", || spans::lease_grant(&request));
+        tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
         // Raised here and not in `apply`, so that it doesn't depend on the settings of whoever applies it.
         request.ttl = request.ttl.max(self.limits.min_lease_ttl);
         self.propose(call, &admitted.caller, Operation::LeaseGrant, &request.encode_to_vec())
@@ -41,7 +41,7 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<LeaseRevokeRequest>,
     ) -> Outcome {
-        spans::begin(call.metadata, "lease_revoke", || spans::lease(admitted.request.id));
+        tracing_spans::begin(call.metadata, "lease_revoke", || tracing_spans::lease(admitted.request.id));
         self.propose(call, &admitted.caller, Operation::LeaseRevoke, &admitted.bytes)
     }
 
@@ -57,16 +57,16 @@ impl Member {
             header: Some(member.header_now()),
             ..found.unwrap_or(unknown)
         };
-        if self.decides_alone() {
-            let found = self.time_to_live_now(request);
+        if self.can_read_locally() {
+            let found = self.local_time_to_live(request);
             return Outcome::Ready(found.map(|found| Frame::encode(&response(self, found), call.buffer)));
         }
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             let found = member.time_to_live(request).await?;
             // The leader may know of keys that the gate has not seen.
             for key in found.iter().flat_map(|found| &found.keys) {
                 let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-                let allowed = member.rights.reconsider(&caller, Access::Range(&range), &member.reader);
+                let allowed = member.rights.recheck(&caller, Access::Range(&range), &member.reader);
                 allowed.map_err(|failure| member.status_of(failure))?;
             }
             Ok(response(&member, found))

@@ -12,18 +12,18 @@ use api::etcdserverpb::{
 use bytes::BytesMut;
 use front::grpc::{self, Call, Code, Frame, Outcome, Patience, Status};
 
-use super::gate::Admitted;
-use crate::alarm::Told;
+use super::admission::Admitted;
+use crate::alarm::StatusText;
 use crate::cluster::Version;
 use crate::kv::{Failure, Operation, hash_all, hash_kv};
-use crate::limits::MAINTENANCE_LIMIT;
+use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 
 /// An empty file is still a page, and clients take 0 for an error.
-const LEAST_FILE_BYTES: u64 = 4096;
+const MIN_FILE_BYTES: u64 = 4096;
 
 /// A walk over a whole history may take its time, as in etcd.
-const HASH_LIMIT: Duration = Duration::from_secs(3600);
+const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 
 impl Member {
     pub(crate) fn maintenance_status(
@@ -38,16 +38,16 @@ impl Member {
         let response = StatusResponse {
             header: Some(self.header_now()),
             version: self.members.options().version.clone(),
-            db_size: self.sizes.file_bytes().max(LEAST_FILE_BYTES).cast_signed(),
+            db_size: self.sizes.file_bytes().max(MIN_FILE_BYTES).cast_signed(),
             leader,
             raft_index: self.status.commit(),
             raft_term: self.status.term(),
             raft_applied_index: self.status.applied(),
             errors: no_leader
                 .into_iter()
-                .chain(alarms.all().iter().map(|alarm| Told(alarm).to_string()))
+                .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
                 .collect(),
-            db_size_in_use: self.sizes.in_use_bytes().max(LEAST_FILE_BYTES).cast_signed(),
+            db_size_in_use: self.sizes.in_use_bytes().max(MIN_FILE_BYTES).cast_signed(),
             is_learner: self.status.is_learner(),
             storage_version: membership.storage_version().unwrap_or_default(),
             db_size_quota: self.quota.bytes(),
@@ -65,7 +65,7 @@ impl Member {
         call: Call<'_>,
         admitted: Admitted<MoveLeaderRequest>,
     ) -> Outcome {
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
         })
     }
@@ -84,7 +84,7 @@ impl Member {
             (_, None) => return grpc::WRONG_DOWNGRADE_VERSION_FORMAT.into(),
             (_, target) => target,
         };
-        self.answer_by(call.id, async move |member| {
+        self.respond_from_task(call.id, async move |member| {
             member.catch_up().await?;
             let membership = member.members.get();
             target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
@@ -105,7 +105,7 @@ impl Member {
     /// Local, as in etcd; unlike there, everything else goes on meanwhile.
     pub(crate) fn defragment(self: &Arc<Self>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
         match self.defragments.ask(call.id) {
-            Ok(()) => Outcome::Pending(Patience { limit: MAINTENANCE_LIMIT, late: grpc::TIMEOUT }),
+            Ok(()) => Outcome::Pending(Patience { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
             Err(status) => status.into(),
         }
     }
@@ -116,8 +116,8 @@ impl Member {
         self.in_background(call, move |member, header| {
             let hashing = member.hashes.at(revision).is_none().then(Instant::now);
             let response = hash_kv(&member.reader, &member.hashes, revision)?;
-            if let Some(begun) = hashing {
-                member.metrics.mvcc_hash_rev_duration_seconds.observe(begun.elapsed().as_secs_f64());
+            if let Some(started) = hashing {
+                member.metrics.mvcc_hash_rev_duration_seconds.observe(started.elapsed().as_secs_f64());
             }
             // Without a revision the hash is of the one that was current when the walk began.
             let revision = current.max(response.hash_revision);
@@ -129,9 +129,9 @@ impl Member {
     pub(crate) fn hash(self: &Arc<Self>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
         let view = self.reader.view();
         self.in_background(call, move |member, header| {
-            let begun = Instant::now();
+            let started = Instant::now();
             let response = hash_all(&view);
-            member.metrics.mvcc_hash_duration_seconds.observe(begun.elapsed().as_secs_f64());
+            member.metrics.mvcc_hash_duration_seconds.observe(started.elapsed().as_secs_f64());
             let response = response?;
             let header = Some(ResponseHeader { revision: view.revision(), ..header });
             Ok(Frame::encode(&api::etcdserverpb::HashResponse { header, ..response }, &mut BytesMut::new()))
@@ -147,11 +147,11 @@ impl Member {
         let member = Arc::clone(self);
         let (id, header) = (call.id, self.header(0));
         let spawned = thread::Builder::new().name("graven-hash".into()).spawn(move || {
-            let answer = work(&member, header).map_err(|failure| member.status_of(failure));
-            member.completions.complete(id, answer);
+            let response = work(&member, header).map_err(|failure| member.status_of(failure));
+            member.completions.complete(id, response);
         });
         match spawned {
-            Ok(_) => Outcome::Pending(Patience { limit: HASH_LIMIT, late: grpc::TIMEOUT }),
+            Ok(_) => Outcome::Pending(Patience { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
             Err(error) => {
                 Status::new(Code::ResourceExhausted, format!("etcdserver: no thread to hash on: {error}"))
                     .into()

@@ -1,27 +1,28 @@
-//! What clients may ask. `gate` decodes and checks each request; the handlers leave the rest to what lies below.
+//! What clients may ask. `admission` decodes and checks each request; the handlers leave the rest to what lies below.
 
+mod admission;
 mod auth;
+mod auth_retry;
 mod cluster;
+mod concurrency;
 mod debug;
-mod gate;
+mod error_precedence;
 mod health;
+mod http;
 mod keep_alive;
 mod kv;
-mod lagging;
 mod lease;
 mod maintenance;
-mod pages;
-mod peer_pages;
-mod precedence;
+mod peer_http;
 mod probes;
 mod range_stream;
-mod recipes;
 mod require_leader;
 mod router;
-mod snapshot;
-mod spans;
+mod snapshot_stream;
+mod tracing_spans;
 mod watch;
 
-pub(crate) use pages::METRICS;
-pub use peer_pages::PeerPages;
+pub use crate::deprecated::services::*;
+pub(crate) use http::METRICS;
+pub use peer_http::PeerHttpHandler;
 pub use router::Router;

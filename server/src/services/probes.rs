@@ -7,8 +7,8 @@ use api::etcdserverpb::AlarmType;
 use front::grpc::{CallId, Laps, Status};
 use front::http::{HttpAnswer, HttpOutcome, HttpRequest};
 
-use crate::alarm::Name;
-use crate::member::{Asker, Member};
+use crate::alarm::AlarmName;
+use crate::member::{Member, ReadCaller};
 use crate::metrics::{Metrics, Operations, Request};
 
 /// The checks of `/readyz`.
@@ -52,7 +52,7 @@ pub(super) fn begin(metrics: &Metrics) {
 impl Member {
     pub(crate) fn http(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
         let path = request.path.as_str();
-        let answer: fn(&Arc<Self>, &HttpRequest) -> HttpOutcome = match path {
+        let response: fn(&Arc<Self>, &HttpRequest) -> HttpOutcome = match path {
             "/health" => Self::http_health,
             "/version" => |member, _| member.http_version().into(),
             _ => match check_path(path) {
@@ -63,7 +63,7 @@ impl Member {
         if request.method != "GET" {
             return HttpAnswer::method_not_allowed().into();
         }
-        answer(self, request)
+        response(self, request)
     }
 
     pub(super) fn http_version(&self) -> HttpAnswer {
@@ -83,10 +83,10 @@ impl Member {
     fn http_health(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
         let excluded = request.query_values("exclude");
         let alarms = self.alarms.get();
-        let counts = |kind: &i32| !excluded.contains(&Name(*kind).to_string());
+        let counts = |kind: &i32| !excluded.contains(&AlarmName(*kind).to_string());
         if let Some(kind) = alarms.all().iter().map(|alarm| alarm.alarm).find(counts) {
             let known = AlarmType::try_from(kind).is_ok();
-            let reason = if known { format!("ALARM {}", Name(kind)) } else { "ALARM UNKNOWN".into() };
+            let reason = if known { format!("ALARM {}", AlarmName(kind)) } else { "ALARM UNKNOWN".into() };
             return self.health(Err(reason)).into();
         }
         let serializable = request.query_values("serializable").first().is_some_and(|value| value == "true");
@@ -100,8 +100,8 @@ impl Member {
             return self.health(Err(reason)).into();
         }
         let (member, id) = (Arc::clone(self), request.id);
-        self.in_turn(id, move |gate| {
-            let read = gate.map_err(|status| status.to_string()).and_then(|()| member.check_read(id));
+        self.after_read_index(id, move |read_index| {
+            let read = read_index.map_err(|status| status.to_string()).and_then(|()| member.check_read(id));
             member.health(read.map_err(|reason| format!("RANGE ERROR:{reason}")))
         })
     }
@@ -127,8 +127,8 @@ impl Member {
             return self.run_checks(request.id, kind, &kept, Err(reason), verbose).into();
         }
         let (member, id) = (Arc::clone(self), request.id);
-        self.in_turn(id, move |gate| {
-            member.run_checks(id, kind, &kept, gate.map_err(|status| status.to_string()), verbose)
+        self.after_read_index(id, move |read_index| {
+            member.run_checks(id, kind, &kept, read_index.map_err(|status| status.to_string()), verbose)
         })
     }
 
@@ -144,7 +144,7 @@ impl Member {
         id: CallId,
         kind: &str,
         checks: &[Check],
-        gate: Result<(), String>,
+        read_index: Result<(), String>,
         verbose: bool,
     ) -> HttpAnswer {
         let mut lines = String::new();
@@ -156,7 +156,7 @@ impl Member {
                 }
                 Check::DataCorruption => Ok(()),
                 Check::SerializableRead => self.check_read(id),
-                Check::LinearizableRead => gate.clone().and_then(|()| self.check_read(id)),
+                Check::LinearizableRead => read_index.clone().and_then(|()| self.check_read(id)),
                 Check::NonLearner if self.status.is_learner() => Err("not supported for learner".into()),
                 Check::NonLearner => Ok(()),
             };
@@ -178,9 +178,9 @@ impl Member {
             (true, true) => (200, lines + "ok\n"),
             (true, false) => (200, "ok\n".into()),
         };
-        let mut answer = HttpAnswer::text(status, body);
-        answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
-        answer
+        let mut response = HttpAnswer::text(status, body);
+        response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+        response
     }
 
     fn health(&self, result: Result<(), String>) -> HttpAnswer {
@@ -194,9 +194,9 @@ impl Member {
                 tracing::warn!(reason, "serving /health false");
                 let reason = serde_json::Value::from(reason);
                 let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
-                let mut answer = HttpAnswer::text(503, body);
-                answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
-                answer
+                let mut response = HttpAnswer::text(503, body);
+                response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+                response
             }
         }
     }
@@ -204,21 +204,23 @@ impl Member {
     /// What etcd's probes do: read one key.
     fn check_read(&self, id: CallId) -> Result<(), String> {
         Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
-        let asker = Asker { id, kind: Some(Request::Range), asked: Instant::now() };
+        let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };
         let read = || self.reader.view().get(b"health", 0).map(|_| ());
-        self.read(asker, &Laps::default(), &(), read)
+        self.read(caller, &Laps::default(), &(), read)
             .map_err(|error| self.status_of(error.into()).to_string())
     }
 
-    /// Runs `answer` once a linearizable read may run, or with the reason why it may not.
-    fn in_turn(
+    /// Runs `response` once a linearizable read may run, or with the reason why it may not.
+    fn after_read_index(
         &self,
         id: CallId,
-        answer: impl FnOnce(Result<(), Status>) -> HttpAnswer + 'static,
+        response: impl FnOnce(Result<(), Status>) -> HttpAnswer + 'static,
     ) -> HttpOutcome {
-        match self.turn_to_read(id) {
-            None => answer(Ok(())).into(),
-            Some(patience) => HttpOutcome::Pending(patience, Box::new(|turn| answer(turn.map(drop)))),
+        match self.wait_for_read_index(id) {
+            None => response(Ok(())).into(),
+            Some(timeout) => {
+                HttpOutcome::Pending(timeout, Box::new(|read_index| response(read_index.map(drop))))
+            }
         }
     }
 }

@@ -10,15 +10,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use ::spans::Span;
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
 use front::grpc::{self, CallId, Frame, Patience, Status, StreamOut};
+use spans::Span;
 
-use super::gate::Handler;
-use super::spans;
+use super::admission::Handler;
+use super::tracing_spans;
 use crate::auth::Caller;
 use crate::kv::{
     Failure, SortedKeys, append_key, append_one, append_range, append_record, effective_revision,
@@ -62,11 +62,11 @@ impl RangeStream {
     fn advance(&mut self, out: &mut StreamOut<'_>) {
         let State::Sending(cursor) = &mut self.state else { return };
         while out.ready() {
-            let (view, begun) = (self.member.reader.view(), Instant::now());
+            let (view, started) = (self.member.reader.view(), Instant::now());
             let chunk = cursor.chunk(view.contents(), &self.member, out.buffer());
             let chunk =
                 chunk.and_then(|chunk| Ok(self.member.rights.confirm(&self.caller).map(|()| chunk)?));
-            self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), begun.elapsed());
+            self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), started.elapsed());
             match chunk {
                 Ok(Chunk { frame, last }) => {
                     out.send(frame);
@@ -93,9 +93,11 @@ impl Handler<RangeRequest> for RangeStream {
         if !matches!(self.state, State::Idle) {
             return;
         }
-        spans::begin_stream(self.span.as_ref(), "range_streaming", || spans::range_stream(&request));
-        let patience = if request.serializable { None } else { self.member.turn_to_read(self.id) };
-        match patience {
+        tracing_spans::begin_stream(self.span.as_ref(), "range_streaming", || {
+            tracing_spans::range_stream(&request)
+        });
+        let timeout = if request.serializable { None } else { self.member.wait_for_read_index(self.id) };
+        match timeout {
             None => {
                 self.state = State::Sending(Cursor::new(request));
                 self.advance(out);
@@ -108,9 +110,9 @@ impl Handler<RangeRequest> for RangeStream {
         }
     }
 
-    fn answered(&mut self, turn: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+    fn answered(&mut self, read_index: Result<Frame, Status>, out: &mut StreamOut<'_>) {
         let State::Waiting(request, ..) = std::mem::replace(&mut self.state, State::Ended) else { return };
-        match turn {
+        match read_index {
             Ok(_) => {
                 self.state = State::Sending(Cursor::new(request));
                 self.advance(out);

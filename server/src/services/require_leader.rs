@@ -19,9 +19,9 @@ pub(super) struct RequireLeader {
 impl RequireLeader {
     pub(super) fn new(member: &Arc<Member>, stream: Box<dyn Stream>, waker: StreamWaker) -> RequireLeader {
         let (id, lost) = (member.ids.next(), Arc::new(AtomicBool::new(false)));
-        let told = Arc::clone(&lost);
-        member.peering.outages.listen(id, move || {
-            told.store(true, Ordering::Release);
+        let reported = Arc::clone(&lost);
+        member.peering.leader_loss.listen(id, move || {
+            reported.store(true, Ordering::Release);
             waker.wake();
         });
         RequireLeader { stream, member: Arc::clone(member), id, lost }
@@ -37,8 +37,8 @@ impl Stream for RequireLeader {
         self.stream.half_closed(out);
     }
 
-    fn answered(&mut self, answer: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        self.stream.answered(answer, out);
+    fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        self.stream.answered(response, out);
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
@@ -51,6 +51,6 @@ impl Stream for RequireLeader {
 
 impl Drop for RequireLeader {
     fn drop(&mut self) {
-        self.member.peering.outages.forget(self.id);
+        self.member.peering.leader_loss.forget(self.id);
     }
 }

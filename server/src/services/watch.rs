@@ -5,7 +5,7 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use engine::{End, KeyRange};
 use front::grpc::{Status, StreamOut};
 
-use super::gate::{Handler, May};
+use super::admission::{Handler, PermissionCheck};
 use crate::auth::Access;
 use crate::watch::WatchStream;
 
@@ -19,7 +19,7 @@ pub(super) fn access(request: &WatchRequest) -> Access<'_> {
 
 impl Handler<WatchRequest> for WatchStream {
     /// Each watcher as if it were asked for now.
-    fn reconsider(&mut self, may: May<'_>, out: &mut StreamOut<'_>) {
+    fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
         let may = |range: &KeyRange| {
             let range_end = match &range.end {
                 End::Single => Default::default(),
@@ -39,7 +39,7 @@ impl Handler<WatchRequest> for WatchStream {
 
     /// The stream goes on: its other watchers have nothing to do with this one.
     fn denied(&mut self, why: Status, out: &mut StreamOut<'_>) {
-        self.refuse(why.to_string(), out);
+        self.reject(why.to_string(), out);
     }
 
     fn half_closed(&mut self, _out: &mut StreamOut<'_>) {

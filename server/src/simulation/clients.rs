@@ -11,11 +11,11 @@ use rand::seq::IndexedRandom as _;
 use replication::{ReadGate, Refused};
 
 use super::observed::{Applied, Seen};
-use super::plan::{ELECTION, HEALED, Millis, TICK};
+use super::plan::{ELECTION, FAULTS_END, Millis, TICK};
 use super::request::{KEYS, Key, Request};
 use super::world::{Event, World};
 use crate::apply::{Ticket, Waiter};
-use crate::lease::{Checkpoints, Renewal};
+use crate::lease::{CheckpointMode, Renewal};
 
 /// Seconds of the leases that nobody renews.
 const LONG_TTL: i64 = 25;
@@ -23,7 +23,7 @@ const LONG_TTL: i64 = 25;
 const AUDIT_EVERY: u64 = 16;
 
 /// What is answered after a read index.
-pub(super) enum Question {
+pub(super) enum ReadIndexCall {
     Read { key: Key, floor: i64 },
     Renew { lease: i64, asked: Millis },
 }
@@ -31,25 +31,25 @@ pub(super) enum Question {
 impl World {
     /// Now and then there are many requests at once, and now and then none for a while.
     pub(super) fn run_clients(&mut self) {
-        let (running, rests) = (self.running(), self.rng.random_ratio(1, 25));
+        let (running, is_idle) = (self.running(), self.rng.random_ratio(1, 25));
         if !running.is_empty() {
             let member = running[self.rng.random_range(0..running.len())];
             for _ in 0..[1, 1, 1, 1, 1, 2, 2, 12][self.rng.random_range(0..8)] {
                 self.act(member);
             }
-            if rests {
-                self.tidy_up(member);
+            if is_idle {
+                self.delete_and_compact(member);
             }
         }
-        let longest = if rests { 2 * ELECTION } else { 3 * TICK };
+        let longest = if is_idle { 2 * ELECTION } else { 3 * TICK };
         let pause = self.rng.random_range(0..longest);
-        if self.now + pause < HEALED {
+        if self.now + pause < FAULTS_END {
             self.after(pause, Event::Clients);
         }
     }
 
     /// Deletes, and compacts all that it expects to be there then.
-    fn tidy_up(&mut self, member: u64) {
+    fn delete_and_compact(&mut self, member: u64) {
         let model = &self.oracle.model;
         let (key, revision) = (KEYS.max_by_key(|key| model.changed(*key)).unwrap(), model.revision());
         self.propose(member, Request::Delete(key), None);
@@ -64,14 +64,14 @@ impl World {
         let lease = leases.map(|(id, _)| *id).nth(self.rng.random_range(0..2)).unwrap_or(-1);
         let request = match self.rng.random_range(0..100) {
             0..12 => Request::Put { key, value, lease: 0 },
-            12..14 => Request::Recall { key, revision: (model.revision() - 3).max(1), value },
+            12..14 => Request::PutAndReadOld { key, revision: (model.revision() - 3).max(1), value },
             14..17 => Request::Put { key, value, lease },
-            17..19 => Request::Intrude { key, value },
+            17..19 => Request::GuestPut { key, value },
             19..29 => Request::Delete(key),
             29..35 => Request::Swap { key, revision: model.changed(key), value },
             35..40 => Request::Compact((model.revision() - [0, 0, 5][self.rng.random_range(0..3)]).max(1)),
             40..43 => {
-                let ttl = if self.now < HEALED - 25_000 && self.rng.random_ratio(1, 6) {
+                let ttl = if self.now < FAULTS_END - 25_000 && self.rng.random_ratio(1, 6) {
                     LONG_TTL
                 } else {
                     self.rng.random_range(2..4)
@@ -89,7 +89,7 @@ impl World {
                 let asked = if self.rng.random_ratio(1, 3) { self.running() } else { vec![member] };
                 return asked
                     .into_iter()
-                    .for_each(|member| self.question(member, Question::Read { key, floor }));
+                    .for_each(|member| self.read_index(member, ReadIndexCall::Read { key, floor }));
             }
         };
         self.propose(member, request, None);
@@ -104,7 +104,7 @@ impl World {
             2 => watcher.watch_from(revision + 3),
             3..5 => watcher.is_stalled = true,
             5..8 => watcher.is_stalled = false,
-            _ => watcher.ask_for_progress(),
+            _ => watcher.request_progress(),
         }
     }
 
@@ -129,14 +129,14 @@ impl World {
         self.wake(member);
     }
 
-    pub(super) fn question(&mut self, member: u64, question: Question) {
+    pub(super) fn read_index(&mut self, member: u64, read_index: ReadIndexCall) {
         let process = self.process(member);
         let ReadGate::Wait(waiter) = process.stepper.reads.read_index() else {
-            return self.answer(member, &question);
+            return self.respond(member, &read_index);
         };
-        let (sender, verdict) = channel();
+        let (sender, result) = channel();
         waiter.then(move |index| _ = sender.send(index));
-        process.questions.push((question, verdict));
+        process.read_calls.push((read_index, result));
         self.wake(member);
     }
 
@@ -145,17 +145,17 @@ impl World {
         let mut members = self.running();
         members.retain(|member| self.process(*member).shared.lessor.is_primary());
         if let Some(member) = members.choose(&mut self.rng) {
-            self.question(*member, Question::Renew { lease, asked: self.oracle.now });
+            self.read_index(*member, ReadIndexCall::Renew { lease, asked: self.oracle.now });
         }
     }
 
-    fn answer(&mut self, member: u64, question: &Question) {
-        match *question {
-            Question::Read { key, floor } => {
+    fn respond(&mut self, member: u64, read_index: &ReadIndexCall) {
+        match *read_index {
+            ReadIndexCall::Read { key, floor } => {
                 let view = self.process(member).stepper.state().view();
                 self.oracle.read(key, floor, &view);
             }
-            Question::Renew { lease, asked } => {
+            ReadIndexCall::Renew { lease, asked } => {
                 if let Renewal::Renewed(ttl) = self.process(member).shared.lessor.renew(lease) {
                     self.oracle.promised(lease, ttl, asked);
                 }
@@ -164,9 +164,9 @@ impl World {
     }
 
     /// After a turn: what the member did, and what its clients are told.
-    pub(super) fn hear(&mut self, member: u64) {
+    pub(super) fn collect_outputs(&mut self, member: u64) {
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
-            self.tell(format_args!("{member}: {seen:?}"));
+            self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
                 Seen::Refused(id, _) => self.end_call(member, id),
                 // It has no response.
@@ -180,23 +180,24 @@ impl World {
             }
             self.oracle.see(member, seen);
         }
-        for (call, answer) in front::testing::answers(&self.process(member).shared.loops) {
+        for (call, respond) in front::testing::answers(&self.process(member).shared.loops) {
             if let Some((&id, _)) = self.process(member).calls.iter().find(|(_, waits)| **waits == call) {
                 // Every response begins with its header.
-                let header =
-                    answer.ok().and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
+                let header = respond
+                    .ok()
+                    .and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
                 let at = self.oracle.answered(id, header.map(|header| header.revision));
-                if id % AUDIT_EVERY == 0 || self.host(member).has_excuse() {
+                if id % AUDIT_EVERY == 0 || self.host(member).has_disk_fault() {
                     self.audit(at);
                 }
                 self.end_call(member, id);
             }
         }
-        for (question, verdict) in mem::take(&mut self.process(member).questions) {
-            match verdict.try_recv() {
-                Ok(Ok(_)) => self.answer(member, &question),
-                Ok(Err(why)) => self.oracle.refusals += u64::from(why != Refused::TooMany),
-                Err(_) => self.process(member).questions.push((question, verdict)),
+        for (read_index, result) in mem::take(&mut self.process(member).read_calls) {
+            match result.try_recv() {
+                Ok(Ok(_)) => self.respond(member, &read_index),
+                Ok(Err(why)) => self.oracle.rejections += u64::from(why != Refused::TooMany),
+                Err(_) => self.process(member).read_calls.push((read_index, result)),
             }
         }
         let process = self.hosts.get_mut(&member).and_then(|host| host.process.as_mut()).unwrap();
@@ -224,7 +225,7 @@ impl World {
         }
     }
 
-    pub(super) fn run_errands(&mut self, member: u64) {
+    pub(super) fn run_lease_tasks(&mut self, member: u64) {
         self.expire_leases(member);
         let process = self.hosts[&member].process.as_ref().unwrap();
         let lessor = &process.shared.lessor;
@@ -235,12 +236,12 @@ impl World {
         if term == self.oracle.last().term {
             left.iter().for_each(|(id, seconds)| self.oracle.counted(*id, *seconds));
         }
-        let is_under_way =
+        let is_in_flight =
             process.calls.keys().any(|id| matches!(self.oracle.request(*id), Request::Checkpoint { .. }));
         let left: Vec<(i64, i64)> = left.into_iter().filter(|(_, seconds)| *seconds > 0).collect();
-        if !left.is_empty() && !is_under_way {
+        if !left.is_empty() && !is_in_flight {
             let ids: Vec<i64> = left.iter().map(|(id, _)| *id).collect();
-            let checkpoints = lessor.begin_checkpoints(&ids, Checkpoints::Kept);
+            let checkpoints = lessor.begin_checkpoints(&ids, CheckpointMode::Kept);
             self.propose(member, Request::Checkpoint { checkpoints, left }, Some(term));
         }
     }

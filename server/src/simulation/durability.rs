@@ -11,14 +11,14 @@ use super::world::World;
 
 /// What a member finds again at its next start, unless its disk has lost data.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Promises {
+pub(super) struct DurableState {
     /// In which it has voted or acknowledged entries.
     term: u64,
     /// Of its last checkpoint.
     stored_index: u64,
 }
 
-impl Promises {
+impl DurableState {
     pub(super) fn sent(&mut self, message: &Message) {
         if matches!(message.kind, MessageKind::Vote | MessageKind::VoteResponse | MessageKind::AppendResponse)
         {

@@ -7,12 +7,12 @@ use rand_chacha::ChaCha8Rng;
 
 use super::database::DATABASE;
 use super::disk::Disk;
-use super::durability::Promises;
+use super::durability::DurableState;
 use super::plan::{Fault, Kind};
 use super::world::{Event, World};
 
 /// A follower's disk as it was when it began to lie.
-pub(super) struct Past {
+pub(super) struct DiskSnapshot {
     member: u64,
     disk: Disk,
     term: u64,
@@ -21,20 +21,20 @@ pub(super) struct Past {
 }
 
 impl World {
-    pub(super) fn suffers(&self, member: u64, kind: Kind) -> bool {
+    pub(super) fn has_fault(&self, member: u64, kind: Kind) -> bool {
         self.lasting.iter().any(|(who, what, until)| (*who, *what) == (member, kind) && *until > self.now)
     }
 
-    pub(super) fn strike(&mut self, fault: Fault) {
+    pub(super) fn inject(&mut self, fault: Fault) {
         let Fault { kind, lasts, seed, .. } = fault;
         let (mut rng, until) = (ChaCha8Rng::seed_from_u64(seed), self.now + lasts);
         let all: Vec<u64> = self.hosts.keys().copied().collect();
-        let anybody = all[rng.random_range(0..all.len())];
-        let member = self.leader().filter(|_| rng.random()).unwrap_or(anybody);
-        self.tell(format_args!("it strikes {member}"));
+        let random_member = all[rng.random_range(0..all.len())];
+        let member = self.leader().filter(|_| rng.random()).unwrap_or(random_member);
+        self.trace_line(format_args!("it strikes {member}"));
         let (runs, can_spare) = (
             self.hosts[&member].process.is_some(),
-            self.is_whole() && self.oracle.membership.voters.len() >= 3,
+            self.is_stable() && self.oracle.membership.voters.len() >= 3,
         );
         match kind {
             Kind::Crash => self.crash(member, lasts),
@@ -42,29 +42,32 @@ impl World {
                 all.into_iter().for_each(|member| self.crash(member, rng.random_range(0..=lasts / 4)))
             }
             Kind::FailingDisk => self.host(member).disk.medium().fuse = Some(rng.random_range(0..20)),
-            Kind::FailingLater => self.host(member).later_fuse = Some(rng.random_range(0..8)),
+            Kind::FailingLater => self.host(member).later_sync_failure = Some(rng.random_range(0..8)),
             Kind::FailingIo => self.host(member).disk.medium().io_fuse = Some(rng.random_range(0..20)),
             Kind::LostWrite if runs => self.host(member).disk.medium().loses_write = true,
             Kind::RollBack if can_spare => {
                 let (disk, term) = (
-                    self.host(anybody).disk.durable_copy(""),
-                    self.process(anybody).stepper.status.applied_term(),
+                    self.host(random_member).disk.durable_copy(""),
+                    self.process(random_member).stepper.status.applied_term(),
                 );
-                let past = Past { member: anybody, disk, term, changed_at: self.oracle.changed_at };
+                let past =
+                    DiskSnapshot { member: random_member, disk, term, changed_at: self.oracle.changed_at };
                 return self.after(lasts / 4, Event::RollBack(past));
             }
             Kind::FullDisk | Kind::SlowDisk | Kind::FastTicks | Kind::BadNetwork => {
                 self.lasting.retain(|(.., until)| *until > self.now);
                 self.lasting.push((member, kind, until));
             }
-            Kind::Damage if can_spare => {
+            Kind::BitFlip if can_spare => {
                 let ending = if rng.random() { DATABASE } else { ".wal" };
                 self.crash(member, lasts / 4);
                 self.host(member).disk.damage(ending, &mut rng);
-                self.host(member).damaged = Some(ending);
-                self.host(member).promises = Promises::default();
+                self.host(member).corrupted = Some(ending);
+                self.host(member).durable = DurableState::default();
             }
-            Kind::LogDistrusted if runs => self.process(member).stepper.state().distrusts_log = true,
+            Kind::LogCorruptionReported if runs => {
+                self.process(member).stepper.state().reports_log_corruption = true
+            }
             Kind::Pause => self.host(member).busy_until = until,
             Kind::ClockJump => {
                 self.host(member).jumped.fetch_add(lasts, Ordering::Relaxed);
@@ -81,7 +84,7 @@ impl World {
                     }
                 }
             }
-            Kind::MoveLeader if runs => self.process(member).stepper.proposer.transfer_leader(anybody),
+            Kind::MoveLeader if runs => self.process(member).stepper.proposer.transfer_leader(random_member),
             Kind::Replacement if can_spare => self.replace(member),
             Kind::MemberChange
                 if self.hosts.values().all(|host| !host.has_lost_data()) && self.goals.is_empty() =>
@@ -94,8 +97,8 @@ impl World {
     }
 
     /// Nobody can notice a lost vote, or the loss of an entry that no quorum has without this member: those are spared.
-    pub(super) fn go_back(&mut self, Past { member, disk, term, changed_at }: Past) {
-        if !self.is_whole()
+    pub(super) fn try_roll_back(&mut self, DiskSnapshot { member, disk, term, changed_at }: DiskSnapshot) {
+        if !self.is_stable()
             || self.oracle.changed_at != changed_at
             || self.leader().is_none_or(|leader| leader == member)
         {
@@ -104,15 +107,15 @@ impl World {
         let last = self.process(member).stepper.status.last_index();
         let mut statuses = self.hosts.values().filter_map(|host| host.status());
         if statuses.all(|status| status.term() == term && status.applied() >= last) {
-            self.put_back(member, disk);
+            self.restore_disk(member, disk);
             self.count("fault RollBack");
         }
     }
 
-    pub(super) fn put_back(&mut self, member: u64, disk: Disk) {
+    pub(super) fn restore_disk(&mut self, member: u64, disk: Disk) {
         let last = self.process(member).stepper.status.last_index();
         self.crash(member, 0);
         let host = self.host(member);
-        (host.disk, host.lacks, host.promises) = (disk, Some(last), Promises::default());
+        (host.disk, host.missing_index, host.durable) = (disk, Some(last), DurableState::default());
     }
 }

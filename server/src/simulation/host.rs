@@ -10,7 +10,7 @@ use replication::{Bootstrap, Status};
 
 use super::database::DATABASE;
 use super::disk::Disk;
-use super::durability::Promises;
+use super::durability::DurableState;
 use super::plan::{ELECTION, Kind, Millis, TICK};
 use super::process::Process;
 use super::world::{Event, World};
@@ -30,14 +30,14 @@ pub(super) struct Host {
     /// It neither starts nor takes a turn before.
     pub(super) busy_until: Millis,
     /// For the disk, at the next start or snapshot.
-    pub(super) later_fuse: Option<u32>,
+    pub(super) later_sync_failure: Option<u32>,
     /// The ending of the files that were damaged, until it takes part again.
-    pub(super) damaged: Option<&'static str>,
+    pub(super) corrupted: Option<&'static str>,
     /// Its disk has lied about entries up to this one, until it has them again.
-    pub(super) lacks: Option<u64>,
-    pub(super) promises: Promises,
+    pub(super) missing_index: Option<u64>,
+    pub(super) durable: DurableState,
     /// It had an identity before its disk was emptied; and how often it was refused for that.
-    pub(super) refused_as_wiped: Option<u32>,
+    pub(super) wiped_rejections: Option<u32>,
     /// The member that had its address before.
     pub(super) predecessor: u64,
     /// Where its watcher goes on after a restart.
@@ -55,17 +55,17 @@ impl Host {
     }
 
     /// Whether the disk has given a reason to stop.
-    pub(super) fn has_excuse(&self) -> bool {
+    pub(super) fn has_disk_fault(&self) -> bool {
         let medium = self.disk.medium();
         medium.has_failed || medium.has_lied || medium.is_full
     }
 
     pub(super) fn has_lost_data(&self) -> bool {
-        self.damaged.is_some() || self.lacks.is_some()
+        self.corrupted.is_some() || self.missing_index.is_some()
     }
 
-    pub(super) fn light_fuse(&mut self) {
-        if let Some(fuse) = self.later_fuse.take() {
+    pub(super) fn arm_sync_failure(&mut self) {
+        if let Some(fuse) = self.later_sync_failure.take() {
             self.disk.medium().fuse = Some(fuse);
         }
     }
@@ -88,11 +88,11 @@ impl World {
             jumped,
             clock: Arc::new(move || epoch + Duration::from_millis(millis())),
             busy_until: 0,
-            later_fuse: None,
-            damaged: None,
-            lacks: None,
-            promises: Promises::default(),
-            refused_as_wiped: None,
+            later_sync_failure: None,
+            corrupted: None,
+            missing_index: None,
+            durable: DurableState::default(),
+            wiped_rejections: None,
             predecessor: 0,
             watched: 0,
             has_turn: false,
@@ -104,33 +104,33 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, id: u64) {
-        let is_full = self.suffers(id, Kind::FullDisk);
+        let is_full = self.has_fault(id, Kind::FullDisk);
         let Some(host) = self.hosts.get(&id) else { return };
         host.disk.medium().is_full = is_full;
         match host.process {
             _ if host.busy_until > self.now => {}
             None => self.start(id),
             Some(_) => {
-                self.run_errands(id);
+                self.run_lease_tasks(id);
                 self.take_turn(id, true);
             }
         }
-        self.after(if self.suffers(id, Kind::FastTicks) { TICK / 4 } else { TICK }, Event::Tick(id));
+        self.after(if self.has_fault(id, Kind::FastTicks) { TICK / 4 } else { TICK }, Event::Tick(id));
     }
 
     fn start(&mut self, id: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
         if self.rng.random() {
-            host.light_fuse();
+            host.arm_sync_failure();
         }
-        match (Process::start(host, &self.settings, self.rng.random()), host.damaged) {
+        match (Process::start(host, &self.settings, self.rng.random()), host.corrupted) {
             (Ok(mut process), _) => {
                 process.shared.watcher.watch_from(host.watched);
                 host.process = Some(process);
                 self.count("starts");
                 self.take_turn(id, false);
             }
-            (Err(_), Some(ending)) if !host.has_excuse() => {
+            (Err(_), Some(ending)) if !host.has_disk_fault() => {
                 host.disk.discard(|name| name != DATABASE || ending == DATABASE);
                 host.bootstrap = Bootstrap::Recover;
                 self.count("repairs");
@@ -163,29 +163,29 @@ impl World {
     }
 
     fn take_turn(&mut self, id: u64, ticked: bool) {
-        let (now, sync_time) = (self.now, if self.suffers(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
+        let (now, sync_time) = (self.now, if self.has_fault(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
         let host = self.host(id);
         let (syncs, process) = (host.disk.medium().syncs, host.process.as_mut().unwrap());
         let more = if ticked { process.stepper.tick() } else { process.stepper.turn() };
         let is_recovering = process.stepper.status.is_recovering();
-        let leaving = mem::take(&mut *process.shared.port.leaving());
-        leaving.messages.iter().for_each(|message| host.promises.sent(message));
+        let outbox = mem::take(&mut *process.shared.port.outbox());
+        outbox.messages.iter().for_each(|message| host.durable.sent(message));
         if more.is_ok() {
-            host.promises.check(process);
+            host.durable.check(process);
             process.check_limits();
-            host.lacks.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
+            host.missing_index.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
         }
         host.busy_until = now + (host.disk.medium().syncs - syncs) * sync_time;
-        host.damaged.take_if(|_| !is_recovering && more.is_ok());
-        self.hear(id);
-        for message in leaving.messages {
+        host.corrupted.take_if(|_| !is_recovering && more.is_ok());
+        self.collect_outputs(id);
+        for message in outbox.messages {
             self.oracle.sent(&message, is_recovering && more.is_ok());
             self.send(id, message);
         }
-        for (to, term, snapshot) in leaving.snapshots {
+        for (to, term, snapshot) in outbox.snapshots {
             self.send_snapshot(id, to, term, snapshot);
         }
-        match (leaving.stopped, more) {
+        match (outbox.stopped, more) {
             (Some(why), _) => self.stopped(id, &anyhow::anyhow!(why)),
             (None, Err(error)) => self.stopped(id, &error.into()),
             (None, Ok(true)) => self.wake(id),
@@ -197,11 +197,11 @@ impl World {
     pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
         let host = self.host(id);
         let has_lied = host.disk.medium().has_lied;
-        let is_excused =
-            has_lied || host.disk.medium().has_failed || (host.process.is_none() && host.has_excuse());
-        match (&mut host.refused_as_wiped, error.downcast_ref()) {
+        let is_expected =
+            has_lied || host.disk.medium().has_failed || (host.process.is_none() && host.has_disk_fault());
+        match (&mut host.wiped_rejections, error.downcast_ref()) {
             (Some(count), Some(replication::Error::Wiped { .. })) => *count += 1,
-            _ => assert!(is_excused, "member {id} stops: {error:#}"),
+            _ => assert!(is_expected, "member {id} stops: {error:#}"),
         }
         self.count("stops");
         let down = self.rng.random_range(0..2 * ELECTION);

@@ -49,7 +49,7 @@ const MUTANT_SEEDS: u64 = 60;
 /// The world at its end, or what went wrong.
 fn run(case: Case) -> Result<World, String> {
     let mut world = World::new(case);
-    let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.live())) else { return Ok(world) };
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.simulate())) else { return Ok(world) };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("at {} ms: {}", world.now, why.unwrap_or_default()))
 }
@@ -80,7 +80,7 @@ fn clusters_keep_their_promises() {
     if let Ok(case) = env::var("GRAVEN_SIM_CASE") {
         let mut world = World::new(Case::parse(&case).expect("GRAVEN_SIM_CASE is SEED:FAULTS:MUTANT"));
         world.is_verbose = true;
-        return world.live();
+        return world.simulate();
     }
     let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
     let (seeds, totals, failed) =
@@ -116,7 +116,7 @@ fn clusters_keep_their_promises() {
 }
 
 #[test]
-fn a_seed_decides_everything() {
+fn runs_are_deterministic() {
     let trace = |seed| run(Case::of(seed, None)).unwrap().trace;
     assert_eq!(trace(0), trace(0));
 }

@@ -20,9 +20,9 @@ pub(super) struct Model {
     pub(super) compacted: i64,
     users: BTreeSet<&'static str>,
     has_guest_role: bool,
-    empowered: BTreeSet<&'static str>,
+    with_role: BTreeSet<&'static str>,
     permitted: BTreeSet<Key>,
-    is_guarded: bool,
+    is_auth_enabled: bool,
 }
 
 impl Model {
@@ -44,19 +44,19 @@ impl Model {
     }
 
     pub(super) fn admits_guest(&self, key: Key) -> bool {
-        !self.is_guarded || self.permitted.contains(&key) || self.permitted.contains(&(key - 1))
+        !self.is_auth_enabled || self.permitted.contains(&key) || self.permitted.contains(&(key - 1))
     }
 
     /// What to ask for next, so that authentication goes on and off and the guest's rights come and go.
     pub(super) fn next_auth_step(&self, key: Key) -> Request {
-        match [ROOT, GUEST].into_iter().find(|user| !self.empowered.contains(user)) {
+        match [ROOT, GUEST].into_iter().find(|user| !self.with_role.contains(user)) {
             Some(user) if !self.users.contains(user) => Request::AddUser(user),
             Some(GUEST) if !self.has_guest_role => Request::AddGuestRole,
-            Some(user) => Request::Empower(user),
-            None if !self.is_guarded => Request::EnableAuth,
+            Some(user) => Request::GrantRole(user),
+            None if !self.is_auth_enabled => Request::EnableAuth,
             None if key == KEYS.start => Request::DisableAuth,
-            None if self.permitted.contains(&key) => Request::Forbid(key),
-            None => Request::Permit(key),
+            None if self.permitted.contains(&key) => Request::RevokePermission(key),
+            None => Request::GrantPermission(key),
         }
     }
 
@@ -65,9 +65,9 @@ impl Model {
         match request {
             Request::Put { lease, .. } if lease != 0 && !self.leases.contains_key(&lease) => return false,
             Request::Put { key, value, lease } => self.write(vec![(key, Some(value))], lease),
-            Request::Intrude { key, .. } if !self.admits_guest(key) => return false,
-            Request::Recall { revision, .. } if revision < self.compacted => return false,
-            Request::Intrude { key, value } | Request::Recall { key, value, .. } => {
+            Request::GuestPut { key, .. } if !self.admits_guest(key) => return false,
+            Request::PutAndReadOld { revision, .. } if revision < self.compacted => return false,
+            Request::GuestPut { key, value } | Request::PutAndReadOld { key, value, .. } => {
                 self.write(vec![(key, Some(value))], 0)
             }
             Request::Delete(key) => self.write(vec![(key, None)], 0),
@@ -86,11 +86,11 @@ impl Model {
             }
             Request::AddUser(user) => return self.users.insert(user),
             Request::AddGuestRole => return !std::mem::replace(&mut self.has_guest_role, true),
-            Request::Empower(user) => _ = self.empowered.insert(user),
-            Request::Permit(key) => _ = self.permitted.insert(key),
-            Request::Forbid(key) => return self.permitted.remove(&key),
-            Request::EnableAuth => self.is_guarded = true,
-            Request::DisableAuth => self.is_guarded = false,
+            Request::GrantRole(user) => _ = self.with_role.insert(user),
+            Request::GrantPermission(key) => _ = self.permitted.insert(key),
+            Request::RevokePermission(key) => return self.permitted.remove(&key),
+            Request::EnableAuth => self.is_auth_enabled = true,
+            Request::DisableAuth => self.is_auth_enabled = false,
             Request::Swap { .. } | Request::Checkpoint { .. } | Request::ListAlarms => {}
         }
         true

@@ -23,16 +23,17 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: u64, message: Message) {
-        let to = self.tenant(message.to);
+        let to = self.listener_at(message.to);
         let is_down = self.hosts.get(&to).and_then(|host| host.status()).is_none();
         if is_down || self.is_cut(from, to) {
             // A transport hears of a refused connection, and not always of a cut.
-            if self.rng.random_ratio(1, if is_down { 2 } else { 20 }) && self.now > super::plan::CALM {
+            if self.rng.random_ratio(1, if is_down { 2 } else { 20 }) && self.now > super::plan::FAULTS_START
+            {
                 self.process(from).stepper.peers.unreachable(message.to);
             }
-        } else if self.suffers(from, Kind::BadNetwork) || self.suffers(to, Kind::BadNetwork) {
-            let most = if message.kind == MessageKind::Propose { 1 } else { 2 };
-            for _ in 0..self.rng.random_range(0..5).min(most) {
+        } else if self.has_fault(from, Kind::BadNetwork) || self.has_fault(to, Kind::BadNetwork) {
+            let max = if message.kind == MessageKind::Propose { 1 } else { 2 };
+            for _ in 0..self.rng.random_range(0..5).min(max) {
                 let longest = [30, 30, ELECTION, 5 * ELECTION][self.rng.random_range(0..4)];
                 let delay = self.rng.random_range(0..longest);
                 self.after(delay, Event::Message(message.clone()));
@@ -46,12 +47,12 @@ impl World {
     }
 
     /// Who listens at a member's address.
-    fn tenant(&self, member: u64) -> u64 {
+    fn listener_at(&self, member: u64) -> u64 {
         self.hosts.values().find(|host| host.predecessor == member).map_or(member, |host| host.id)
     }
 
     pub(super) fn deliver(&mut self, message: Message) {
-        let to = self.tenant(message.to);
+        let to = self.listener_at(message.to);
         if let Some(process) = self.hosts.get(&to).and_then(|host| host.process.as_ref()) {
             process.stepper.peers.deliver(vec![message]);
             self.wake(to);
@@ -73,13 +74,13 @@ impl World {
             let own = host.process.as_mut().unwrap().stepper.state().machine.store().reader();
             match database::receive(&host.disk, snapshot, &own, self.rng.random()) {
                 Ok(snapshot) => {
-                    host.light_fuse();
+                    host.arm_sync_failure();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);
                     self.wake(to);
                     delivery = Delivery::Arrived;
                 }
                 Err(error) if host.disk.medium().has_failed => self.stopped(to, &error),
-                Err(error) => assert!(host.has_excuse(), "member {to} takes no snapshot: {error:#}"),
+                Err(error) => assert!(host.has_disk_fault(), "member {to} takes no snapshot: {error:#}"),
             }
         }
         if let Some(process) = self.hosts.get(&from).and_then(|host| host.process.as_ref()) {

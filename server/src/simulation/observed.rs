@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
 use crate::apply::{Machine, Received, Waiter};
-use crate::auth::{self, Access, Rights};
+use crate::auth::{self, Access, Authorizer};
 use crate::cluster;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -39,8 +39,8 @@ pub(super) struct Observed {
     pub(super) machine: Machine,
     pub(super) seen: Vec<Seen>,
     /// As if scrubbing had found damage.
-    pub(super) distrusts_log: bool,
-    rights: Arc<Rights>,
+    pub(super) reports_log_corruption: bool,
+    rights: Arc<Authorizer>,
     port: Port,
     disk: Disk,
     leads: bool,
@@ -49,10 +49,18 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn new(machine: Machine, rights: Arc<Rights>, port: Port, disk: Disk) -> Observed {
+    pub(super) fn new(machine: Machine, rights: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
-        let mut observed =
-            Observed { machine, seen, distrusts_log: false, rights, port, disk, leads: false, unpublished };
+        let mut observed = Observed {
+            machine,
+            seen,
+            reports_log_corruption: false,
+            rights,
+            port,
+            disk,
+            leads: false,
+            unpublished,
+        };
         observed.show();
         observed
     }
@@ -62,9 +70,9 @@ impl Observed {
     }
 
     fn show(&mut self) {
-        let (view, rules, mut hasher) = (self.view(), self.rights.rules(), DefaultHasher::new());
+        let (view, policy, mut hasher) = (self.view(), self.rights.policy(), DefaultHasher::new());
         let (index, revision) = (view.applied().index, view.revision());
-        (view.hash_kv(0).unwrap().hash, view.compact_revision(), rules.enabled, rules.revision)
+        (view.hash_kv(0).unwrap().hash, view.compact_revision(), policy.enabled, policy.revision)
             .hash(&mut hasher);
         self.conf_state().hash(&mut hasher);
         for bucket in [
@@ -91,7 +99,7 @@ impl Observed {
     fn readable(&self, view: &View) -> Vec<Key> {
         let may_read = |key: &Key| {
             let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };
-            auth::decide(&self.rights.rules(), header(0, GUEST), Access::Range(&range), view.contents())
+            auth::authorize(&self.rights.policy(), header(0, GUEST), Access::Range(&range), view.contents())
                 .is_ok()
         };
         KEYS.filter(may_read).collect()
@@ -207,7 +215,7 @@ impl StateMachine for Observed {
 
     fn maintain(&mut self) -> Maintenance {
         let maintenance = self.machine.maintain();
-        if !self.distrusts_log {
+        if !self.reports_log_corruption {
             return maintenance;
         }
         let release_before = Some(self.machine.store().durable_applied().index + 1);
@@ -219,7 +227,7 @@ impl StateMachine for Observed {
     }
 
     fn log_renewed(&mut self) {
-        self.distrusts_log = false;
+        self.reports_log_corruption = false;
     }
 
     fn failed(&mut self, error: &replication::Error) {

@@ -27,7 +27,7 @@ pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
 
 impl World {
     /// No change is under way, every member knows of the last one, and none lacks data.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_stable(&self) -> bool {
         let knows = |status: &replication::Status| status.applied() >= self.oracle.changed_at;
         self.goals.is_empty()
             && self.hosts.values().all(|host| !host.has_lost_data() && host.status().is_some_and(knows))
@@ -42,10 +42,10 @@ impl World {
     pub(super) fn replace(&mut self, member: u64) {
         self.hosts.remove(&member);
         self.goals.push_back((member, Goal::Removed));
-        let heir = self.join(Goal::Learner);
-        self.host(heir).predecessor = member;
+        let replacement = self.join(Goal::Learner);
+        self.host(replacement).predecessor = member;
         if self.oracle.membership.voters.contains(&member) {
-            self.goals.push_back((heir, Goal::Promoted));
+            self.goals.push_back((replacement, Goal::Promoted));
         }
     }
 
@@ -70,7 +70,7 @@ impl World {
         let (kind, context) = match goal {
             Goal::Learner if !learns => (MembershipKind::AddLearner, context_of(member_id, true)),
             Goal::Voter if !votes => (MembershipKind::AddVoter, context_of(member_id, false)),
-            Goal::Promoted if !votes => (MembershipKind::AddVoter, cluster::promotion_of(member_id)),
+            Goal::Promoted if !votes => (MembershipKind::AddVoter, cluster::promotion_context(member_id)),
             Goal::Removed if votes || learns => (MembershipKind::Remove, Bytes::new()),
             Goal::Updated => {
                 self.goals.pop_front();

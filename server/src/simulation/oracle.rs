@@ -14,7 +14,7 @@ use super::request::{KEYS, Key, Request};
 const LEASE_SLACK: i64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum RequestState {
     Open,
     /// Its caller was told that it is not applied.
     Refused(Refused),
@@ -25,10 +25,10 @@ enum Fate {
     },
 }
 
-struct Asked {
+struct Submitted {
     request: Request,
     at: Millis,
-    fate: Fate,
+    request_state: RequestState,
 }
 
 /// An entry as the first member applied it.
@@ -56,7 +56,7 @@ pub(super) struct Oracle {
     /// By a clock that takes every jump of any member's.
     pub(super) now: Millis,
     /// The id of each is its place, counted from 1.
-    asked: Vec<Asked>,
+    asked: Vec<Submitted>,
     log: Vec<Chosen>,
     pub(super) membership: Membership,
     pub(super) former_membership: Membership,
@@ -69,7 +69,7 @@ pub(super) struct Oracle {
     /// The newest revision that any client was told.
     pub(super) acknowledged: i64,
     pub(super) answers: u64,
-    pub(super) refusals: u64,
+    pub(super) rejections: u64,
 }
 
 impl Oracle {
@@ -82,7 +82,7 @@ impl Oracle {
     }
 
     pub(super) fn ask(&mut self, request: Request) {
-        self.asked.push(Asked { request, at: self.now, fate: Fate::Open });
+        self.asked.push(Submitted { request, at: self.now, request_state: RequestState::Open });
     }
 
     pub(super) fn request(&self, id: u64) -> &Request {
@@ -110,9 +110,9 @@ impl Oracle {
                 );
             }
             Seen::Refused(id, why) => {
-                self.refusals += u64::from(why != Refused::TooMany);
+                self.rejections += u64::from(why != Refused::TooMany);
                 if !matches!(why, Refused::LeaderChanged | Refused::Stopped) {
-                    self.settle(id, Fate::Refused(why));
+                    self.resolve(id, RequestState::Refused(why));
                 }
             }
             Seen::Installed => {}
@@ -120,9 +120,9 @@ impl Oracle {
     }
 
     /// Nothing is applied twice, or after its caller was told that it is not.
-    fn settle(&mut self, id: u64, fate: Fate) {
-        let before = std::mem::replace(&mut self.asked[id as usize - 1].fate, fate);
-        assert_eq!(before, Fate::Open, "request {id} ends again: {fate:?}");
+    fn resolve(&mut self, id: u64, request_state: RequestState) {
+        let before = std::mem::replace(&mut self.asked[id as usize - 1].request_state, request_state);
+        assert_eq!(before, RequestState::Open, "request {id} ends again: {request_state:?}");
     }
 
     fn choose(&mut self, at: Position, what: Applied) {
@@ -140,7 +140,7 @@ impl Oracle {
                     assert_eq!(term, at.term, "lease {lease} expires by the count of a former leader");
                 }
                 let succeeded = self.model.apply(request.clone());
-                self.settle(*id, Fate::Applied { at, succeeded, revision: self.model.revision() });
+                self.resolve(*id, RequestState::Applied { at, succeeded, revision: self.model.revision() });
                 if succeeded {
                     self.follow_leases(request, self.asked[*id as usize - 1].at);
                 }
@@ -198,12 +198,12 @@ impl Oracle {
     }
 
     /// With the revision in its header, unless it is an error. Returns its entry.
-    pub(super) fn answered(&mut self, id: u64, told: Option<i64>) -> Position {
-        let Asked { request, fate, .. } = &self.asked[id as usize - 1];
-        let Fate::Applied { at, succeeded, revision } = *fate else {
-            panic!("{request:?} is answered while {fate:?}")
+    pub(super) fn answered(&mut self, id: u64, reported: Option<i64>) -> Position {
+        let Submitted { request, request_state, .. } = &self.asked[id as usize - 1];
+        let RequestState::Applied { at, succeeded, revision } = *request_state else {
+            panic!("{request:?} is answered while {request_state:?}")
         };
-        assert_eq!(told, succeeded.then_some(revision), "the answer to {request:?}");
+        assert_eq!(reported, succeeded.then_some(revision), "the answer to {request:?}");
         self.acknowledged = self.acknowledged.max(revision);
         self.answers += 1;
         at

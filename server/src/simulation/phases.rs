@@ -4,27 +4,28 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use replication::{Bootstrap, Membership, StateMachine as _};
 
-use super::clients::Question;
-use super::durability::Promises;
+use super::clients::ReadIndexCall;
+use super::durability::DurableState;
 use super::operator::Goal;
-use super::plan::{CALM, ELECTION, HEALED, Millis, TICK};
+use super::plan::{ELECTION, FAULTS_END, FAULTS_START, Millis, TICK};
 use super::request::Request;
 use super::world::World;
 
 impl World {
-    pub(super) fn live(&mut self) {
-        self.tell(format_args!("{:?}", self.settings));
-        self.run_until(CALM);
-        assert_eq!(self.oracle.refusals, 0, "requests fail without a fault");
+    pub(super) fn simulate(&mut self) {
+        self.trace_line(format_args!("{:?}", self.settings));
+        self.run_until(FAULTS_START);
+        assert_eq!(self.oracle.rejections, 0, "requests fail without a fault");
         assert!(self.oracle.leaders.len() <= 1, "the leader changes without a fault");
         (0..self.settings.learners).for_each(|_| _ = self.join(Goal::Learner));
-        self.run_until(HEALED);
+        self.run_until(FAULTS_END);
         for host in self.hosts.values_mut() {
             let mut medium = host.disk.medium();
-            (host.later_fuse, medium.fuse, medium.io_fuse, medium.loses_write) = (None, None, None, false);
+            (host.later_sync_failure, medium.fuse, medium.io_fuse, medium.loses_write) =
+                (None, None, None, false);
         }
         // Until no delayed message is left.
-        self.run_until(HEALED + 5 * ELECTION);
+        self.run_until(FAULTS_END + 5 * ELECTION);
         self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
         self.converge();
         self.end();
@@ -43,7 +44,8 @@ impl World {
             let stands = host
                 .status()
                 .map(|it| (it.term(), it.leader(), it.applied(), it.last_index(), it.is_recovering()));
-            let waiting = host.process.as_ref().map(|process| (process.calls.len(), process.questions.len()));
+            let waiting =
+                host.process.as_ref().map(|process| (process.calls.len(), process.read_calls.len()));
             format!(
                 "\n{}: term, leader, applied, last, recovering {stands:?}; writes, reads {waiting:?}",
                 host.id
@@ -53,9 +55,9 @@ impl World {
     }
 
     /// Everything is applied and watched everywhere, and nobody waits.
-    fn is_at_rest(&mut self) -> bool {
+    fn is_quiescent(&mut self) -> bool {
         let (index, revision) = (self.oracle.last().index, self.oracle.model.revision());
-        let Some(leader) = self.leader().filter(|_| self.is_whole()) else { return false };
+        let Some(leader) = self.leader().filter(|_| self.is_stable()) else { return false };
         self.hosts.values_mut().filter_map(|host| host.process.as_mut()).all(|process| {
             process.shared.watcher.is_stalled = false;
             let status = &process.stepper.status;
@@ -63,25 +65,25 @@ impl World {
                 == (leader, index, index, 0)
                 && !status.is_recovering()
                 && process.calls.is_empty()
-                && process.questions.is_empty()
+                && process.read_calls.is_empty()
                 && process.shared.watcher.due(&self.oracle.model) > revision
-                && !process.stepper.state().distrusts_log
+                && !process.stepper.state().reports_log_corruption
         })
     }
 
     /// Leases run out, and then every member writes and reads.
     fn converge(&mut self) {
         self.within(60 * ELECTION, "convergence", |world| {
-            world.oracle.model.leases.is_empty() && world.is_at_rest()
+            world.oracle.model.leases.is_empty() && world.is_quiescent()
         });
         self.within(20 * ELECTION, "a write at each member", |world| {
-            let refusals = world.oracle.refusals;
+            let rejections = world.oracle.rejections;
             for member in world.running() {
                 world.write(member);
-                world.question(member, Question::Read { key: b'a', floor: world.oracle.acknowledged });
+                world.read_index(member, ReadIndexCall::Read { key: b'a', floor: world.oracle.acknowledged });
             }
-            world.within(20 * ELECTION, "answers", World::is_at_rest);
-            world.oracle.refusals == refusals
+            world.within(20 * ELECTION, "answers", World::is_quiescent);
+            world.oracle.rejections == rejections
         });
         for member in self.running() {
             let state = self.process(member).stepper.state();
@@ -100,7 +102,7 @@ impl World {
         match (self.rng.random_range(0..6), follower) {
             (0, Some(follower)) => self.wipe(follower),
             (1, Some(follower)) => self.roll_back(follower),
-            (2, Some(follower)) => self.hand_over(leader, follower),
+            (2, Some(follower)) => self.transfer_leadership(leader, follower),
             (3, Some(follower)) => self.fail_over(leader, follower),
             (4, Some(follower)) => self.catch_up_under_load(leader, follower),
             _ => self.force_new_cluster(),
@@ -112,10 +114,10 @@ impl World {
         self.crash(member, 0);
         let host = self.host(member);
         host.disk.discard(|_| true);
-        host.promises = Promises::default();
-        (host.bootstrap, host.refused_as_wiped) = (Bootstrap::Join, Some(0));
+        host.durable = DurableState::default();
+        (host.bootstrap, host.wiped_rejections) = (Bootstrap::Join, Some(0));
         self.within(10 * ELECTION, "a refusal at each start", |world| {
-            world.host(member).refused_as_wiped > Some(1)
+            world.host(member).wiped_rejections > Some(1)
         });
     }
 
@@ -125,13 +127,13 @@ impl World {
         let copy = self.host(member).disk.durable_copy("");
         self.converge();
         self.run_until(self.now + ELECTION);
-        self.put_back(member, copy);
+        self.restore_disk(member, copy);
         self.converge();
     }
 
-    fn hand_over(&mut self, leader: u64, follower: u64) {
+    fn transfer_leadership(&mut self, leader: u64, follower: u64) {
         self.count("end: handed over");
-        let refusals = self.oracle.refusals;
+        let rejections = self.oracle.rejections;
         self.process(leader).stepper.proposer.transfer_leader(follower);
         for _ in 0..20 {
             self.running().into_iter().for_each(|member| self.write(member));
@@ -139,8 +141,8 @@ impl World {
         }
         self.converge();
         assert_eq!(
-            (self.leader(), self.oracle.refusals),
-            (Some(follower), refusals),
+            (self.leader(), self.oracle.rejections),
+            (Some(follower), rejections),
             "no write fails for a hand-over"
         );
     }

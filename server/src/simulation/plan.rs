@@ -12,9 +12,9 @@ pub(super) type Millis = u64;
 pub(super) const TICK: Millis = 100;
 pub(super) const ELECTION: Millis = 10 * TICK;
 /// Nothing may go wrong before this.
-pub(super) const CALM: Millis = 5_000;
+pub(super) const FAULTS_START: Millis = 5_000;
 /// Faults have ended by then.
-pub(super) const HEALED: Millis = 110_000;
+pub(super) const FAULTS_END: Millis = 110_000;
 
 /// One run.
 #[derive(Clone, Copy, Debug)]
@@ -63,9 +63,9 @@ pub(super) enum Kind {
     FullDisk,
     SlowDisk,
     /// A flipped bit in the log or the database of a member that is down.
-    Damage,
+    BitFlip,
     /// Scrubbing reports damage in the log of one that runs.
-    LogDistrusted,
+    LogCorruptionReported,
     Pause,
     ClockJump,
     FastTicks,
@@ -90,8 +90,8 @@ const KINDS: [Kind; 20] = [
     Kind::RollBack,
     Kind::FullDisk,
     Kind::SlowDisk,
-    Kind::Damage,
-    Kind::LogDistrusted,
+    Kind::BitFlip,
+    Kind::LogCorruptionReported,
     Kind::Pause,
     Kind::ClockJump,
     Kind::FastTicks,
@@ -154,7 +154,8 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             _ => [1, 4, 10][rng.random_range(0..3)],
         };
         let lasts = rng.random_range(1..longest * ELECTION);
-        let fault = Fault { kind, at: rng.random_range(CALM..HEALED - lasts), lasts, seed: rng.random() };
+        let fault =
+            Fault { kind, at: rng.random_range(FAULTS_START..FAULTS_END - lasts), lasts, seed: rng.random() };
         faults.extend((case.faults >> number & 1 == 1).then_some(fault));
     }
     (settings, faults)

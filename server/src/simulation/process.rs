@@ -12,30 +12,30 @@ use replication::{
     Config, Identity, Message, Opening, Refused, Snapshot, StateMachine as _, Stepper, Transport,
 };
 
-use super::clients::Question;
+use super::clients::ReadIndexCall;
 use super::database;
 use super::host::Host;
 use super::observed::Observed;
 use super::plan::{ELECTION, Settings};
 use super::watcher::Watcher;
 use crate::apply::{Machine, Parts};
-use crate::auth::Rights;
+use crate::auth::Authorizer;
 use crate::cluster::{self, Members};
 use crate::config::ClusterOptions;
 use crate::kv::{Quota, StoreSizes};
 use crate::lease::Lessor;
-use crate::upkeep::{CheckpointPolicy, Defragments, Upkeep, UpkeepParts};
+use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts};
 
 const CLUSTER: u64 = 0xc1;
 /// Proposals that wait at a member, and reads.
-const MOST_PENDING: usize = 48;
+const MAX_PENDING: usize = 48;
 
 /// What leaves a process.
 #[derive(Clone, Default)]
-pub(super) struct Port(Arc<Mutex<Leaving>>);
+pub(super) struct Port(Arc<Mutex<Outbox>>);
 
 #[derive(Default)]
-pub(super) struct Leaving {
+pub(super) struct Outbox {
     pub(super) messages: Vec<Message>,
     /// With receiver and term.
     pub(super) snapshots: Vec<(u64, u64, Snapshot<View>)>,
@@ -44,24 +44,24 @@ pub(super) struct Leaving {
 }
 
 impl Port {
-    pub(super) fn leaving(&self) -> MutexGuard<'_, Leaving> {
+    pub(super) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.0.lock().unwrap()
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.leaving().stopped.is_some()
+        self.outbox().stopped.is_some()
     }
 }
 
 impl Transport<View> for Port {
     fn send(&mut self, messages: Vec<Message>) {
         if !self.has_stopped() {
-            self.leaving().messages.extend(messages);
+            self.outbox().messages.extend(messages);
         }
     }
 
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<View>) {
-        self.leaving().snapshots.push((to, term, snapshot));
+        self.outbox().snapshots.push((to, term, snapshot));
     }
 
     fn members(&mut self, _: &[u64]) {}
@@ -73,7 +73,7 @@ pub(super) struct Process {
     /// Proposals that wait for their answers, by id.
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
     /// What waits for a read index.
-    pub(super) questions: Vec<(Question, Receiver<Result<u64, Refused>>)>,
+    pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, Refused>>)>,
 }
 
 /// What the state machine has in common with clients and errands.
@@ -81,7 +81,7 @@ pub(super) struct Shared {
     pub(super) port: Port,
     pub(super) loops: Prepared,
     pub(super) lessor: Arc<Lessor>,
-    pub(super) defragments: Arc<Defragments>,
+    pub(super) defragments: Arc<DefragmentRequests>,
     pub(super) watcher: Watcher,
 }
 
@@ -92,7 +92,7 @@ impl Process {
         let shared = Shared {
             port: Port::default(),
             lessor: Arc::new(Lessor::new(host.clock(), Duration::from_millis(ELECTION))),
-            defragments: Arc::new(Defragments::new(loops.completions())),
+            defragments: Arc::new(DefragmentRequests::new(loops.completions())),
             watcher: Watcher::new(store.reader(), host.clock()),
             loops,
         };
@@ -100,14 +100,14 @@ impl Process {
         let (config, io) = (config(host, settings, seed), Arc::new(host.disk.clone()));
         let log = Opening::begin(&config, io, state.applied())?.replay(&mut state)?;
         let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
-        Ok(Process { stepper, shared, calls: BTreeMap::new(), questions: Vec::new() })
+        Ok(Process { stepper, shared, calls: BTreeMap::new(), read_calls: Vec::new() })
     }
 
     pub(super) fn check_limits(&self) {
         let status = &self.stepper.status;
         let waiting = [status.proposals_pending(), status.reads_pending()];
         assert!(
-            waiting.iter().all(|count| *count <= MOST_PENDING as u64),
+            waiting.iter().all(|count| *count <= MAX_PENDING as u64),
             "{waiting:?} proposals and reads wait"
         );
     }
@@ -121,9 +121,9 @@ pub(super) fn log_options(settings: &Settings) -> wal::Options {
 fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     let identity = Identity { cluster_id: CLUSTER, member_id: host.id };
     let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
-    config.force_new_cluster = host.is_forced.then(|| cluster::promotion_of(host.id));
+    config.force_new_cluster = host.is_forced.then(|| cluster::promotion_context(host.id));
     config.wal = log_options(settings);
-    config.limits.pending = MOST_PENDING;
+    config.limits.pending = MAX_PENDING;
     (config.limits.proposal_bytes, config.limits.batch_bytes) = (4 << 10, 8 << 10);
     config.limits.catch_up_entries = settings.catch_up_entries;
     config.limits.committed_bytes_per_turn = settings.applied_bytes_per_turn;
@@ -131,14 +131,14 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
 }
 
 impl Shared {
-    fn upkeep(&self, host: &Host, settings: &Settings) -> Result<Upkeep> {
+    fn upkeep(&self, host: &Host, settings: &Settings) -> Result<Maintainer> {
         let checkpoints = CheckpointPolicy {
             entries: settings.checkpoint_entries,
             spacing: Duration::from_millis(200),
             interval: Duration::from_millis(settings.checkpoint_entries.min(80) * 100),
             ..CheckpointPolicy::default()
         };
-        let mut upkeep = Upkeep::start(UpkeepParts {
+        let mut upkeep = Maintainer::start(MaintainerParts {
             checkpoints,
             auto_defragment: true,
             scrub: None,
@@ -154,7 +154,7 @@ impl Shared {
     }
 
     fn machine(&self, host: &Host, settings: &Settings, store: Store) -> Result<Observed> {
-        let rights = Arc::new(Rights::new(&crate::config::Auth::default(), 1, host.clock())?);
+        let rights = Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?);
         let (sizes, port) = (Arc::<StoreSizes>::default(), self.port.clone());
         let parts = Parts {
             cluster_id: CLUSTER,
@@ -173,7 +173,7 @@ impl Shared {
             metrics: Arc::clone(&host.metrics),
             clock: host.clock(),
             upkeep: self.upkeep(host, settings)?,
-            fail_stop: Arc::new(move |error| port.leaving().stopped = Some(error.to_string())),
+            fail_stop: Arc::new(move |error| port.outbox().stopped = Some(error.to_string())),
         };
         Ok(Observed::new(Machine::new(store, parts)?, rights, self.port.clone(), host.disk.clone()))
     }

@@ -25,7 +25,7 @@ pub(super) enum Request {
         lease: i64,
     },
     /// By the guest.
-    Intrude {
+    GuestPut {
         key: Key,
         value: Bytes,
     },
@@ -37,7 +37,7 @@ pub(super) enum Request {
         value: Bytes,
     },
     /// Puts `key`, and reads it as it was at `revision`.
-    Recall {
+    PutAndReadOld {
         key: Key,
         revision: i64,
         value: Bytes,
@@ -58,10 +58,10 @@ pub(super) enum Request {
     ListAlarms,
     AddUser(&'static str),
     AddGuestRole,
-    Empower(&'static str),
+    GrantRole(&'static str),
     /// The guest may use this key and the next one.
-    Permit(Key),
-    Forbid(Key),
+    GrantPermission(Key),
+    RevokePermission(Key),
     EnableAuth,
     DisableAuth,
 }
@@ -69,7 +69,7 @@ pub(super) enum Request {
 impl Request {
     pub(super) fn encode(&self, id: u64) -> (Operation, Bytes) {
         let (operation, body) = self.body();
-        let username = if matches!(self, Request::Intrude { .. }) { GUEST } else { ROOT };
+        let username = if matches!(self, Request::GuestPut { .. }) { GUEST } else { ROOT };
         let mut proposal = Proposal::wrap(header(id, username), operation, &body);
         (operation, proposal.copy_to_bytes(proposal.remaining()))
     }
@@ -77,12 +77,12 @@ impl Request {
     fn body(&self) -> (Operation, Vec<u8>) {
         match self.clone() {
             Request::Put { key, value, lease } => (Operation::Put, put(key, value, lease).encode_to_vec()),
-            Request::Intrude { key, value } => (Operation::Put, put(key, value, 0).encode_to_vec()),
+            Request::GuestPut { key, value } => (Operation::Put, put(key, value, 0).encode_to_vec()),
             Request::Delete(key) => (Operation::DeleteRange, delete(key).encode_to_vec()),
             Request::Swap { key, revision, value } => {
                 (Operation::Txn, swap(key, revision, value).encode_to_vec())
             }
-            Request::Recall { key, revision, value } => {
+            Request::PutAndReadOld { key, revision, value } => {
                 (Operation::Txn, recall(key, revision, value).encode_to_vec())
             }
             Request::Compact(revision) => {
@@ -103,20 +103,20 @@ impl Request {
                 let request = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
                 (Operation::AuthUserAdd, request.encode_to_vec())
             }
-            Request::Empower(name) => {
+            Request::GrantRole(name) => {
                 let request = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
                 (Operation::AuthUserGrantRole, request.encode_to_vec())
             }
             Request::AddGuestRole => {
                 (Operation::AuthRoleAdd, pb::AuthRoleAddRequest { name: GUEST.into() }.encode_to_vec())
             }
-            Request::Permit(key) => {
+            Request::GrantPermission(key) => {
                 let (key, range_end) = (vec![key].into(), vec![key + 2].into());
                 let perm = Some(Permission { perm_type: permission::Type::Readwrite.into(), key, range_end });
                 let request = pb::AuthRoleGrantPermissionRequest { name: GUEST.into(), perm };
                 (Operation::AuthRoleGrantPermission, request.encode_to_vec())
             }
-            Request::Forbid(key) => {
+            Request::RevokePermission(key) => {
                 let (key, range_end) = (vec![key].into(), vec![key + 2].into());
                 let request = pb::AuthRoleRevokePermissionRequest { role: GUEST.into(), key, range_end };
                 (Operation::AuthRoleRevokePermission, request.encode_to_vec())

@@ -72,7 +72,7 @@ impl Watcher {
         self.request(RequestUnion::CreateRequest(create));
     }
 
-    pub(super) fn ask_for_progress(&mut self) {
+    pub(super) fn request_progress(&mut self) {
         self.request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
 
@@ -125,24 +125,31 @@ impl Watcher {
     }
 
     fn check(&mut self, response: &WatchResponse, model: &Model) {
-        let (told, due) = (response.header.unwrap().revision, self.due(model));
-        assert!(!response.events.is_empty() || told < due, "progress to {told} before the events of {due}");
+        let (reported, due) = (response.header.unwrap().revision, self.due(model));
+        assert!(
+            !response.events.is_empty() || reported < due,
+            "progress to {reported} before the events of {due}"
+        );
         for events in response.events.chunk_by(|one, other| revision_of(one) == revision_of(other)) {
             let due = self.due(model);
             assert_eq!(revision_of(&events[0]), due, "a watcher gets another revision than the next");
             let changes: Vec<Change> = events.iter().map(change_of).collect();
             assert_eq!(changes, self.wanted_at(due, model), "events of revision {due}");
-            events.iter().for_each(|event| check_past(event, model));
+            events.iter().for_each(|event| check_prev_kv(event, model));
             self.next = due + 1;
         }
     }
 }
 
 /// An event tells what its key was before, unless that is compacted, and whether the key is new.
-fn check_past(event: &Event, model: &Model) {
+fn check_prev_kv(event: &Event, model: &Model) {
     let (revision, (key, value)) = (revision_of(event), change_of(event));
-    let (told, before) = (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(key, revision - 1));
-    assert!(told == before || (told.is_none() && revision <= model.compacted), "the past of {event:?}");
+    let (reported, before) =
+        (event.prev_kv.as_ref().map(|kv| &kv.value[..]), model.value_at(key, revision - 1));
+    assert!(
+        reported == before || (reported.is_none() && revision <= model.compacted),
+        "the past of {event:?}"
+    );
     let is_new = event.kv.as_ref().unwrap().create_revision == revision;
     assert_eq!(is_new, value.is_some() && before.is_none(), "the creation of {event:?}");
 }

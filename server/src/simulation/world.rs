@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, InitialMember, Message};
 
 use super::database::Sent;
-use super::faults::Past;
+use super::faults::DiskSnapshot;
 use super::host::Host;
 use super::network::Network;
 use super::operator::{Goal, context_of};
@@ -27,7 +27,7 @@ pub(super) enum Event {
     Clients,
     Operator,
     Fault(Fault),
-    RollBack(Past),
+    RollBack(DiskSnapshot),
 }
 
 pub(super) type Counts = BTreeMap<String, u64>;
@@ -103,7 +103,7 @@ impl World {
                 Event::Message(message) => {
                     let Message { from, to, kind, term, index, commit, reject, ref entries, .. } = message;
                     let count = entries.len();
-                    self.tell(format_args!("{from} > {to}: {kind:?} term {term} index {index}+{count} commit {commit} reject {reject}"));
+                    self.trace_line(format_args!("{from} > {to}: {kind:?} term {term} index {index}+{count} commit {commit} reject {reject}"));
                     self.deliver(message);
                 }
                 Event::Snapshot { from, to, term, snapshot } => {
@@ -111,8 +111,8 @@ impl World {
                 }
                 Event::Clients => self.run_clients(),
                 Event::Operator => self.operate(),
-                Event::Fault(fault) => self.strike(fault),
-                Event::RollBack(past) => self.go_back(past),
+                Event::Fault(fault) => self.inject(fault),
+                Event::RollBack(past) => self.try_roll_back(past),
             }
         }
         self.set_time(end);
@@ -143,11 +143,11 @@ impl World {
     }
 
     pub(super) fn count(&mut self, what: &str) {
-        self.tell(format_args!("{what}"));
+        self.trace_line(format_args!("{what}"));
         *self.counts.entry(what.to_owned()).or_default() += 1;
     }
 
-    pub(super) fn tell(&self, what: fmt::Arguments<'_>) {
+    pub(super) fn trace_line(&self, what: fmt::Arguments<'_>) {
         if self.is_verbose {
             println!("{:>6} {what}", self.now);
         }

@@ -9,15 +9,15 @@
 //! Until the rename the old state serves, and is what a start finds; `member/incoming` is removed then. After it the new
 //! one is, with its place in the log and its membership. `replication` brings the log in line with either.
 
-mod carrier;
 mod meters;
-mod receive;
-mod send;
-mod staged;
+mod raft_messages;
+mod snapshot_receive;
+mod snapshot_send;
+mod snapshot_staging;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use carrier::Carrier;
 pub(crate) use meters::meters;
+pub(crate) use raft_messages::RaftTransport;
 #[cfg(test)]
-pub(crate) use {receive::complete, send::prepare};
+pub(crate) use {snapshot_receive::complete, snapshot_send::prepare};

@@ -10,9 +10,9 @@ use peers::SnapshotHead;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 
-use super::receive::receive;
-use super::send::prepare;
-use super::staged::Stage;
+use super::snapshot_receive::receive;
+use super::snapshot_send::prepare;
+use super::snapshot_staging::StagingDir;
 use crate::cluster::Membership;
 
 fn open(path: &Path) -> Store {
@@ -57,13 +57,13 @@ fn sent(store: &Store) -> (SnapshotHead, Vec<u8>) {
 }
 
 #[test]
-fn a_start_finds_the_old_state_until_the_new_one_is_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let database = folder.path().join("db");
-    let (leader, own) = (store(&folder.path().join("leader"), 9), store(&database, 3));
-    let (stage, (head, file)) = (Stage::clear(database.clone(), false), sent(&leader));
+fn a_restart_finds_the_old_state_until_the_rename() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = dir.path().join("db");
+    let (leader, own) = (store(&dir.path().join("leader"), 9), store(&database, 3));
+    let (staging, (head, file)) = (StagingDir::clear(database.clone(), false), sent(&leader));
     let membership = |store: &Store| Membership::load(store.contents()).unwrap();
-    let received = |head| receive(&stage, &head, &mut &file[..], &own.reader()).unwrap().state;
+    let received = |head| receive(&staging, &head, &mut &file[..], &own.reader()).unwrap().state;
 
     let without_v2 = received(SnapshotHead { data: "".into(), ..head.clone() });
     assert_eq!(membership(&without_v2.store), membership(&leader));
@@ -81,39 +81,38 @@ fn a_start_finds_the_old_state_until_the_new_one_is_kept() {
         (found.applied(), found.revision(), membership(&found)),
         (leader.applied(), 10, membership(&leader))
     );
-    assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
 }
 
 #[test]
-fn a_snapshot_that_does_not_fit_is_refused_and_leaves_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let own = store(&folder.path().join("db"), 5);
-    let stage = Stage::clear(folder.path().join("db"), false);
+fn rejects_an_invalid_snapshot_and_leaves_no_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store(&dir.path().join("db"), 5);
+    let staging = StagingDir::clear(dir.path().join("db"), false);
     let [(head, file), (_, older)] =
-        [9, 2].map(|puts| sent(&store(&folder.path().join(puts.to_string()), puts)));
-    let strangers = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
+        [9, 2].map(|puts| sent(&store(&dir.path().join(puts.to_string()), puts)));
+    let unknown_members = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
     for (head, mut file, why) in [
         (head.clone(), &b""[..], ""),
         (head.clone(), &file[..file.len() - 4096], ""),
         (head.clone(), &older, "before this member's 6"),
         (SnapshotHead { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "has applied 9"),
-        (SnapshotHead { membership: strangers, ..head }, &file, "does not describe member 3"),
+        (SnapshotHead { membership: unknown_members, ..head }, &file, "does not describe member 3"),
     ] {
-        let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
-        assert!(said.contains(why), "{said}");
-        assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+        let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        assert!(message.contains(why), "{message}");
+        assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
     }
 }
 
 #[test]
-fn history_goes_into_the_store_without_waiting_in_a_file() {
-    let folder = tempfile::tempdir().unwrap();
+fn history_streams_into_the_store_without_spooling() {
+    let dir = tempfile::tempdir().unwrap();
     // Three levels of pages.
-    let leader = store(&folder.path().join("leader"), 20_000);
+    let leader = store(&dir.path().join("leader"), 20_000);
     let (head, file) = sent(&leader);
     for (name, history, waits) in [("told", head.history, false), ("untold", 0..0, true)] {
-        let (mut taken, spool) =
-            (open(&folder.path().join(name)), folder.path().join(format!("{name}.spool")));
+        let (mut taken, spool) = (open(&dir.path().join(name)), dir.path().join(format!("{name}.spool")));
         snapshot::take_arriving(&file[..], history, fs::File::create_new(&spool).unwrap(), &mut taken)
             .unwrap();
         let hash = |store: &Store| store.reader().view().hash_kv(0).unwrap().hash;
@@ -123,11 +122,11 @@ fn history_goes_into_the_store_without_waiting_in_a_file() {
 }
 
 #[test]
-fn history_that_is_cut_short_or_elsewhere_than_told_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let own = store(&folder.path().join("db"), 5);
-    let stage = Stage::clear(folder.path().join("db"), false);
-    let (head, file) = sent(&store(&folder.path().join("leader"), 300));
+fn rejects_truncated_or_misplaced_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store(&dir.path().join("db"), 5);
+    let staging = StagingDir::clear(dir.path().join("db"), false);
+    let (head, file) = sent(&store(&dir.path().join("leader"), 300));
     let (start, end) = (head.history.start, head.history.end);
     for (history, mut file, why) in [
         (start..end, &file[..end as usize], "the file ends"),
@@ -140,10 +139,10 @@ fn history_that_is_cut_short_or_elsewhere_than_told_is_refused() {
         (start..end, &file[..start as usize + 5000], "read at byte"),
     ] {
         let head = SnapshotHead { history, ..head.clone() };
-        let said = receive(&stage, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
-        assert!(said.contains(why), "{said}");
-        assert_eq!(fs::read_dir(folder.path().join("incoming")).unwrap().count(), 0);
+        let message = receive(&staging, &head, &mut file, &own.reader()).map(drop).unwrap_err().to_string();
+        assert!(message.contains(why), "{message}");
+        assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
     }
     // After one that broke off, the next waits in a file, whatever it is told.
-    receive(&stage, &SnapshotHead { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
+    receive(&staging, &SnapshotHead { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
 }

@@ -6,10 +6,10 @@ use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
 use engine::ChangeKind;
 use front::grpc::StreamOut;
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use super::events::WatchEvent;
-use super::hub::{Hub, StreamSide};
+use super::hub::{Hub, StreamState};
 use super::index::Index;
 use super::response;
 use super::stream::send_events;
@@ -33,7 +33,7 @@ pub(super) struct CaughtUp {
 pub(super) fn slice(
     hub: &Hub,
     number: u64,
-    stream: &mut StreamSide,
+    stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     out: &mut StreamOut<'_>,
 ) -> Result<CaughtUp, engine::Error> {
@@ -69,7 +69,7 @@ pub(super) fn slice(
             let mut shared = None;
             for (watch_id, events, bytes) in &mut gathered {
                 let watcher = &stream.watchers[watch_id];
-                if !watcher.shows(change.revision.main, delete) || !watcher.range.contains(change.key) {
+                if !watcher.accepts(change.revision.main, delete) || !watcher.range.contains(change.key) {
                     continue;
                 }
                 let event = shared.get_or_insert_with(|| WatchEvent::stored(&change));
@@ -91,7 +91,7 @@ pub(super) fn slice(
         }
         if !events.is_empty() {
             let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
-            stream.told = stream.told.max(current);
+            stream.sent_revision = stream.sent_revision.max(current);
             send_events(&header, watch_id, &events, limit, out);
             hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
             watcher.active = true;
@@ -115,13 +115,14 @@ fn cancel_compacted(
     hub: &Hub,
     compacted: i64,
     number: u64,
-    stream: &mut StreamSide,
+    stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     out: &mut StreamOut<'_>,
 ) -> usize {
-    if mutated(Mutant::CompactionNotTold) && !out.ready() {
-        stream.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(compacted));
-    }
+    fault!(
+        Mutant::CompactionNotTold,
+        stream.watchers.values_mut().filter(|_| !out.ready()).for_each(|w| w.next = w.next.max(compacted))
+    );
     let lost = stream.watchers.iter().filter(|(_, w)| !w.synced && w.next < compacted);
     let lost: Vec<i64> = lost.map(|(id, _)| *id).collect();
     for watch_id in &lost {
@@ -129,14 +130,14 @@ fn cancel_compacted(
         index.remove(&watcher.range, (number, *watch_id));
         stream.compacted.insert(*watch_id);
         hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
-        let answer = WatchResponse {
+        let reply = WatchResponse {
             header: Some((hub.header)(0)),
             watch_id: *watch_id,
             canceled: true,
             compact_revision: compacted,
             ..WatchResponse::default()
         };
-        let frame = response::plain(&answer, out.buffer());
+        let frame = response::plain(&reply, out.buffer());
         out.send(frame);
     }
     lost.len()

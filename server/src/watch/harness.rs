@@ -37,8 +37,8 @@ struct Client {
 
 impl Harness {
     pub(super) fn new(fragment_bytes: usize) -> Harness {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = OsFile::open(&folder.path().join("db")).expect("a file");
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = OsFile::open(&dir.path().join("db")).expect("a file");
         let store = Store::open(Arc::new(file), engine::Options::default()).expect("a store");
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes };
@@ -51,7 +51,7 @@ impl Harness {
             batch: Vec::new(),
             log: Vec::new(),
             streams: Vec::new(),
-            _folder: folder,
+            _folder: dir,
         }
     }
 

@@ -10,7 +10,7 @@ use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
 use front::grpc::StreamWaker;
 use front::loops::{LoopId, LoopInbox};
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use super::events::EventBatch;
 use super::index::Index;
@@ -49,12 +49,12 @@ pub struct Hub {
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
     inbox: LoopInbox,
-    loops: Box<[LoopSide]>,
+    loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
 }
 
 /// Posted where somebody may have lost the right to watch.
-struct RightsChanged;
+struct PermissionsChanged;
 
 /// Posted where readers have been given another state.
 struct Installed {
@@ -62,7 +62,7 @@ struct Installed {
 }
 
 #[derive(Default)]
-struct LoopSide {
+struct LoopSlot {
     /// Watchers of this loop; while it is zero the loop is not bothered with events.
     watchers: AtomicUsize,
     /// Only ever locked on the loop's own thread.
@@ -75,27 +75,27 @@ pub(super) struct LoopState {
     /// All events up to this revision were handed to the streams (or ruled out) on this loop.
     pub(super) seen: i64,
     pub(super) index: Index<(u64, i64)>,
-    pub(super) streams: HashMap<u64, StreamSide>,
+    pub(super) streams: HashMap<u64, StreamState>,
     /// Streams that owe a progress notification, and the revision that must have been seen before.
     pub(super) await_progress: BTreeMap<u64, i64>,
     /// Streams that the batch at hand concerns; empty between batches, with memory to use again.
-    concerned: Vec<u64>,
+    affected: Vec<u64>,
 }
 
 /// What the hub knows of one stream.
-pub(super) struct StreamSide {
+pub(super) struct StreamState {
     pub(super) waker: StreamWaker,
     pub(super) watchers: BTreeMap<i64, Watcher>,
     /// Ids of watchers that compaction ended. As in etcd they stay taken until the client cancels them too, and
     /// until then the stream as a whole makes no progress.
     pub(super) compacted: BTreeSet<i64>,
     pub(super) deliveries: Vec<Delivery>,
-    /// Is in `concerned`.
-    is_concerned: bool,
+    /// Is in `affected`.
+    is_affected: bool,
     /// The newest revision that a response of this stream has named.
-    pub(super) told: i64,
+    pub(super) sent_revision: i64,
     /// The client asked for progress when the store was at this revision.
-    pub(super) asked_at: Option<i64>,
+    pub(super) progress_requested_at: Option<i64>,
 }
 
 /// Events of one revision for one watcher, between the post and the stream's turn on the same loop.
@@ -117,7 +117,7 @@ impl Delivery {
 impl Hub {
     /// A hub without watchers.
     pub fn new(reader: Reader, inbox: LoopInbox, header: Box<HeaderOf>, options: WatchOptions) -> Hub {
-        let loops = (0..inbox.loops()).map(|_| LoopSide::default()).collect();
+        let loops = (0..inbox.loops()).map(|_| LoopSlot::default()).collect();
         let counters = WatchCounters::default();
         Hub { reader, options, header, counters, inbox, loops, numbers: AtomicU64::new(0) }
     }
@@ -147,15 +147,15 @@ impl Hub {
     /// Readers see another state, of this revision: watchers find in its history what they have not been shown. Called by
     /// the apply thread, in order with the batches.
     pub fn installed(&self, revision: i64) {
-        self.tell_all(Arc::new(Installed { revision }));
+        self.broadcast(Arc::new(Installed { revision }));
     }
 
     /// Every stream with watchers is woken, and asked for again on its way.
     pub fn rights_changed(&self) {
-        self.tell_all(Arc::new(RightsChanged));
+        self.broadcast(Arc::new(PermissionsChanged));
     }
 
-    fn tell_all(&self, item: Arc<dyn Any + Send + Sync>) {
+    fn broadcast(&self, item: Arc<dyn Any + Send + Sync>) {
         fence(Ordering::SeqCst);
         for (at, side) in self.loops.iter().enumerate() {
             if side.watchers.load(Ordering::Relaxed) > 0 {
@@ -165,7 +165,7 @@ impl Hub {
     }
 
     /// Whether any loop has watchers: if not, a batch that was published before needs not be made.
-    pub fn is_wanted(&self) -> bool {
+    pub fn has_watchers(&self) -> bool {
         fence(Ordering::SeqCst);
         self.loops.iter().any(|side| side.watchers.load(Ordering::Relaxed) > 0)
     }
@@ -177,7 +177,7 @@ impl Hub {
             Err(other) => {
                 if let Some(Installed { revision }) = other.downcast_ref() {
                     self.on_installed(id, *revision);
-                } else if other.is::<RightsChanged>() {
+                } else if other.is::<PermissionsChanged>() {
                     let state = self.state(id);
                     let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
                     watching.for_each(|stream| stream.waker.wake());
@@ -190,20 +190,20 @@ impl Hub {
     /// there are.
     fn on_batch(&self, id: LoopId, batch: &Arc<EventBatch>) {
         let mut state = self.state(id);
-        let LoopState { seen, index, streams, await_progress, concerned } = &mut *state;
+        let LoopState { seen, index, streams, await_progress, affected } = &mut *state;
         for (at, event) in batch.events().iter().enumerate() {
             index.stab(event.key(), |(number, watch_id)| {
                 let Some(stream) = streams.get_mut(&number) else { return };
-                if stream.note(watch_id, batch, at as u32) && !stream.is_concerned {
-                    stream.is_concerned = true;
-                    concerned.push(number);
+                if stream.note(watch_id, batch, at as u32) && !stream.is_affected {
+                    stream.is_affected = true;
+                    affected.push(number);
                 }
             });
         }
         *seen = (*seen).max(batch.last());
-        for number in concerned.drain(..) {
+        for number in affected.drain(..) {
             let stream = streams.get_mut(&number).expect("it was just found");
-            stream.is_concerned = false;
+            stream.is_affected = false;
             stream.waker.wake();
         }
         wake_awaiting(await_progress, streams, *seen);
@@ -228,14 +228,14 @@ impl Hub {
     pub(crate) fn open(self: &Arc<Self>, waker: StreamWaker) -> WatchStream {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let id = waker.loop_id();
-        let side = StreamSide {
+        let side = StreamState {
             waker,
             watchers: BTreeMap::new(),
             compacted: BTreeSet::new(),
             deliveries: Vec::new(),
-            is_concerned: false,
-            told: 0,
-            asked_at: None,
+            is_affected: false,
+            sent_revision: 0,
+            progress_requested_at: None,
         };
         self.state(id).streams.insert(number, side);
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
@@ -271,7 +271,7 @@ impl Hub {
 }
 
 /// Wakes the streams whose progress notifications waited for what has been seen now.
-fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64, StreamSide>, seen: i64) {
+fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64, StreamState>, seen: i64) {
     await_progress.retain(|number, from| {
         let Some(stream) = streams.get(number) else { return false };
         let waits = *from > seen;
@@ -282,13 +282,13 @@ fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64,
     });
 }
 
-impl StreamSide {
+impl StreamState {
     pub(super) fn knows(&self, watch_id: i64) -> bool {
         self.watchers.contains_key(&watch_id) || self.compacted.contains(&watch_id)
     }
 
     /// Whether a progress request at `current` can be answered: every watcher is up to date.
-    pub(super) fn is_exact(&self, current: i64) -> bool {
+    pub(super) fn is_synced_at(&self, current: i64) -> bool {
         let exact = |watcher: &Watcher| watcher.synced && watcher.start <= current;
         self.compacted.is_empty() && !self.watchers.is_empty() && self.watchers.values().all(exact)
     }
@@ -296,7 +296,7 @@ impl StreamSide {
     /// Watchers that were told of everything up to `seen` go on in history, if there is more up to `current`; how many do.
     /// What was not delivered yet is read there again.
     fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
-        let StreamSide { watchers, deliveries, .. } = self;
+        let StreamState { watchers, deliveries, .. } = self;
         let mut lagging = 0;
         let mut lag_from = |watcher: &mut Watcher, next: i64| {
             (watcher.synced, watcher.next) = (false, next);
@@ -310,8 +310,8 @@ impl StreamSide {
             }
         }
         for watcher in watchers.values_mut().filter(|watcher| watcher.synced) {
-            let next =
-                if mutated(Mutant::HistoryRepeated) { watcher.start } else { watcher.next.max(seen + 1) };
+            let next = watcher.next.max(seen + 1);
+            fault!(Mutant::HistoryRepeated, let next = watcher.start);
             if next <= current {
                 lag_from(watcher, next);
             }
@@ -324,16 +324,14 @@ impl StreamSide {
         let Some(watcher) = self.watchers.get_mut(&watch_id) else { return false };
         let event = &batch.events()[at as usize];
         let revision = event.revision();
-        if !watcher.synced || !watcher.shows(revision, event.is_delete()) {
+        if !watcher.synced || !watcher.accepts(revision, event.is_delete()) {
             return false;
         }
         let known =
             watcher.open.filter(|(of, _)| *of == revision).and_then(|(_, at)| self.deliveries.get_mut(at));
         if let Some(delivery) = known.filter(|d| d.watch_id == watch_id && d.revision == revision) {
             delivery.more.push(at);
-            if mutated(Mutant::EventsDoubled) {
-                delivery.more.push(at);
-            }
+            fault!(Mutant::EventsDoubled, delivery.more.push(at));
             return true;
         }
         watcher.open = Some((revision, self.deliveries.len()));

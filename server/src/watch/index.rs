@@ -16,14 +16,14 @@ pub(super) struct Index<T> {
     exact: HashMap<Bytes, Vec<T>>,
     ranges: HashMap<(Bytes, Option<Bytes>), usize>,
     /// First key of each piece -> numbers of the groups that cover the piece.
-    pieces: BTreeMap<Bytes, Piece>,
+    segments: BTreeMap<Bytes, Segment>,
     /// Group number -> its watchers, for the hot path.
     groups: Vec<Vec<T>>,
     vacant: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Piece {
+struct Segment {
     covered_by: Vec<usize>,
     /// How many ranges start or end here; the cut goes when none does.
     edges: usize,
@@ -34,7 +34,7 @@ impl<T> Default for Index<T> {
         Self {
             exact: HashMap::new(),
             ranges: HashMap::new(),
-            pieces: BTreeMap::new(),
+            segments: BTreeMap::new(),
             groups: Vec::new(),
             vacant: Vec::new(),
         }
@@ -66,8 +66,8 @@ impl<T: Copy + Eq> Index<T> {
         if let Some(end) = &key.1 {
             self.cut(end);
         }
-        for piece in self.covered(&key) {
-            piece.covered_by.push(number);
+        for segment in self.covered(&key) {
+            segment.covered_by.push(number);
         }
         self.ranges.insert(key, number);
     }
@@ -93,8 +93,8 @@ impl<T: Copy + Eq> Index<T> {
         if !self.groups[number].is_empty() {
             return;
         }
-        for piece in self.covered(&key) {
-            piece.covered_by.retain(|other| *other != number);
+        for segment in self.covered(&key) {
+            segment.covered_by.retain(|other| *other != number);
         }
         self.ranges.remove(&key);
         self.vacant.push(number);
@@ -114,41 +114,41 @@ impl<T: Copy + Eq> Index<T> {
         if let Some(list) = self.exact.get(key) {
             list.iter().copied().for_each(&mut found);
         }
-        if self.pieces.is_empty() {
+        if self.segments.is_empty() {
             return;
         }
-        let below = self.pieces.range::<[u8], _>((Unbounded, Included(key))).next_back();
-        if let Some((_, piece)) = below {
-            for number in &piece.covered_by {
+        let below = self.segments.range::<[u8], _>((Unbounded, Included(key))).next_back();
+        if let Some((_, segment)) = below {
+            for number in &segment.covered_by {
                 self.groups[*number].iter().copied().for_each(&mut found);
             }
         }
     }
 
     fn cut(&mut self, at: &Bytes) {
-        if let Some(piece) = self.pieces.get_mut(at) {
-            piece.edges += 1;
+        if let Some(segment) = self.segments.get_mut(at) {
+            segment.edges += 1;
             return;
         }
-        let below = self.pieces.range::<[u8], _>((Unbounded, Excluded(&at[..]))).next_back();
-        let covered_by = below.map(|(_, piece)| piece.covered_by.clone()).unwrap_or_default();
-        self.pieces.insert(at.clone(), Piece { covered_by, edges: 1 });
+        let below = self.segments.range::<[u8], _>((Unbounded, Excluded(&at[..]))).next_back();
+        let covered_by = below.map(|(_, segment)| segment.covered_by.clone()).unwrap_or_default();
+        self.segments.insert(at.clone(), Segment { covered_by, edges: 1 });
     }
 
     fn uncut(&mut self, at: &Bytes) {
-        let piece = self.pieces.get_mut(at).expect("a range's edges are cuts");
-        piece.edges -= 1;
-        if piece.edges == 0 {
-            self.pieces.remove(at);
+        let segment = self.segments.get_mut(at).expect("a range's edges are cuts");
+        segment.edges -= 1;
+        if segment.edges == 0 {
+            self.segments.remove(at);
         }
     }
 
-    fn covered(&mut self, key: &(Bytes, Option<Bytes>)) -> impl Iterator<Item = &mut Piece> {
+    fn covered(&mut self, key: &(Bytes, Option<Bytes>)) -> impl Iterator<Item = &mut Segment> {
         let end = match &key.1 {
             Some(end) => Excluded(&end[..]),
             None => Unbounded,
         };
-        self.pieces.range_mut::<[u8], _>((Included(&key.0[..]), end)).map(|(_, piece)| piece)
+        self.segments.range_mut::<[u8], _>((Included(&key.0[..]), end)).map(|(_, segment)| segment)
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
                 index.remove(&range, watcher);
             }
             assert!(
-                index.exact.is_empty() && index.ranges.is_empty() && index.pieces.is_empty(),
+                index.exact.is_empty() && index.ranges.is_empty() && index.segments.is_empty(),
                 "seed {seed}"
             );
         }

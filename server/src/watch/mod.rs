@@ -47,7 +47,7 @@ mod harness;
 mod hub;
 mod index;
 #[cfg(test)]
-mod random;
+mod random_tests;
 mod response;
 mod stream;
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub(super) fn with_events(
     let head_length = head.encoded_len();
     let total = head_length + events.iter().map(Bytes::len).sum::<usize>();
     let Some(limit) = limit.filter(|limit| total >= *limit && events.len() > 1) else {
-        send(piece(&head, false, events, buffer));
+        send(encode_fragment(&head, false, events, buffer));
         return;
     };
     let mut rest = events;
@@ -43,7 +43,7 @@ pub(super) fn with_events(
             taken += 1;
         }
         let (these, others) = rest.split_at(taken);
-        send(piece(&head, !others.is_empty(), these, buffer));
+        send(encode_fragment(&head, !others.is_empty(), these, buffer));
         if others.is_empty() {
             return;
         }
@@ -51,7 +51,7 @@ pub(super) fn with_events(
     }
 }
 
-fn piece(head: &WatchResponse, fragment: bool, events: &[Bytes], buffer: &mut BytesMut) -> Frame {
+fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffer: &mut BytesMut) -> Frame {
     let mut frame = Frame::build(buffer);
     head.encode_raw(frame.buffer());
     if fragment {

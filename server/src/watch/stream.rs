@@ -10,20 +10,20 @@ use bytes::Bytes;
 use engine::{KeyRange, View};
 use front::grpc::{Code, Status, StreamOut};
 use front::loops::LoopId;
-use mutants::{Mutant, mutated};
+use mutants::fault;
 use spans::{Span, Value};
 
 use super::catch_up;
-use super::hub::{Hub, LoopState, StreamSide};
+use super::hub::{Hub, LoopState, StreamState};
 use super::response;
 use super::watcher::Watcher;
-use crate::limits::MOST_WATCHERS;
+use crate::limits::MAX_WATCHERS;
 
 /// Watch id of a response that belongs to no watcher.
 const NO_WATCHER: i64 = -1;
 
 /// Answers a client may leave unread before its stream is ended. Events never count: they wait in the store.
-const MOST_UNREAD_ANSWERS: usize = 64 * 1024;
+const MAX_UNREAD_RESPONSES: usize = 64 * 1024;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -36,7 +36,7 @@ pub(crate) struct WatchStream {
     id: LoopId,
     number: u64,
     next_auto_id: i64,
-    unread_answers: usize,
+    unread_responses: usize,
     next_tick: Option<Instant>,
     /// Of the call, if its trace is followed.
     span: Option<Span>,
@@ -44,7 +44,7 @@ pub(crate) struct WatchStream {
 
 impl WatchStream {
     pub(super) fn new(hub: Arc<Hub>, id: LoopId, number: u64) -> WatchStream {
-        WatchStream { hub, id, number, next_auto_id: 0, unread_answers: 0, next_tick: None, span: None }
+        WatchStream { hub, id, number, next_auto_id: 0, unread_responses: 0, next_tick: None, span: None }
     }
 
     /// Its watchers are told to the trace of this span, each when it ends.
@@ -67,10 +67,10 @@ impl WatchStream {
     }
 
     /// The client may not have the watcher that it asked for.
-    pub(crate) fn refuse(&mut self, reason: String, out: &mut StreamOut<'_>) {
+    pub(crate) fn reject(&mut self, reason: String, out: &mut StreamOut<'_>) {
         self.advance(out);
         let current = self.hub.reader.view().revision();
-        let answer = WatchResponse {
+        let reply = WatchResponse {
             header: Some((self.hub.header)(current)),
             watch_id: NO_WATCHER,
             created: true,
@@ -78,7 +78,7 @@ impl WatchStream {
             cancel_reason: reason,
             ..WatchResponse::default()
         };
-        self.answer(&answer, out);
+        self.reply(&reply, out);
     }
 
     /// Cancels the watchers that may not go on, each with its reason, before anything else is sent to them.
@@ -88,18 +88,18 @@ impl WatchStream {
         out: &mut StreamOut<'_>,
     ) {
         let hub = self.hub.clone();
-        let refused: Vec<(i64, String)> = {
+        let rejected: Vec<(i64, String)> = {
             let state = hub.state(self.id);
             let stream = state.streams.get(&self.number).expect("the stream is registered while it lives");
-            let refusal = |(id, watcher): (&i64, &Watcher)| Some((*id, may(&watcher.range).err()?));
-            stream.watchers.iter().filter_map(refusal).collect()
+            let rejection = |(id, watcher): (&i64, &Watcher)| Some((*id, may(&watcher.range).err()?));
+            stream.watchers.iter().filter_map(rejection).collect()
         };
-        for (watch_id, cancel_reason) in refused {
+        for (watch_id, cancel_reason) in rejected {
             remove(&hub, self.id, self.number, watch_id);
             let header = Some((hub.header)(hub.reader.view().revision()));
             let canceled =
                 WatchResponse { header, watch_id, canceled: true, cancel_reason, ..WatchResponse::default() };
-            self.answer(&canceled, out);
+            self.reply(&canceled, out);
         }
     }
 
@@ -115,21 +115,21 @@ impl WatchStream {
         }
         let accepted = self.accept(request, current, &mut state);
         drop(state);
-        let mut answer = WatchResponse {
+        let mut reply = WatchResponse {
             header: Some((hub.header)(current)),
             watch_id: NO_WATCHER,
             created: true,
             ..WatchResponse::default()
         };
         match accepted {
-            Ok(watch_id) => answer.watch_id = watch_id,
+            Ok(watch_id) => reply.watch_id = watch_id,
             Err(reason) => {
                 hub.forget(self.id, 1);
-                answer.canceled = true;
-                answer.cancel_reason = reason.to_owned();
+                reply.canceled = true;
+                reply.cancel_reason = reason.to_owned();
             }
         }
-        self.answer(&answer, out);
+        self.reply(&reply, out);
         if request.progress_notify && self.next_tick.is_none() {
             self.next_tick = Some(out.now() + self.tick_interval());
         }
@@ -142,7 +142,7 @@ impl WatchStream {
         state: &mut LoopState,
     ) -> Result<i64, &'static str> {
         // This one is counted already.
-        if self.hub.counters.watchers.load(Ordering::Relaxed) > MOST_WATCHERS {
+        if self.hub.counters.watchers.load(Ordering::Relaxed) > MAX_WATCHERS {
             return Err(TOO_MANY);
         }
         if request.start_revision < 0 {
@@ -181,16 +181,16 @@ impl WatchStream {
         }
         let current = hub.reader.view().revision();
         let header = Some((hub.header)(current));
-        let answer = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-        self.answer(&answer, out);
+        let reply = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
+        self.reply(&reply, out);
     }
 
     fn request_progress(&mut self) {
         let current = self.hub.reader.view().revision();
         let mut state = self.hub.state(self.id);
         let stream = state.streams.get_mut(&self.number).expect("the stream is registered while it lives");
-        if stream.is_exact(current) {
-            stream.asked_at = Some(current);
+        if stream.is_synced_at(current) {
+            stream.progress_requested_at = Some(current);
         }
     }
 
@@ -200,11 +200,9 @@ impl WatchStream {
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
         let stream = streams.get_mut(&self.number).expect("the stream is registered while it lives");
-        if mutated(Mutant::ProgressOvertakes) {
-            self.progress(&hub, stream, *seen, out);
-        }
+        fault!(Mutant::ProgressOvertakes, self.progress(&hub, stream, *seen, out));
         if let Err(error) = deliver(&hub, stream, out) {
-            return give_up(&error, out);
+            return close_with_error(&error, out);
         }
         let mut owed = self.progress(&hub, stream, *seen, out);
         let mut behind = false;
@@ -214,7 +212,7 @@ impl WatchStream {
                     behind = !caught_up.done;
                     hub.forget(self.id, caught_up.canceled);
                 }
-                Err(error) => return give_up(&error, out),
+                Err(error) => return close_with_error(&error, out),
             }
             owed = self.progress(&hub, stream, *seen, out);
         }
@@ -238,29 +236,29 @@ impl WatchStream {
     fn progress(
         &mut self,
         hub: &Hub,
-        stream: &mut StreamSide,
+        stream: &mut StreamState,
         seen: i64,
         out: &mut StreamOut<'_>,
     ) -> Option<i64> {
         // A watcher that began to lag since the client asked has to catch up first.
-        let asked_at = stream.asked_at.filter(|at| stream.is_exact(*at));
+        let progress_requested_at = stream.progress_requested_at.filter(|at| stream.is_synced_at(*at));
         let ticks = self.next_tick.is_some_and(|at| at <= out.now());
-        if asked_at.is_none() && !ticks {
+        if progress_requested_at.is_none() && !ticks {
             return None;
         }
-        let from = stream.told.max(asked_at.unwrap_or(0));
+        let from = stream.sent_revision.max(progress_requested_at.unwrap_or(0));
         if seen < from {
             return Some(from);
         }
-        stream.told = seen;
+        stream.sent_revision = seen;
         let header = Some((hub.header)(seen));
         let notify = |watch_id, out: &mut StreamOut<'_>| {
-            let answer = WatchResponse { header, watch_id, ..WatchResponse::default() };
-            let frame = response::plain(&answer, out.buffer());
+            let reply = WatchResponse { header, watch_id, ..WatchResponse::default() };
+            let frame = response::plain(&reply, out.buffer());
             out.send(frame);
         };
-        if asked_at.is_some() {
-            stream.asked_at = None;
+        if progress_requested_at.is_some() {
+            stream.progress_requested_at = None;
             notify(NO_WATCHER, out);
         }
         if ticks {
@@ -282,15 +280,15 @@ impl WatchStream {
         interval + interval / 1000 * (self.number.wrapping_mul(37) % 100) as u32
     }
 
-    fn answer(&mut self, answer: &WatchResponse, out: &mut StreamOut<'_>) {
-        let named = answer.header.as_ref().map_or(0, |header| header.revision);
+    fn reply(&mut self, reply: &WatchResponse, out: &mut StreamOut<'_>) {
+        let named = reply.header.as_ref().map_or(0, |header| header.revision);
         if let Some(stream) = self.hub.state(self.id).streams.get_mut(&self.number) {
-            stream.told = stream.told.max(named);
+            stream.sent_revision = stream.sent_revision.max(named);
         }
-        self.unread_answers = if out.ready() { 0 } else { self.unread_answers + 1 };
-        let frame = response::plain(answer, out.buffer());
+        self.unread_responses = if out.ready() { 0 } else { self.unread_responses + 1 };
+        let frame = response::plain(reply, out.buffer());
         out.send(frame);
-        if self.unread_answers > MOST_UNREAD_ANSWERS {
+        if self.unread_responses > MAX_UNREAD_RESPONSES {
             out.finish(Status::new(Code::ResourceExhausted, "etcdserver: too many unread watch responses"));
         }
     }
@@ -303,14 +301,14 @@ fn watched_range(request: &WatchCreateRequest) -> KeyRange {
 }
 
 /// Storage is damaged: the store has been told already, this stream ends.
-fn give_up(error: &engine::Error, out: &mut StreamOut<'_>) {
+fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
     tracing::error!(%error, "watch can not read history");
     out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));
 }
 
 /// Sends the events that were posted since the last turn. A watcher that can't be sent to falls behind: it keeps its
 /// cursor, and history keeps the events.
-fn deliver(hub: &Hub, stream: &mut StreamSide, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
+fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
     if stream.deliveries.is_empty() {
         return Ok(());
     }
@@ -337,7 +335,7 @@ fn deliver(hub: &Hub, stream: &mut StreamSide, out: &mut StreamOut<'_>) -> Resul
         }
         let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
         let header = (hub.header)(delivery.revision);
-        stream.told = stream.told.max(delivery.revision);
+        stream.sent_revision = stream.sent_revision.max(delivery.revision);
         send_events(&header, delivery.watch_id, &events, limit, out);
         hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
         watcher.active = true;

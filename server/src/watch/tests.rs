@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 use super::harness::Harness;
-use crate::limits::MOST_WATCHERS;
+use crate::limits::MAX_WATCHERS;
 
 pub(super) fn create(key: &str) -> WatchCreateRequest {
     WatchCreateRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..WatchCreateRequest::default() }
@@ -126,7 +126,7 @@ fn a_future_start_is_silent_until_then() {
 }
 
 #[test]
-fn refused_creations_leave_the_stream_open() {
+fn rejected_creations_leave_the_stream_open() {
     let mut h = Harness::new(usize::MAX);
     let s = h.open();
     let before_start = WatchCreateRequest { start_revision: -1, ..create("a") };
@@ -213,7 +213,7 @@ fn the_id_of_a_compacted_watcher_stays_taken_until_it_is_canceled() {
 }
 
 #[test]
-fn canceling_is_answered_once_and_only_for_known_ids() {
+fn cancel_responds_once_and_only_for_known_ids() {
     let mut h = Harness::new(usize::MAX);
     let s = h.open();
     h.request(s, &request(create("a")));
@@ -243,7 +243,7 @@ fn filters_drop_events_and_empty_responses() {
 }
 
 #[test]
-fn progress_waits_for_events_that_are_on_their_way() {
+fn progress_waits_for_events_in_flight() {
     let mut h = Harness::new(usize::MAX);
     let s = h.open();
     h.request(s, &progress());
@@ -304,7 +304,7 @@ fn periodic_progress_goes_to_quiet_watchers_that_want_it() {
 }
 
 #[test]
-fn a_stalled_client_holds_nothing_up_and_catches_up() {
+fn a_stalled_client_blocks_no_other_and_catches_up() {
     let mut h = Harness::new(usize::MAX);
     let (slow, fast) = (h.open(), h.open());
     for s in [slow, fast] {
@@ -379,16 +379,16 @@ fn a_post_wakes_only_the_streams_it_concerns() {
 }
 
 #[test]
-fn a_member_has_so_many_watchers_and_no_more() {
+fn limits_the_number_of_watchers() {
     let mut harness = Harness::new(1 << 20);
     let streams = [harness.open(), harness.open()];
-    for number in 0..MOST_WATCHERS {
+    for number in 0..MAX_WATCHERS {
         harness.request(streams[usize::from(number % 2 == 0)], &request(create("k")));
     }
-    assert!(streams.iter().all(|stream| harness.responses(*stream).iter().all(|answer| !answer.canceled)));
+    assert!(streams.iter().all(|stream| harness.responses(*stream).iter().all(|reply| !reply.canceled)));
     harness.request(streams[0], &request(create("k")));
-    let refused = harness.responses(streams[0]);
-    assert_eq!(lines(&refused), ["#-1 r1 created canceled=etcdserver: too many watchers"]);
+    let rejected = harness.responses(streams[0]);
+    assert_eq!(lines(&rejected), ["#-1 r1 created canceled=etcdserver: too many watchers"]);
     // Who leaves makes room.
     harness.close(streams[1]);
     harness.request(streams[0], &request(create("k")));

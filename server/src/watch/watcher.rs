@@ -3,7 +3,7 @@
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
 use engine::KeyRange;
-use mutants::{Mutant, mutated};
+use mutants::fault;
 use spans::Span;
 
 /// Where a watcher stands. Its cursor `next` alone says what it still has to see: everything from `next` on.
@@ -33,8 +33,8 @@ impl Watcher {
     pub(super) fn new(range: KeyRange, request: &WatchCreateRequest, current: i64) -> Watcher {
         let filter = |kind: FilterType| request.filters.contains(&(kind as i32));
         let start = request.start_revision;
-        let from_now = start == 0 || (mutated(Mutant::FutureWatchedEarly) && start > current);
-        let next = if from_now { current + 1 } else { start };
+        let next = if start == 0 { current + 1 } else { start };
+        fault!(Mutant::FutureWatchedEarly, let next = next.min(current + 1));
         Watcher {
             range,
             next,
@@ -52,7 +52,7 @@ impl Watcher {
     }
 
     /// Whether the watcher is shown a change of this revision and kind, its range being known to contain the key.
-    pub(super) fn shows(&self, revision: i64, delete: bool) -> bool {
+    pub(super) fn accepts(&self, revision: i64, delete: bool) -> bool {
         let filtered = if delete { self.no_delete } else { self.no_put };
         !filtered && revision >= self.next
     }

@@ -9,8 +9,8 @@ use server::AutoCompaction;
 use crate::member::{Running, Setup, put, run};
 
 #[test]
-fn old_revisions_are_forgotten_every_five_minutes() {
-    run(|folder| async move {
+fn compacts_old_revisions_every_five_minutes() {
+    run(|dir| async move {
         let time = Arc::new(Mutex::new(Instant::now()));
         let clock = Arc::clone(&time);
         let setup = Setup {
@@ -18,7 +18,7 @@ fn old_revisions_are_forgotten_every_five_minutes() {
             auto_compaction: AutoCompaction::Revisions(3),
             ..Setup::default()
         };
-        let member = Running::start_with(folder.path(), setup);
+        let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         for (puts, expected) in [(10, 8), (20, 28)] {
             for _ in 0..puts {

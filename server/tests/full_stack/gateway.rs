@@ -4,15 +4,15 @@ use front::grpc::Services;
 use front::http::{HttpOutcome, HttpRequest};
 use http::Request;
 
-use crate::hostile::ask;
 use crate::member::{Running, run};
+use crate::untrusted_input::send;
 use crate::users::Users;
 
 /// GHSA-h6xx-pmxh-3wgp, CVE-2018-16886: whoever has a certificate must not become its user, or somebody else's.
 #[test]
-fn s13_a_certificate_says_nothing_over_the_gateway() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn s13_the_gateway_does_not_authenticate_by_certificate() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let head = HttpRequest {
             method: "POST".into(),
             path: "/v3/kv/range".into(),
@@ -23,9 +23,9 @@ fn s13_a_certificate_says_nothing_over_the_gateway() {
         assert!(member.services.rpc(&head).is_some(), "nobody has to be anybody");
         Users::begin(&member).await;
         assert!(member.services.rpc(&head).is_none());
-        let HttpOutcome::Ready(answer) = member.services.http(head.clone()) else { panic!("at once") };
+        let HttpOutcome::Ready(response) = member.services.http(head.clone()) else { panic!("at once") };
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
-        assert_eq!((answer.status, &answer.body[..]), (400, text.as_bytes()));
+        assert_eq!((response.status, &response.body[..]), (400, text.as_bytes()));
         assert!(member.services.rpc(&HttpRequest { common_name: None, ..head }).is_some());
         member.stop();
     });
@@ -38,15 +38,15 @@ fn put_of(bytes: usize) -> String {
 
 #[test]
 fn bodies_have_the_limits_of_requests() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         for (bytes, status, text) in [
             (1_500_000, 200, "revision"),
             (1_600_000, 400, "etcdserver: request is too large"),
             (2_400_000, 429, "grpc: received message larger than max"),
         ] {
-            let (got, told) = ask(&member, "POST", "/v3/kv/put", "", &put_of(bytes)).await;
-            assert!(got == status && told.contains(text), "{bytes}: {got} {told}");
+            let (got, error_of) = send(&member, "POST", "/v3/kv/put", "", &put_of(bytes)).await;
+            assert!(got == status && error_of.contains(text), "{bytes}: {got} {error_of}");
         }
         member.stop();
     });
@@ -55,27 +55,31 @@ fn bodies_have_the_limits_of_requests() {
 /// As browsers speak it over TLS.
 #[test]
 fn http_2_reaches_the_gateway_too() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
         let (mut client, connection) = h2::client::handshake(socket).await.unwrap();
         tokio::spawn(connection);
-        let mut ask = async |path: &str, body: &'static str| {
+        let mut send = async |path: &str, body: &'static str| {
             let request = Request::post(format!("http://h{path}")).header("content-type", "application/json");
             let (response, mut sending) = client.send_request(request.body(()).unwrap(), false).unwrap();
             sending.send_data(body.into(), true).unwrap();
             let mut response = response.await.unwrap();
-            let mut told = Vec::new();
+            let mut error_of = Vec::new();
             while let Some(piece) = response.body_mut().data().await {
-                told.extend_from_slice(&piece.unwrap());
+                error_of.extend_from_slice(&piece.unwrap());
             }
-            (response.status().as_u16(), serde_json::from_slice::<serde_json::Value>(&told).unwrap())
+            (response.status().as_u16(), serde_json::from_slice::<serde_json::Value>(&error_of).unwrap())
         };
-        assert_eq!(ask("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await.0, 200);
-        let (status, told) = ask("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
-        assert_eq!((status, &told["kvs"][0]["value"]), (200, &"Yg==".into()), "{told}");
-        let (status, told) = ask("/v3/kv/range", "{}").await;
-        assert_eq!((status, &told["message"]), (400, &"etcdserver: key is not provided".into()), "{told}");
+        assert_eq!(send("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await.0, 200);
+        let (status, error_of) = send("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
+        assert_eq!((status, &error_of["kvs"][0]["value"]), (200, &"Yg==".into()), "{error_of}");
+        let (status, error_of) = send("/v3/kv/range", "{}").await;
+        assert_eq!(
+            (status, &error_of["message"]),
+            (400, &"etcdserver: key is not provided".into()),
+            "{error_of}"
+        );
         member.stop();
     });
 }

@@ -10,13 +10,13 @@ use api::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::member::{Running, Setup, metric, put, run, told};
+use crate::member::{Running, Setup, error_of, metric, put, run};
 use crate::users::{Users, by, denied};
 
 /// What a login with a wrong password comes to.
 async fn guess(users: &mut Users, name: &str, password: &str) -> (Code, String) {
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
-    told(users.auth.authenticate(request).await)
+    error_of(users.auth.authenticate(request).await)
 }
 
 fn failed() -> (Code, String) {
@@ -26,12 +26,12 @@ fn failed() -> (Code, String) {
 
 /// By a clock that stands still, so that nothing is forgiven.
 #[test]
-fn s18_whoever_guesses_is_not_told_of_a_hit() {
-    run(|folder| async move {
+fn s18_a_rate_limited_login_does_not_reveal_a_correct_password() {
+    run(|dir| async move {
         let time = Arc::new(Mutex::new(Instant::now()));
         let clock = Arc::clone(&time);
         let setup = Setup { clock: Arc::new(move || *clock.lock().unwrap()), ..Setup::default() };
-        let member = Running::start_with(folder.path(), setup);
+        let member = Running::start_with(dir.path(), setup);
         let mut users = Users::begin(&member).await;
         users.add("alice").await;
         users.add("bob").await;
@@ -57,18 +57,18 @@ fn s18_whoever_guesses_is_not_told_of_a_hit() {
 
 /// A wrong password costs as much as no user at all, or one who has no password.
 #[test]
-fn s19_who_is_there_can_not_be_told_by_the_work() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn s19_unknown_users_cost_the_same_hash() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut users = Users::begin(&member).await;
         let options = Some(UserAddOptions { no_password: true });
         let request = AuthUserAddRequest { name: "card".into(), options, ..Default::default() };
         users.auth.user_add(by(&users.root, request)).await.unwrap();
         let mut before = metric(&member, "graven_passwords_compared_total");
         for name in ["root", "nobody", "", "card"] {
-            let answer = guess(&mut users, name, "wrong").await;
+            let response = guess(&mut users, name, "wrong").await;
             // etcd tells of the last one that there is no password.
-            assert_eq!(answer == failed(), name != "card", "{name}: {answer:?}");
+            assert_eq!(response == failed(), name != "card", "{name}: {response:?}");
             before += 1.0;
             assert_eq!(metric(&member, "graven_passwords_compared_total"), before, "{name}");
         }
@@ -78,23 +78,23 @@ fn s19_who_is_there_can_not_be_told_by_the_work() {
 
 /// What a role allows, a token allows as long as the role does.
 #[test]
-fn s20_a_token_ends_with_its_password() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn s20_a_password_change_invalidates_tokens() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut users = Users::begin(&member).await;
         let token = users.with("alice", 1, "a", "").await;
         let mut kv = KvClient::new(users.channel.clone());
         kv.put(by(&token, put("a", ""))).await.unwrap();
         let revoked = AuthUserRevokeRoleRequest { name: "alice".into(), role: "alice".into() };
         users.auth.user_revoke_role(by(&users.root, revoked)).await.unwrap();
-        assert_eq!(told(kv.put(by(&token, put("a", ""))).await), denied());
+        assert_eq!(error_of(kv.put(by(&token, put("a", ""))).await), denied());
         let changed = AuthUserChangePasswordRequest {
             name: "alice".into(),
             password: "new".into(),
             ..Default::default()
         };
         users.auth.user_change_password(by(&users.root, changed)).await.unwrap();
-        let over = told(kv.put(by(&token, put("a", ""))).await);
+        let over = error_of(kv.put(by(&token, put("a", ""))).await);
         assert_eq!(over, (Code::Unauthenticated, "etcdserver: invalid auth token".into()));
         assert_eq!(guess(&mut users, "alice", "alice").await, failed());
         let request = AuthenticateRequest { name: "alice".into(), password: "new".into() };

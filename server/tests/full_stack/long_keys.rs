@@ -10,7 +10,7 @@ use api::etcdserverpb::*;
 use bytes::Bytes;
 use tonic::Code;
 
-use super::member::{Running, run, told};
+use super::member::{Running, error_of, run};
 use super::tokio_stream;
 
 /// Keys of 40 kB that differ in their last bytes only.
@@ -25,14 +25,14 @@ fn put(key: Bytes) -> PutRequest {
     PutRequest { key, value: "v".into(), lease: LEASE, ..PutRequest::default() }
 }
 
-fn keys(answer: RangeResponse) -> Vec<Bytes> {
-    answer.kvs.into_iter().map(|kv| kv.key).collect()
+fn keys(response: RangeResponse) -> Vec<Bytes> {
+    response.kvs.into_iter().map(|kv| kv.key).collect()
 }
 
 #[test]
-fn long_keys_are_keys_like_all_others() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn long_keys_work_in_every_call() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let mut kv = KvClient::new(channel.clone());
         let mut lease = LeaseClient::new(channel.clone());
@@ -72,10 +72,10 @@ fn long_keys_are_keys_like_all_others() {
         let before = RangeRequest { revision: then, ..range.clone() };
         assert!(keys(kv.range(before.clone()).await.unwrap().into_inner()) == all[10..20]);
         kv.compact(CompactionRequest { revision: then + 1, physical: true }).await.unwrap();
-        assert_eq!(told(kv.range(before).await).0, Code::OutOfRange);
+        assert_eq!(error_of(kv.range(before).await).0, Code::OutOfRange);
         member.stop();
 
-        let member = Running::start(folder.path());
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         assert!(keys(kv.range(range).await.unwrap().into_inner()) == all[15..20]);
@@ -91,12 +91,12 @@ fn long_keys_are_keys_like_all_others() {
 
 #[test]
 fn a_key_may_be_as_long_as_the_request() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut kv = KvClient::new(member.channel().await);
         let put = |bytes: usize| PutRequest { key: vec![b'k'; bytes].into(), ..PutRequest::default() };
         kv.put(put(1_572_000)).await.unwrap();
-        let refused = told(kv.put(put(1_572_864)).await);
+        let refused = error_of(kv.put(put(1_572_864)).await);
         assert_eq!(refused, (Code::InvalidArgument, "etcdserver: request is too large".into()));
         let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
         let all = keys(kv.range(all).await.unwrap().into_inner());

@@ -2,26 +2,26 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends where something is not as expected")]
 
-mod alone;
+mod auth_quirks;
 mod compaction;
 #[path = "../../../engine/tests/support/failing.rs"]
 mod failing;
-mod forwarded;
+mod forwarded_renewals;
 mod gateway;
+mod gateway_permissions;
 #[path = "../../../wal/tests/support/hooked.rs"]
 mod hooked;
-mod hostile;
 mod logins;
 mod long_keys;
+mod maintenance;
 mod member;
+mod monitoring;
+mod permissions;
 mod progress;
-mod quirks;
 mod quota;
-mod rights;
-mod routes;
-mod upkeep;
+mod single_client;
+mod untrusted_input;
 mod users;
-mod watched;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -38,12 +38,12 @@ use bytes::Bytes;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use member::{QUOTA_BYTES, Running, get, metric, put, run, told};
+use member::{QUOTA_BYTES, Running, error_of, get, metric, put, run};
 
 #[test]
 fn keys_and_transactions() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut kv = KvClient::new(member.channel().await);
         let first = kv.put(put("a", "1")).await.unwrap().into_inner().header.unwrap();
         assert_eq!((first.revision, first.cluster_id), (2, 0xcdf8_1819_4e3a_8c32));
@@ -69,15 +69,15 @@ fn keys_and_transactions() {
             kv.delete_range(DeleteRangeRequest { key: "b".into(), range_end: "d".into(), prev_kv: true });
         assert_eq!(deleted.await.unwrap().into_inner().prev_kvs.len(), 2);
         kv.compact(CompactionRequest { revision: 6, physical: true }).await.unwrap();
-        let old = told(kv.range(RangeRequest { revision: 5, ..get("a", "") }).await);
+        let old = error_of(kv.range(RangeRequest { revision: 5, ..get("a", "") }).await);
         assert_eq!(old, (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted".into()));
         assert_eq!(
-            told(kv.put(put("", "")).await),
+            error_of(kv.put(put("", "")).await),
             (Code::InvalidArgument, "etcdserver: key is not provided".into())
         );
         let large = PutRequest { value: vec![0; 1_572_864].into(), ..put("large", "") };
         assert_eq!(
-            told(kv.put(large).await),
+            error_of(kv.put(large).await),
             (Code::InvalidArgument, "etcdserver: request is too large".into())
         );
         let fits = PutRequest { value: vec![0; 1_572_000].into(), ..put("large", "") };
@@ -102,8 +102,8 @@ async fn concatenated(kv: &mut KvClient<Channel>, request: RangeRequest) -> (usi
 
 #[test]
 fn a_range_stream_adds_up_to_the_range() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut kv = KvClient::new(member.channel().await);
         // Neither created nor changed in the order of the keys.
         for at in (0..100).map(|at| at * 37 % 100) {
@@ -140,7 +140,7 @@ fn a_range_stream_adds_up_to_the_range() {
             Err(status) => Err(status),
         };
         assert_eq!(
-            told(refused),
+            error_of(refused),
             (Code::Unimplemented, "RangeStream does not support custom sort orders".into())
         );
         member.stop();
@@ -148,9 +148,9 @@ fn a_range_stream_adds_up_to_the_range() {
 }
 
 #[test]
-fn leases_live_and_expire() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn leases_are_renewed_and_expire() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         let granted = lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap().into_inner();
@@ -176,19 +176,19 @@ fn leases_live_and_expire() {
 
         let ids = [77, 5, 77].map(|id| LeaseKeepAliveRequest { id });
         let asked = tokio_stream(ids.to_vec());
-        let mut answers = lease.lease_keep_alive(asked).await.unwrap().into_inner();
+        let mut responses = lease.lease_keep_alive(asked).await.unwrap().into_inner();
         let mut ttls = Vec::new();
-        while let Some(answer) = answers.message().await.unwrap() {
-            ttls.push((answer.id, answer.ttl));
+        while let Some(response) = responses.message().await.unwrap() {
+            ttls.push((response.id, response.ttl));
         }
         assert_eq!(ttls, [(77, 100), (5, 0), (77, 100)]);
 
-        let begun = Instant::now();
+        let started = Instant::now();
         while kv.range(get("short", "")).await.unwrap().into_inner().count == 1 {
-            assert!(begun.elapsed() < Duration::from_secs(10), "the lease never expires");
+            assert!(started.elapsed() < Duration::from_secs(10), "the lease never expires");
         }
         let gone = lease.lease_revoke(LeaseRevokeRequest { id: granted.id }).await;
-        assert_eq!(told(gone), (Code::NotFound, "etcdserver: requested lease not found".into()));
+        assert_eq!(error_of(gone), (Code::NotFound, "etcdserver: requested lease not found".into()));
         lease.lease_revoke(LeaseRevokeRequest { id: 77 }).await.unwrap();
         assert_eq!(kv.range(get("long", "")).await.unwrap().into_inner().count, 0);
         member.stop();
@@ -212,9 +212,9 @@ fn tokio_stream<T: Send + 'static>(items: Vec<T>) -> impl tonic::IntoStreamingRe
 }
 
 #[test]
-fn what_operators_ask() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn maintenance_cluster_and_health_endpoints() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let mut kv = KvClient::new(channel.clone());
         let mut maintenance = MaintenanceClient::new(channel.clone());
@@ -225,7 +225,7 @@ fn what_operators_ask() {
         kv.put(PutRequest { lease: 1, ..put("test-key", "test-value") }).await.unwrap();
         let one = maintenance.hash_kv(HashKvRequest { revision: 2 }).await.unwrap().into_inner();
         assert_eq!((one.hash, one.header.unwrap().revision), (645_561_629, 2));
-        assert_eq!(told(maintenance.hash_kv(HashKvRequest { revision: 9 }).await).0, Code::OutOfRange);
+        assert_eq!(error_of(maintenance.hash_kv(HashKvRequest { revision: 9 }).await).0, Code::OutOfRange);
         assert_ne!(maintenance.hash(HashRequest {}).await.unwrap().into_inner().hash, 0);
 
         let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -255,13 +255,13 @@ fn what_operators_ask() {
         let mut health = HealthClient::new(channel.clone());
         let check = |service: &str| HealthCheckRequest { service: service.into() };
         assert_eq!(health.check(check("")).await.unwrap().into_inner().status, 1);
-        assert_eq!(told(health.check(check("x")).await).0, Code::NotFound);
+        assert_eq!(error_of(health.check(check("x")).await).0, Code::NotFound);
         assert_eq!(
             health.watch(check("")).await.unwrap().into_inner().message().await.unwrap().unwrap().status,
             1
         );
         let absent = maintenance.move_leader(MoveLeaderRequest::default()).await;
-        assert_eq!(told(absent), (Code::FailedPrecondition, "etcdserver: bad leader transferee".into()));
+        assert_eq!(error_of(absent), (Code::FailedPrecondition, "etcdserver: bad leader transferee".into()));
 
         for (path, expected) in [
             ("/health", (200, "{\"health\":\"true\",\"reason\":\"\"}")),
@@ -294,16 +294,16 @@ pub(crate) async fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
     let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
     let head = format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n");
     socket.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_string())
 }
 
 #[test]
-fn everything_is_there_after_a_restart() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn state_survives_a_restart() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 9 }).await.unwrap();
@@ -315,14 +315,14 @@ fn everything_is_there_after_a_restart() {
         let before = kv.range(get("k", "l")).await.unwrap().into_inner();
         member.stop();
 
-        let member = Running::start(folder.path());
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         let after = kv.range(get("k", "l")).await.unwrap().into_inner();
         assert_eq!((after.kvs, after.count), (before.kvs, 7));
         let header = after.header.unwrap();
         assert_eq!((header.revision, header.raft_term), (121, 3));
-        let old = told(kv.range(RangeRequest { revision: 59, ..get("k0", "") }).await);
+        let old = error_of(kv.range(RangeRequest { revision: 59, ..get("k0", "") }).await);
         assert_eq!(old.0, Code::OutOfRange);
         lease.lease_revoke(LeaseRevokeRequest { id: 9 }).await.unwrap();
         let gone = kv.range(RangeRequest { count_only: true, ..get("k", "l") }).await.unwrap().into_inner();
@@ -333,8 +333,8 @@ fn everything_is_there_after_a_restart() {
 
 #[test]
 fn metrics_after_a_known_sequence() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         kv.put(put("a", "12")).await.unwrap();
@@ -362,8 +362,8 @@ fn metrics_after_a_known_sequence() {
 
         lease.lease_grant(LeaseGrantRequest { ttl: 100, id: 7 }).await.unwrap();
         let ids = [7, 5, 7].map(|id| LeaseKeepAliveRequest { id });
-        let mut answers = lease.lease_keep_alive(tokio_stream(ids.to_vec())).await.unwrap().into_inner();
-        while answers.message().await.unwrap().is_some() {}
+        let mut responses = lease.lease_keep_alive(tokio_stream(ids.to_vec())).await.unwrap().into_inner();
+        while responses.message().await.unwrap().is_some() {}
         lease.lease_revoke(LeaseRevokeRequest { id: 7 }).await.unwrap();
         for (name, expected) in [
             ("etcd_debugging_lease_granted_total", 1.0),
@@ -377,9 +377,9 @@ fn metrics_after_a_known_sequence() {
             assert_eq!(metric(&member, name), expected, "{name}");
         }
         lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 8 }).await.unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         while metric(&member, "etcd_debugging_server_lease_expired_total") == 0.0 {
-            assert!(begun.elapsed() < Duration::from_secs(10), "the lease never expires");
+            assert!(started.elapsed() < Duration::from_secs(10), "the lease never expires");
             tokio::task::yield_now().await;
         }
         assert_eq!(metric(&member, "etcd_debugging_lease_revoked_total"), 2.0);

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::*;
@@ -10,25 +10,18 @@ use api::graven::MemberRecord;
 use api::membershippb::Attributes;
 use front::loops::{Listener, Loops, Options, Security, Serves};
 use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
-use server::alarm::Alarms;
-use server::apply::{FailStop, Machine, Parts};
-use server::auth::Rights;
-use server::cluster::{Members, cluster_id, context_of, member_id};
-use server::compaction::Ended;
-use server::kv::{Hashes, Quota, RequestIds, StoreSizes};
-use server::lease::{Clock, Lessor};
-use server::member::{Errands, HubSink, LogDisk, Member, RequestLimits, Snapshots};
+use server::apply::{FailStop, Machine};
+use server::auth::Authorizer;
+use server::cluster::{cluster_id, context_of, member_id};
+use server::kv::{Quota, StoreSizes};
+use server::lease::Clock;
+use server::maintenance::{CheckpointPolicy, DefragmentRequests, Events, LONG_VIEW_THRESHOLD};
 use server::metrics::Metrics;
-use server::services::{PeerPages, Router};
-use server::upkeep::{
-    CheckpointPolicy, Defragments, Events, Gauge, LONG_VIEW, ScrubParts, Upkeep, UpkeepParts,
-};
-use server::watch::{Hub, WatchOptions};
-use server::{Auth, AutoCompaction};
+use server::services::{PeerHttpHandler, Router};
+use server::tasks::BackgroundTasks;
+use server::{Auth, AutoCompaction, Components, Config, Flags, Hooks, Parsed};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-const ELECTION: Duration = Duration::from_secs(1);
 
 /// Not the default.
 pub(crate) const QUOTA_BYTES: i64 = 3 << 30;
@@ -66,7 +59,7 @@ impl Default for Setup {
             file: None,
             io: Arc::new(wal::OsIo::new()),
             fail_stop: Arc::new(|error| panic!("storage failed: {error}")),
-            long_view: LONG_VIEW,
+            long_view: LONG_VIEW_THRESHOLD,
             events: Arc::new(|_| {}),
             clock: Arc::new(Instant::now),
             request_timeout: None,
@@ -80,23 +73,23 @@ impl Default for Setup {
 
 pub(crate) struct Running {
     loops: Loops,
-    errands: Errands,
+    tasks: BackgroundTasks,
     driver: Driver<Machine>,
-    defragments: Arc<Defragments>,
+    defragments: Arc<DefragmentRequests>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reader: engine::Reader,
     pub(crate) address: SocketAddr,
     pub(crate) services: Arc<Router>,
-    pub(crate) peer_pages: PeerPages,
+    pub(crate) peer_handler: PeerHttpHandler,
 }
 
 impl Running {
-    pub(crate) fn start(folder: &Path) -> Running {
-        Running::start_with(folder, Setup::default())
+    pub(crate) fn start(dir: &Path) -> Running {
+        Running::start_with(dir, Setup::default())
     }
 
-    pub(crate) fn start_with(folder: &Path, setup: Setup) -> Running {
-        let file = setup.file.unwrap_or_else(|| Arc::new(engine::OsFile::open(&folder.join("db")).unwrap()));
+    pub(crate) fn start_with(dir: &Path, setup: Setup) -> Running {
+        let file = setup.file.unwrap_or_else(|| Arc::new(engine::OsFile::open(&dir.join("db")).unwrap()));
         let store = engine::Store::open(file, engine::Options::default()).unwrap();
         let reader = store.reader();
         let peer_urls = vec!["http://localhost:2380".to_string()];
@@ -106,108 +99,35 @@ impl Running {
         let bootstrap = Bootstrap::New(vec![InitialMember { id, context: context_of(&record) }]);
         let identity = Identity { cluster_id: cluster, member_id: id };
         let fail: replication::FailStop = Arc::new(|error| panic!("the log failed: {error}"));
-        let mut config = replication::Config::new(identity, bootstrap, folder.join("wal"), 7, fail);
-        config.wal.segment_bytes = 8 << 20;
-        std::fs::create_dir_all(folder.join("wal")).unwrap();
-        let io = setup.io;
+        let mut raft = replication::Config::new(identity, bootstrap, dir.join("wal"), 7, fail);
+        raft.wal.segment_bytes = 8 << 20;
+        std::fs::create_dir_all(dir.join("wal")).unwrap();
 
-        let prepared = Loops::prepare(2);
-        let clock = setup.clock;
-        let fail_stop = setup.fail_stop;
-        let lessor = Arc::new(Lessor::new(clock.clone(), ELECTION));
-        let (members, hashes, sizes) =
-            (Members::default(), Arc::<Hashes>::default(), Arc::<StoreSizes>::default());
-        let (alarms, compactions) = (Alarms::default(), Arc::<Ended>::default());
-        let rights = Arc::new(Rights::new(&setup.auth, 2, clock.clone()).unwrap());
-        let quota = Arc::new(Quota::new(setup.quota_bytes, sizes.clone()));
-        let status = Arc::new(OnceLock::<replication::Status>::new());
-        let term = status.clone();
-        let header = move |revision| ResponseHeader {
-            cluster_id: cluster,
-            member_id: id,
-            revision,
-            raft_term: term.get().map_or(0, replication::Status::term),
+        let Ok(Parsed::Run(flags)) = Flags::parse(["--loops=2".to_owned()], []) else {
+            panic!("valid flags")
         };
-        let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes: 1 << 20 };
-        let hub = Arc::new(Hub::new(reader.clone(), prepared.inbox(), Box::new(header), options));
-        let metrics = Arc::new(Metrics::new(2, "3.7.1"));
-        let gauge = Arc::<Gauge>::default();
-        let defragments = Arc::new(Defragments::new(prepared.completions()));
-        let upkeep = UpkeepParts {
-            checkpoints: setup.checkpoints,
-            auto_defragment: setup.auto_defragment,
-            scrub: setup.scrub_interval.map(|interval| ScrubParts {
-                interval,
-                reader: reader.clone(),
-                log: wal::Scrub::new(&folder.join("wal"), io.clone(), config.wal.watch.clone()),
-                sizes: sizes.clone(),
-            }),
-            clock: clock.clone(),
-            metrics: metrics.clone(),
-            gauge: gauge.clone(),
-            defragments: defragments.clone(),
-            long_view: setup.long_view,
-            events: setup.events,
-        };
-        let notices = Arc::<server::apply::Notices>::default();
-        let parts = Parts {
-            cluster_id: cluster,
-            member_id: id,
-            completions: prepared.completions(),
-            events: Box::new(HubSink(hub.clone())),
-            lessor: lessor.clone(),
-            members: members.clone(),
-            notices: notices.clone(),
-            alarms: alarms.clone(),
-            rights: rights.clone(),
-            hashes: hashes.clone(),
-            compactions: compactions.clone(),
-            sizes: sizes.clone(),
-            quota: quota.clone(),
-            metrics: metrics.clone(),
-            clock: clock.clone(),
-            upkeep: Upkeep::start(upkeep).unwrap(),
-            fail_stop: fail_stop.clone(),
-        };
-        let machine = Machine::new(store, parts).unwrap();
-        let log_watch = config.wal.watch.clone();
-        let driver = replication::start(config, io, machine, Box::new(NoPeers)).unwrap();
-        let mut limits = RequestLimits::new(1_572_864, 128, ELECTION);
-        limits.request_timeout = setup.request_timeout.unwrap_or(limits.request_timeout);
-        status.set(driver.status().clone()).unwrap();
-        let member = Arc::new(Member {
-            cluster_id: cluster,
-            member_id: id,
-            rights,
-            limits,
-            ids: RequestIds::new(id, Duration::from_secs(1)),
-            reader: reader.clone(),
-            proposer: driver.proposer().clone(),
-            reads: driver.reads().clone(),
-            status: driver.status().clone(),
-            lessor,
-            members: members.clone(),
-            peering: server::member::Peering::new(notices),
-            alarms,
-            hashes,
-            compactions,
-            sizes,
-            log_disk: LogDisk::new(log_watch, clock),
-            quota,
-            memory: gauge,
-            defragments: defragments.clone(),
-            snapshots: Snapshots::default(),
-            metrics: metrics.clone(),
-            hub,
-            completions: prepared.completions(),
-            inbox: prepared.inbox(),
-            fail_stop,
-        });
+        let mut config = Config::from_flags(&flags).unwrap();
+        config.storage.auto_defragment = setup.auto_defragment;
+        config.storage.scrub_interval = setup.scrub_interval;
+        let Setup { io, clock, fail_stop, checkpoints, long_view, events, .. } = setup;
+        let (sizes, metrics) = (Arc::<StoreSizes>::default(), Arc::new(Metrics::new(2, "3.7.1")));
+        let quota = (Quota::new(setup.quota_bytes, sizes.clone()), sizes);
+        let rights = Arc::new(Authorizer::new(&setup.auth, 2, clock.clone()).unwrap());
+        let hooks = Hooks { clock, fail_stop, checkpoints, long_view, events };
+        let components =
+            Components::new(&config, identity, reader.clone(), quota, (rights, metrics.clone()), hooks);
+        let log_watch = raft.wal.watch.clone();
+        let scrub = || wal::Scrub::new(&dir.join("wal"), io.clone(), log_watch.clone());
+        let (machine, _) = components.machine(&config, store, scrub).unwrap();
+        let driver = replication::start(raft, io, machine, Box::new(NoPeers)).unwrap();
+        let (mut member, prepared) = components.into_member(&config, &driver, log_watch);
+        member.limits.request_timeout = setup.request_timeout.unwrap_or(member.limits.request_timeout);
+        let (defragments, member) = (member.defragments.clone(), Arc::new(member));
         let attributes = Attributes { name: "default".into(), client_urls: vec!["http://c".into()] };
-        let errands = Errands::start(member.clone(), attributes, setup.auto_compaction).unwrap();
-        let begun = Instant::now();
-        while members.get().cluster_version.is_none() || driver.status().leader() == 0 {
-            assert!(begun.elapsed() < Duration::from_secs(30), "no leader");
+        let tasks = BackgroundTasks::start(member.clone(), attributes, setup.auto_compaction).unwrap();
+        let started = Instant::now();
+        while member.members.get().cluster_version.is_none() || driver.status().leader() == 0 {
+            assert!(started.elapsed() < Duration::from_secs(30), "no leader");
             std::thread::yield_now();
         }
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -215,11 +135,10 @@ impl Running {
         let listeners =
             vec![Listener { socket: socket.into(), serves: Serves::EVERYTHING, security: Security::Plain }];
         member.connect_metrics(&[]);
-        let peer_pages = PeerPages::new(&member);
-        let services =
-            Arc::new(Router::new(member, server::Browsers { gateway: true, ..server::Browsers::default() }));
+        let peer_handler = PeerHttpHandler::new(&member);
+        let services = Arc::new(Router::new(member, config.clients.browsers));
         let loops = prepared.start(Options::default(), listeners, services.clone(), metrics.front()).unwrap();
-        Running { loops, errands, driver, defragments, metrics, reader, address, services, peer_pages }
+        Running { loops, tasks, driver, defragments, metrics, reader, address, services, peer_handler }
     }
 
     pub(crate) async fn channel(&self) -> Channel {
@@ -227,14 +146,14 @@ impl Running {
     }
 
     /// Writes that a loop carried out in the driver's stead.
-    pub(crate) fn loop_turns(&self) -> u64 {
+    pub(crate) fn inline_writes(&self) -> u64 {
         self.driver.status().turns_by_callers()
     }
 
     pub(crate) fn stop(self) {
         self.defragments.close();
         self.loops.stop(Duration::from_secs(1));
-        drop(self.errands);
+        drop(self.tasks);
         self.driver.stop().unwrap();
     }
 }
@@ -254,7 +173,7 @@ pub(crate) fn get(key: &'static str, end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() }
 }
 
-pub(crate) fn told<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
+pub(crate) fn error_of<T: std::fmt::Debug>(result: Result<T, Status>) -> (Code, String) {
     let status = result.unwrap_err();
     (status.code(), status.message().to_string())
 }

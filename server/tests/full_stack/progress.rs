@@ -13,23 +13,23 @@ const REQUESTS: usize = 30_000;
 /// A proxy between the two, or a busy client, has many answers arrive before any of them is read. Clients built on h2 end
 /// the connection over more than some ten thousand small frames.
 #[test]
-fn many_unread_answers_do_not_disconnect_the_client() {
-    run(|folder| async move {
-        let member = Running::start(folder.path());
+fn many_unread_responses_do_not_disconnect_the_client() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
         let mut watch = WatchClient::new(member.channel().await);
         let create =
             RequestUnion::CreateRequest(WatchCreateRequest { key: "a".into(), ..Default::default() });
         let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
         let requests = std::iter::once(create).chain(std::iter::repeat_n(progress, REQUESTS));
         let requests: Vec<_> = requests.map(|union| WatchRequest { request_union: Some(union) }).collect();
-        let mut answers = watch.watch(tokio_stream(requests)).await.unwrap().into_inner();
+        let mut responses = watch.watch(tokio_stream(requests)).await.unwrap().into_inner();
         let labels = "{grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"}";
         while metric(&member, &format!("grpc_server_msg_sent_total{labels}")) <= REQUESTS as f64 {
             tokio::task::yield_now().await;
         }
-        assert!(answers.message().await.unwrap().unwrap().created);
+        assert!(responses.message().await.unwrap().unwrap().created);
         for _ in 0..REQUESTS {
-            assert_eq!(answers.message().await.unwrap().unwrap().watch_id, -1);
+            assert_eq!(responses.message().await.unwrap().unwrap().watch_id, -1);
         }
         member.stop();
     });

@@ -10,7 +10,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::http_get;
-use crate::member::{Running, Setup, get, metric, put, run, told};
+use crate::member::{Running, Setup, error_of, get, metric, put, run};
 
 const MEMBER: u64 = 0x8e9e_05c5_2164_694d;
 const QUOTA: i64 = 8 << 20;
@@ -19,8 +19,8 @@ fn full() -> (Code, String) {
     (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".into())
 }
 
-fn start(folder: &tempfile::TempDir) -> Running {
-    Running::start_with(folder.path(), Setup { quota_bytes: QUOTA, ..Setup::default() })
+fn start(dir: &tempfile::TempDir) -> Running {
+    Running::start_with(dir.path(), Setup { quota_bytes: QUOTA, ..Setup::default() })
 }
 
 async fn alarms(maintenance: &mut MaintenanceClient<Channel>, action: AlarmAction) -> Vec<AlarmMember> {
@@ -44,9 +44,9 @@ async fn fill(kv: &mut KvClient<Channel>) -> usize {
 }
 
 #[test]
-fn a_full_member_refuses_to_add_until_it_has_been_helped() {
-    run(|folder| async move {
-        let member = start(&folder);
+fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
+    run(|dir| async move {
+        let member = start(&dir);
         let channel = member.channel().await;
         let (mut kv, mut maintenance) = (KvClient::new(channel.clone()), MaintenanceClient::new(channel));
         let puts = fill(&mut kv).await;
@@ -69,12 +69,12 @@ fn a_full_member_refuses_to_add_until_it_has_been_helped() {
         member.stop();
 
         // It is still so after a restart.
-        let member = start(&folder);
+        let member = start(&dir);
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
         let mut maintenance = MaintenanceClient::new(channel);
-        assert_eq!(told(kv.put(put("small", "")).await), full());
-        assert_eq!(told(lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await), full());
+        assert_eq!(error_of(kv.put(put("small", "")).await), full());
+        assert_eq!(error_of(lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await), full());
         let delete = |key: &'static str, end: &'static str| DeleteRangeRequest {
             key: key.into(),
             range_end: end.into(),
@@ -85,7 +85,7 @@ fn a_full_member_refuses_to_add_until_it_has_been_helped() {
         // It is in the branch that is not taken.
         let either =
             TxnRequest { success: vec![deletion.clone()], failure: vec![adding], ..TxnRequest::default() };
-        assert_eq!(told(kv.txn(either).await), full());
+        assert_eq!(error_of(kv.txn(either).await), full());
         let txn = TxnRequest { success: vec![deletion], ..TxnRequest::default() };
         assert!(kv.txn(txn).await.unwrap().into_inner().succeeded, "what adds nothing goes on");
 
@@ -101,7 +101,7 @@ fn a_full_member_refuses_to_add_until_it_has_been_helped() {
         maintenance.defragment(DefragmentRequest {}).await.unwrap();
         let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
         assert!(status.db_size < QUOTA / 2, "{status:?}");
-        assert_eq!(told(kv.put(put("small", "")).await), full(), "until the alarm is cleared");
+        assert_eq!(error_of(kv.put(put("small", "")).await), full(), "until the alarm is cleared");
         assert_eq!(alarms(&mut maintenance, AlarmAction::Deactivate).await, [alarm]);
         kv.put(put("k1", &"v".repeat(100 << 10))).await.unwrap();
         lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap();

@@ -23,7 +23,7 @@ const VERIFY_ONLY: Status =
     Status::fixed(Code::Unknown, "auth: token signing attempted with verify-only key");
 
 /// A token that ends later is looked at again after this time.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_CACHE_TIME: Duration = Duration::from_secs(3600);
 
 pub(super) struct Jwt {
     /// The first part of every token.
@@ -50,7 +50,7 @@ struct Claims<'u> {
 
 /// What others may say: any number is one.
 #[derive(Deserialize)]
-struct Claimed {
+struct ParsedClaims {
     username: String,
     revision: f64,
     /// A token without an end would outlive whoever has it.
@@ -83,14 +83,14 @@ impl Jwt {
         if header.alg != self.method || !self.key.verify(signed.as_bytes(), &signature) {
             return None;
         }
-        let Claimed { username, revision, exp, nbf } = read_part(claims)?;
+        let ParsedClaims { username, revision, exp, nbf } = read_part(claims)?;
         let now = since_epoch().as_secs_f64();
         if username.is_empty() || revision < 0.0 || exp <= now || nbf.is_some_and(|begins| now < begins) {
             return None;
         }
-        let left = Duration::try_from_secs_f64(exp - now).unwrap_or(LONGEST).min(LONGEST);
+        let left = Duration::try_from_secs_f64(exp - now).unwrap_or(MAX_CACHE_TIME).min(MAX_CACHE_TIME);
         // One that is too large for a revision is one to come.
-        Some((Token::speaking(token, &username, revision as u64), left))
+        Some((Token::signed(token, &username, revision as u64), left))
     }
 }
 

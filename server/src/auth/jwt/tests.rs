@@ -175,7 +175,7 @@ const CLAIMS: [&[u8]; 26] = [
 ];
 
 #[test]
-fn s21_hostile_tokens_are_refused() {
+fn s21_rejects_hostile_tokens() {
     let (verifier, signer) =
         (open("RS256", Some("rsa.pub"), None).unwrap(), open("RS256", None, Some("rsa.pem")));
     let signer = signer.unwrap();
@@ -197,7 +197,7 @@ fn s21_hostile_tokens_are_refused() {
 
 /// Any number is one, as in etcd.
 #[test]
-fn what_others_sign_may_be_written_differently() {
+fn accepts_any_json_number_in_claims() {
     let jwt = open("HS256", None, Some("hmac.key")).unwrap();
     let sign = |message: &[u8]| jwt.key.sign(message).unwrap();
     for (claims, revision) in [
@@ -211,28 +211,28 @@ fn what_others_sign_may_be_written_differently() {
 }
 
 #[test]
-fn keys_that_do_not_fit_are_named() {
-    let told = |method, public, private| open(method, public, private).err().unwrap().to_string();
-    assert_eq!(told("HS256", Some("rsa.pub"), None), "auth: missing key data");
-    assert_eq!(told("RS256", None, None), "auth: missing key data");
-    assert_eq!(told("XX", None, Some("rsa.pem")), "auth: invalid auth options");
+fn key_errors_name_the_file() {
+    let reported = |method, public, private| open(method, public, private).err().unwrap().to_string();
+    assert_eq!(reported("HS256", Some("rsa.pub"), None), "auth: missing key data");
+    assert_eq!(reported("RS256", None, None), "auth: missing key data");
+    assert_eq!(reported("XX", None, Some("rsa.pem")), "auth: invalid auth options");
     assert_eq!(
-        told("ES256", Some("p384.pub"), Some("p256.pem")).split(": ").nth(1).unwrap(),
+        reported("ES256", Some("p384.pub"), Some("p256.pem")).split(": ").nth(1).unwrap(),
         format!("{KEYS}p384.pub holds no key for ES256")
     );
     for (method, private) in
         [("RS256", "p256.pem"), ("ES256", "rsa.pem"), ("ES384", "p256.pem"), ("EdDSA", "hmac.key")]
     {
-        let text = told(method, None, Some(private));
+        let text = reported(method, None, Some(private));
         assert!(
             text.starts_with(&format!("--auth-token: {KEYS}{private} holds no key for {method}: ")),
             "{text}"
         );
     }
-    assert!(told("RS256", None, Some("nowhere")).starts_with("--auth-token: cannot read "));
+    assert!(reported("RS256", None, Some("nowhere")).starts_with("--auth-token: cannot read "));
     let other = "p256.pem";
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("other.pem");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("other.pem");
     let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     std::fs::write(&path, pair.public_key_pem()).unwrap();
     let options = JwtOptions { public_key: Some(path), ..options("ES256", None, Some(other)) };

@@ -1,6 +1,6 @@
 //! The keys of a configuration file and the flags they stand for. Most have the flag's name, others lie in sections.
 
-use crate::config::table::{FLAGS, Flag};
+use crate::config::flag_table::{FLAGS, Flag};
 
 /// Sections, and below each the keys with their flags. Where there is no flag, etcd has none either.
 const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
@@ -112,12 +112,12 @@ pub(super) fn look_up(section: &str, name: &str) -> Key {
             let key = keys.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
             key.and_then(|(_, flag)| FLAGS.iter().find(|known| known.name == *flag))
         }
-        None => FLAGS.iter().find(|flag| flag.name.eq_ignore_ascii_case(name) && is_at_the_top(flag.name)),
+        None => FLAGS.iter().find(|flag| flag.name.eq_ignore_ascii_case(name) && is_top_level(flag.name)),
     };
     flag.map_or(Key::Unknown, |flag| Key::Flag { flag, is_list: LISTS.contains(&flag.name) })
 }
 
-fn is_at_the_top(flag: &str) -> bool {
+fn is_top_level(flag: &str) -> bool {
     !ONLY_FLAGS.contains(&flag) && in_section(flag).is_none()
 }
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_the_flags_name_or_lie_in_a_section() {
+    fn keys_are_flag_names_or_section_entries() {
         assert_eq!(flag("", "data-dir"), Some("data-dir"));
         assert_eq!(flag("", "Data-Dir"), Some("data-dir"));
         assert_eq!(flag("", "cert-file"), None);

@@ -21,14 +21,14 @@ use text::Encoding;
 
 use self::keys::Key;
 use self::yaml::{Entry, Value};
-use super::flags::{FlagError, Flags, Source, checked};
-use super::remarks::Remark;
+use super::command_line::{FlagError, Flags, Source, checked};
+use super::notes::ConfigNote;
 use crate::os_error::reason;
 
 pub(super) use keys::key_of;
 
 /// Real files have some kilobytes.
-const LARGEST_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 1 << 20;
 
 /// The settings that a file has.
 pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
@@ -37,9 +37,9 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     let root = yaml::parse(&text).map_err(|wrong| at(wrong.line, &wrong.reason))?;
     let mut reader = Reader { path, flags: Flags::default() };
     reader.flags.file = Some(path.to_owned());
-    reader.flags.remarks.push(Remark::File(path.to_owned()));
+    reader.flags.remarks.push(ConfigNote::File(path.to_owned()));
     match root.as_ref().map(|root| &root.value) {
-        None | Some(Value::Scalar(scalar::Scalar::Nothing)) => {}
+        None | Some(Value::Scalar(scalar::Scalar::Null)) => {}
         Some(Value::Map(entries)) => reader.section("", entries)?,
         Some(_) => return Err(at(1, "settings are lines of the form \"key: value\"; there are none")),
     }
@@ -52,10 +52,10 @@ fn text(path: &Path) -> Result<String, FlagError> {
     };
     let file = File::open(path).map_err(|error| failed("open", &error))?;
     let mut bytes = Vec::new();
-    file.take(LARGEST_BYTES + 1).read_to_end(&mut bytes).map_err(|error| failed("read", &error))?;
-    if bytes.len() as u64 > LARGEST_BYTES {
+    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| failed("read", &error))?;
+    if bytes.len() as u64 > MAX_BYTES {
         return Err(FlagError::Refused(format!(
-            "{} is larger than {LARGEST_BYTES} bytes: it is no configuration file",
+            "{} is larger than {MAX_BYTES} bytes: it is no configuration file",
             path.display()
         )));
     }
@@ -76,20 +76,20 @@ impl Reader<'_> {
     fn section(&mut self, section: &str, entries: &[Entry]) -> Result<(), FlagError> {
         for Entry { line, key, node } in entries {
             let full = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
-            let refuse = |reason: String| {
+            let reject = |reason: String| {
                 let place = format!("{}:{line}", self.path.display());
                 Err(FlagError::Refused(format!("{place}: {full}: {reason}")))
             };
             match (keys::look_up(section, key), &node.value) {
                 (Key::Section(name), Value::Map(entries)) => self.section(name, entries)?,
                 // etcd refuses an empty section for peers, and none of the others.
-                (Key::Section("peer-transport-security"), value) if value::is_nothing(value) => {
-                    return refuse("invalid peer-transport-security: there is nothing in it".to_owned());
+                (Key::Section("peer-transport-security"), value) if value::is_null(value) => {
+                    return reject("invalid peer-transport-security: there is nothing in it".to_owned());
                 }
-                (_, value) if value::is_nothing(value) => {}
-                (Key::Section(_), _) => return refuse("must be a section with keys of its own".to_owned()),
-                (Key::Absent, _) => return refuse("is not supported yet; leave it out".to_owned()),
-                (Key::Unknown, _) => self.flags.remarks.push(Remark::UnknownKey {
+                (_, value) if value::is_null(value) => {}
+                (Key::Section(_), _) => return reject("must be a section with keys of its own".to_owned()),
+                (Key::Absent, _) => return reject("is not supported yet; leave it out".to_owned()),
+                (Key::Unknown, _) => self.flags.remarks.push(ConfigNote::UnknownKey {
                     path: self.path.to_owned(),
                     line: *line,
                     key: full,
@@ -98,7 +98,7 @@ impl Reader<'_> {
                     let text = value::text(flag.kind, is_list, value);
                     match text.and_then(|text| checked(flag, &text)) {
                         Ok(text) => self.flags.set(flag, text, Source::File(*line)),
-                        Err(reason) => return refuse(reason),
+                        Err(reason) => return reject(reason),
                     }
                 }
             }
@@ -115,14 +115,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.yml");
         std::fs::write(&path, bytes).unwrap();
-        let folder = format!("{}/", dir.path().display());
-        read(&path).map_err(|error| error.to_string().replace(&folder, ""))
+        let dir = format!("{}/", dir.path().display());
+        read(&path).map_err(|error| error.to_string().replace(&dir, ""))
     }
 
     const TEXT: &str = "name: m\u{fc}ller # a name\r\nsnapshot-count:\t7\r\n";
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn reads_common_encodings_and_line_endings() {
         let utf16 = |bytes: fn(u16) -> [u8; 2]| {
             format!("\u{feff}{TEXT}").encode_utf16().flat_map(bytes).collect::<Vec<u8>>()
         };
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_line_and_key() {
+    fn errors_name_line_and_key() {
         for (text, expected) in [
             ("name: 7", "c.yml:1: name: must be text: put \"7\" in quotes"),
             ("\nsnapshot-count: many", "c.yml:2: snapshot-count: must be a whole number"),
@@ -184,14 +184,14 @@ mod tests {
             assert_eq!(parse(text).unwrap_err(), expected, "{text}");
         }
         assert_eq!(parse(b"a: b\nc: \xe4\n").unwrap_err(), "c.yml:2: the text is not UTF-8: save it as such");
-        assert!(parse(" ".repeat(1 + LARGEST_BYTES as usize)).unwrap_err().contains("is larger than"));
+        assert!(parse(" ".repeat(1 + MAX_BYTES as usize)).unwrap_err().contains("is larger than"));
     }
 
     #[test]
-    fn unknown_keys_are_remarked() {
+    fn unknown_keys_are_noted() {
         let flags = parse("proxy: 'off'\nname: a\ncert-file: x\n").unwrap();
         let unknown = flags.remarks.iter().filter_map(|remark| match remark {
-            Remark::UnknownKey { line, key, .. } => Some((*line, key.as_str())),
+            ConfigNote::UnknownKey { line, key, .. } => Some((*line, key.as_str())),
             _ => None,
         });
         assert_eq!(unknown.collect::<Vec<_>>(), [(1, "proxy"), (3, "cert-file")]);

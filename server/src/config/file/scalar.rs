@@ -3,9 +3,9 @@
 /// A value that is not made of others.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Scalar {
-    Nothing,
-    Switch(bool),
-    Whole(i128),
+    Null,
+    Bool(bool),
+    Integer(i128),
     /// A number with a fraction, or one that is too large.
     Float(f64),
     Text(String),
@@ -15,12 +15,12 @@ impl Scalar {
     /// A word that stands without quotes.
     pub(super) fn plain(word: &str) -> Scalar {
         match word {
-            "" | "~" | "null" | "Null" | "NULL" => return Scalar::Nothing,
+            "" | "~" | "null" | "Null" | "NULL" => return Scalar::Null,
             "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-                return Scalar::Switch(true);
+                return Scalar::Bool(true);
             }
             "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-                return Scalar::Switch(false);
+                return Scalar::Bool(false);
             }
             ".nan" | ".NaN" | ".NAN" => return Scalar::Float(f64::NAN),
             ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => return Scalar::Float(f64::INFINITY),
@@ -29,7 +29,7 @@ impl Scalar {
         }
         let number = word.replace('_', "");
         match whole(&number) {
-            Some(whole) => Scalar::Whole(whole),
+            Some(whole) => Scalar::Integer(whole),
             None if is_float(&number) => match number.parse() {
                 Ok(float) => Scalar::of_float(float),
                 Err(_) => Scalar::Text(word.to_owned()),
@@ -41,7 +41,7 @@ impl Scalar {
     /// `1e3` is as good as 1000.
     fn of_float(float: f64) -> Scalar {
         match float.fract() == 0.0 && float.abs() < 1e21 {
-            true => Scalar::Whole(float as i128),
+            true => Scalar::Integer(float as i128),
             false => Scalar::Float(float),
         }
     }
@@ -49,9 +49,9 @@ impl Scalar {
     /// As the key of a map; none for nothing.
     pub(super) fn as_key(&self) -> Option<String> {
         match self {
-            Scalar::Nothing => None,
-            Scalar::Switch(on) => Some(on.to_string()),
-            Scalar::Whole(number) => Some(number.to_string()),
+            Scalar::Null => None,
+            Scalar::Bool(on) => Some(on.to_string()),
+            Scalar::Integer(number) => Some(number.to_string()),
             Scalar::Float(number) => Some(number.to_string()),
             Scalar::Text(text) => Some(text.clone()),
         }
@@ -89,22 +89,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_read_as_yaml_1_1_has_them() {
+    fn plain_scalars_follow_yaml_1_1() {
         let text = |word: &str| Scalar::Text(word.to_owned());
         for (word, expected) in [
-            ("", Scalar::Nothing),
-            ("~", Scalar::Nothing),
-            ("yes", Scalar::Switch(true)),
-            ("Off", Scalar::Switch(false)),
+            ("", Scalar::Null),
+            ("~", Scalar::Null),
+            ("yes", Scalar::Bool(true)),
+            ("Off", Scalar::Bool(false)),
             ("yEs", text("yEs")),
-            ("100", Scalar::Whole(100)),
-            ("-5", Scalar::Whole(-5)),
-            ("1_000", Scalar::Whole(1000)),
-            ("0x10", Scalar::Whole(16)),
-            ("010", Scalar::Whole(8)),
-            ("0b11", Scalar::Whole(3)),
-            ("18446744073709551615", Scalar::Whole(u64::MAX.into())),
-            ("1e3", Scalar::Whole(1000)),
+            ("100", Scalar::Integer(100)),
+            ("-5", Scalar::Integer(-5)),
+            ("1_000", Scalar::Integer(1000)),
+            ("0x10", Scalar::Integer(16)),
+            ("010", Scalar::Integer(8)),
+            ("0b11", Scalar::Integer(3)),
+            ("18446744073709551615", Scalar::Integer(u64::MAX.into())),
+            ("1e3", Scalar::Integer(1000)),
             ("1.5", Scalar::Float(1.5)),
             ("1e30", Scalar::Float(1e30)),
             (".inf", Scalar::Float(f64::INFINITY)),

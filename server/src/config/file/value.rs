@@ -2,11 +2,11 @@
 
 use super::scalar::Scalar;
 use super::yaml::{Node, Value};
-use crate::config::table::Kind;
+use crate::config::flag_table::Kind;
 use crate::config::values;
 
-pub(super) fn is_nothing(value: &Value) -> bool {
-    *value == Value::Scalar(Scalar::Nothing)
+pub(super) fn is_null(value: &Value) -> bool {
+    *value == Value::Scalar(Scalar::Null)
 }
 
 /// The text, or what the value must be.
@@ -26,19 +26,19 @@ pub(super) fn text(kind: Kind, is_list: bool, value: &Value) -> Result<String, S
 fn word(kind: Kind, scalar: &Scalar) -> Result<String, String> {
     match kind {
         Kind::Bool => match scalar {
-            Scalar::Switch(on) => Ok(on.to_string()),
+            Scalar::Bool(on) => Ok(on.to_string()),
             _ => Err("must be true or false".to_owned()),
         },
         Kind::Int | Kind::Uint | Kind::Uint32 => match scalar {
-            Scalar::Whole(..0) if kind != Kind::Int => Err("must not be negative".to_owned()),
-            Scalar::Whole(number) => Ok(number.to_string()),
+            Scalar::Integer(..0) if kind != Kind::Int => Err("must not be negative".to_owned()),
+            Scalar::Integer(number) => Ok(number.to_string()),
             Scalar::Text(text) if values::signed(text).is_ok() => {
                 Err("must be a whole number, without quotes".to_owned())
             }
             _ => Err("must be a whole number".to_owned()),
         },
         Kind::Duration => match scalar {
-            Scalar::Whole(nanoseconds) => Ok(format!("{nanoseconds}ns")),
+            Scalar::Integer(nanoseconds) => Ok(format!("{nanoseconds}ns")),
             Scalar::Text(text) => Err(match values::duration(text) {
                 Ok(meant) => format!("must be a whole number of nanoseconds: {text} is {}", meant.as_nanos()),
                 Err(_) => "must be a whole number of nanoseconds".to_owned(),
@@ -47,7 +47,7 @@ fn word(kind: Kind, scalar: &Scalar) -> Result<String, String> {
         },
         _ => match scalar {
             Scalar::Text(text) => Ok(text.clone()),
-            Scalar::Nothing => Ok(String::new()),
+            Scalar::Null => Ok(String::new()),
             other => {
                 let word = other.as_key().unwrap_or_default();
                 Err(format!("must be text: put {word:?} in quotes"))

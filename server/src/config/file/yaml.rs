@@ -11,11 +11,11 @@ use saphyr_parser::{Event, Parser, ScalarStyle};
 use super::scalar::Scalar;
 
 /// Of collections within each other. No setting lies deeper than four.
-const DEEPEST: usize = 64;
+const MAX_DEPTH: usize = 64;
 const TOO_DEEP: &str = "too many values within each other";
 
 /// Of all entries that come by `<<` in a document. Maps that merge each other double with every line.
-const MOST_MERGED: usize = 10_000;
+const MAX_MERGED: usize = 10_000;
 
 /// A value with the line it begins in.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,7 +88,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     let mut parser = Parser::new_from_str(text);
     let mut open: Vec<Open> = Vec::new();
     let mut anchors: HashMap<usize, (Node, usize)> = HashMap::new();
-    let mut may_merge = MOST_MERGED;
+    let mut may_merge = MAX_MERGED;
     let mut root = None;
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| explain(text, error.marker().line(), error.info()))?;
@@ -108,7 +108,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
                     anchors.get(&anchor).ok_or_else(|| wrong("a value can't contain itself"))?;
                 (0, Node { line, value: named.value.clone() }, *depth)
             }
-            Event::SequenceStart(..) | Event::MappingStart(..) if open.len() == DEEPEST => {
+            Event::SequenceStart(..) | Event::MappingStart(..) if open.len() == MAX_DEPTH => {
                 return Err(wrong(TOO_DEEP));
             }
             Event::SequenceStart(anchor, _) => {
@@ -132,7 +132,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
         }
         match open.last_mut() {
             // By aliases, values get deeper than the text.
-            Some(_) if depth > DEEPEST => return Err(wrong(TOO_DEEP)),
+            Some(_) if depth > MAX_DEPTH => return Err(wrong(TOO_DEEP)),
             Some(parent) => {
                 parent.depth = parent.depth.max(depth);
                 parent.nodes.push(node);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_is_refused_with_its_line() {
+    fn syntax_errors_have_line_numbers() {
         for (text, line) in [
             ("a: 1\n b: 2\n", 2),
             ("a: 1\nb: \"x\n", 2),

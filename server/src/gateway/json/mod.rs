@@ -10,10 +10,10 @@
 //!
 //! Requests may be nested thousands deep, as transactions are. So none of the three calls itself.
 
-mod assembly;
+mod builder;
 mod number;
 #[cfg(test)]
-mod random;
+mod random_tests;
 mod read;
 mod scan;
 mod tokens;
@@ -36,7 +36,7 @@ impl Values {
     /// Takes the next value off `input`, if it is there as a whole; `all` says that nothing more will come. The error is for
     /// the client, and nothing follows it.
     pub(super) fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
-        let end = match self.scan.go_on(&input[self.scanned..])? {
+        let end = match self.scan.feed(&input[self.scanned..])? {
             Some(end) => self.scanned + end,
             None if all && self.scan.may_end() => input.len(),
             None if all && input.iter().all(u8::is_ascii_whitespace) => {

@@ -53,7 +53,7 @@ fn trimmed(fraction: &[u8]) -> &[u8] {
 /// The digits with their point moved, if nothing is left behind it.
 fn shifted(whole: &[u8], fraction: &[u8], exponent: i64) -> Option<i128> {
     /// As many as the largest number of 64 bits has.
-    const MOST_DIGITS: i64 = 20;
+    const MAX_DIGITS: i64 = 20;
     if whole.is_empty() && fraction.is_empty() {
         return Some(0);
     }
@@ -64,7 +64,7 @@ fn shifted(whole: &[u8], fraction: &[u8], exponent: i64) -> Option<i128> {
         return if is_whole { value(&whole[..left], &[]) } else { None };
     }
     let zeros = exponent - fraction.len() as i64;
-    if zeros < 0 || whole.len() as i64 + exponent > MOST_DIGITS {
+    if zeros < 0 || whole.len() as i64 + exponent > MAX_DIGITS {
         return None;
     }
     value(whole, fraction)?.checked_mul(10_i128.checked_pow(u32::try_from(zeros).ok()?)?)

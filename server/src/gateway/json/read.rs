@@ -5,17 +5,17 @@ use base64::Engine;
 use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use super::assembly::Assembly;
+use super::builder::MessageBuilder;
 use super::number::integer;
-use super::tokens::{Complaint, Is, Token, Tokens};
+use super::tokens::{JsonError, Token, TokenKind, Tokens};
 
 /// The message `of` that a JSON value holds; `Values` has found the value to be one. The error is for the client.
 pub(in super::super) fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader =
-        Reader { tokens: Tokens::new(value), out: Assembly::default(), levels: vec![Level::new(of)] };
+        Reader { tokens: Tokens::new(value), out: MessageBuilder::default(), levels: vec![Level::new(of)] };
     match reader.run() {
         Ok(()) => Ok(reader.out.finish()),
-        Err(complaint) => Err(complaint.text(value)),
+        Err(error) => Err(error.text(value)),
     }
 }
 
@@ -37,38 +37,38 @@ impl Level {
 
 struct Reader<'v> {
     tokens: Tokens<'v>,
-    out: Assembly,
+    out: MessageBuilder,
     levels: Vec<Level>,
 }
 
 impl Reader<'_> {
-    fn run(&mut self) -> Result<(), Complaint> {
-        self.expect(&Is::ObjectOpen)?;
+    fn run(&mut self) -> Result<(), JsonError> {
+        self.expect(&TokenKind::ObjectOpen)?;
         while let Some(level) = self.levels.last_mut() {
             let token = self.tokens.next()?;
             if let Some(field) = level.list {
                 match token.is {
-                    Is::ArrayClose => level.list = None,
-                    Is::ObjectOpen => self.enter(field),
+                    TokenKind::ArrayClose => level.list = None,
+                    TokenKind::ObjectOpen => self.enter(field),
                     _ => return token.is_unexpected(),
                 }
                 continue;
             }
             match &token.is {
-                Is::ObjectClose => {
+                TokenKind::ObjectClose => {
                     self.levels.pop();
                     if !self.levels.is_empty() {
                         self.out.close();
                     }
                 }
-                Is::Text(name) => self.field(name, &token)?,
+                TokenKind::Text(name) => self.field(name, &token)?,
                 _ => return token.is_unexpected(),
             }
         }
         Ok(())
     }
 
-    fn expect(&mut self, is: &Is<'_>) -> Result<(), Complaint> {
+    fn expect(&mut self, is: &TokenKind<'_>) -> Result<(), JsonError> {
         let token = self.tokens.next()?;
         if token.is == *is { Ok(()) } else { token.is_unexpected() }
     }
@@ -80,24 +80,25 @@ impl Reader<'_> {
         }
     }
 
-    fn field(&mut self, name: &str, token: &Token<'_>) -> Result<(), Complaint> {
+    fn field(&mut self, name: &str, token: &Token<'_>) -> Result<(), JsonError> {
         let level = self.levels.last_mut().expect("a field belongs to a message");
         let fields = level.of.fields;
         let by_json_name = fields.iter().position(|field| field.json_name == name);
-        let Some(place) = by_json_name.or_else(|| fields.iter().position(|field| field.name == name)) else {
+        let Some(position) = by_json_name.or_else(|| fields.iter().position(|field| field.name == name))
+        else {
             return self.tokens.skip();
         };
-        let field = &fields[place];
-        if level.seen & 1 << place != 0 {
-            return Complaint::meaning(token.at, format!("duplicate field {}", token.raw()));
+        let field = &fields[position];
+        if level.seen & 1 << position != 0 {
+            return JsonError::semantic(token.at, format!("duplicate field {}", token.raw()));
         }
-        level.seen |= 1 << place;
+        level.seen |= 1 << position;
         if self.tokens.peek() == b'n' {
             return self.tokens.next().map(drop);
         }
         let is_message = matches!(field.kind, Kind::Message(_));
         if field.repeated {
-            self.expect(&Is::ArrayOpen)?;
+            self.expect(&TokenKind::ArrayOpen)?;
             if is_message {
                 self.levels.last_mut().expect("it was there just now").list = Some(field);
                 return Ok(());
@@ -105,17 +106,17 @@ impl Reader<'_> {
             while self.tokens.peek() != b']' {
                 self.scalar(field)?;
             }
-            return self.expect(&Is::ArrayClose);
+            return self.expect(&TokenKind::ArrayClose);
         }
         if let Some(oneof) = field.oneof {
             if level.oneofs.contains(&oneof) {
                 let text = format!("error parsing {}, oneof {oneof} is already set", token.raw());
-                return Complaint::meaning(token.at, text);
+                return JsonError::semantic(token.at, text);
             }
             level.oneofs.push(oneof);
         }
         if is_message {
-            self.expect(&Is::ObjectOpen)?;
+            self.expect(&TokenKind::ObjectOpen)?;
             self.enter(field);
             return Ok(());
         }
@@ -123,18 +124,18 @@ impl Reader<'_> {
     }
 
     /// One value that is no message. What equals a field's default is left out, as protobuf has it.
-    fn scalar(&mut self, field: &'static Field) -> Result<(), Complaint> {
+    fn scalar(&mut self, field: &'static Field) -> Result<(), JsonError> {
         let token = self.tokens.next()?;
         let keeps_default = field.repeated || field.oneof.is_some();
         let done = match (&field.kind, &token.is) {
-            (Kind::Bytes, Is::Text(text)) => {
+            (Kind::Bytes, TokenKind::Text(text)) => {
                 decode(text).map(|bytes| self.text(field, &bytes, keeps_default)).is_some()
             }
-            (Kind::String, Is::Text(text)) => {
+            (Kind::String, TokenKind::Text(text)) => {
                 self.text(field, text.as_bytes(), keeps_default);
                 true
             }
-            (Kind::Enum(Enum(values)), Is::Text(name)) => {
+            (Kind::Enum(Enum(values)), TokenKind::Text(name)) => {
                 // A name that nobody knows is as good as none.
                 if let Some((_, number)) = values.iter().find(|(known, _)| **known == **name) {
                     self.number(field, i64::from(*number).cast_unsigned(), keeps_default);
@@ -143,9 +144,9 @@ impl Reader<'_> {
             }
             (kind, is) => {
                 let number = match is {
-                    Is::Bool(value) if matches!(kind, Kind::Bool) => Some(u64::from(*value)),
-                    Is::Number => whole(kind, token.raw),
-                    Is::Text(text) => whole(kind, text.as_bytes()),
+                    TokenKind::Bool(value) if matches!(kind, Kind::Bool) => Some(u64::from(*value)),
+                    TokenKind::Number => whole(kind, token.raw),
+                    TokenKind::Text(text) => whole(kind, text.as_bytes()),
                     _ => None,
                 };
                 number.map(|number| self.number(field, number, keeps_default)).is_some()
@@ -156,7 +157,7 @@ impl Reader<'_> {
         }
         let text =
             format!("invalid value for {} field {}: {}", name(&field.kind), field.json_name, token.raw());
-        Complaint::meaning(token.at, text)
+        JsonError::semantic(token.at, text)
     }
 
     fn text(&mut self, field: &Field, value: &[u8], keeps_default: bool) {
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_place() {
+    fn errors_name_the_position() {
         let cases = [
             (r#"{"key":1}"#, "proto: (line 1:8): invalid value for bytes field key: 1"),
             (r#"{"key":"a"}"#, "proto: (line 1:8): invalid value for bytes field key: \"a\""),
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_has_more_fields_than_can_be_told_apart() {
+    fn no_request_has_more_than_64_fields() {
         assert!(CALLS.iter().all(|call| call.request.fields.len() <= 64));
     }
 }

@@ -4,7 +4,7 @@
 //! deep it is at the moment, so that a value of any length is looked at once.
 
 /// Objects and arrays within each other, as many as Go takes.
-const MOST_LEVELS: usize = 10_000;
+const MAX_LEVELS: usize = 10_000;
 
 /// Where a scan stands between two bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ enum State {
     /// `true`, `false` or `null`, and how much of it was there.
     Word(&'static str, u8),
     /// The value as a whole has ended.
-    Over,
+    Done,
 }
 
 /// What a string is.
@@ -72,13 +72,13 @@ impl Default for Scan {
 
 impl Scan {
     /// Goes on with what follows; where the value ends in it, if it does. The error is for the client.
-    pub(super) fn go_on(&mut self, bytes: &[u8]) -> Result<Option<usize>, String> {
+    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<Option<usize>, String> {
         for (at, &byte) in bytes.iter().enumerate() {
             if self.ends_before(byte) {
                 return Ok(Some(at));
             }
             self.step(byte)?;
-            if self.state == State::Over {
+            if self.state == State::Done {
                 return Ok(Some(at + 1));
             }
         }
@@ -122,37 +122,37 @@ impl Scan {
             (State::Value | State::FirstElement, _) => self.begin(byte)?,
             (State::Key | State::FirstKey, b'"') => State::Text(In::Key),
             (State::Key | State::FirstKey, _) => {
-                return refuse(byte, "looking for beginning of object key string");
+                return reject(byte, "looking for beginning of object key string");
             }
             (State::Colon, b':') => State::Value,
-            (State::Colon, _) => return refuse(byte, "after object key"),
+            (State::Colon, _) => return reject(byte, "after object key"),
             (State::Comma, _) => self.after_value(byte)?,
             (State::Text(of), b'\\') => State::Escape(of),
             (State::Text(In::Key), b'"') => State::Colon,
             (State::Text(In::Value), b'"') => self.end_of_value(),
-            (State::Text(_), 0..0x20) => return refuse(byte, "in string literal"),
+            (State::Text(_), 0..0x20) => return reject(byte, "in string literal"),
             (State::Text(_), _) => return Ok(()),
             (State::Escape(of), b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => State::Text(of),
             (State::Escape(of), b'u') => State::Hex(of, 4),
-            (State::Escape(_), _) => return refuse(byte, "in string escape code"),
+            (State::Escape(_), _) => return reject(byte, "in string escape code"),
             (State::Hex(..), _) if !byte.is_ascii_hexdigit() => {
-                return refuse(byte, "in \\u hexadecimal character escape");
+                return reject(byte, "in \\u hexadecimal character escape");
             }
             (State::Hex(of, 1), _) => State::Text(of),
             (State::Hex(of, left), _) => State::Hex(of, left - 1),
             (State::Minus, b'0') => State::Zero,
             (State::Minus, b'1'..=b'9') | (State::Digits, b'0'..=b'9') => State::Digits,
-            (State::Minus, _) => return refuse(byte, "in numeric literal"),
+            (State::Minus, _) => return reject(byte, "in numeric literal"),
             (State::Zero | State::Digits, b'.') => State::Point,
             (State::Point | State::Fraction, b'0'..=b'9') => State::Fraction,
-            (State::Point, _) => return refuse(byte, "after decimal point in numeric literal"),
+            (State::Point, _) => return reject(byte, "after decimal point in numeric literal"),
             (State::Zero | State::Digits | State::Fraction, b'e' | b'E') => State::Exponent,
             (State::Exponent, b'+' | b'-') => State::ExponentSign,
             (State::Exponent | State::ExponentSign | State::ExponentDigits, b'0'..=b'9') => {
                 State::ExponentDigits
             }
             (State::Exponent | State::ExponentSign, _) => {
-                return refuse(byte, "in exponent of numeric literal");
+                return reject(byte, "in exponent of numeric literal");
             }
             (State::Zero | State::Digits | State::Fraction | State::ExponentDigits, _) => {
                 self.state = State::Comma;
@@ -161,15 +161,15 @@ impl Scan {
             (State::Word(word, seen), _) => {
                 let expected = word.as_bytes()[usize::from(seen)];
                 if byte != expected {
-                    let place = format!("in literal {word} (expecting '{}')", char::from(expected));
-                    return refuse(byte, &place);
+                    let position = format!("in literal {word} (expecting '{}')", char::from(expected));
+                    return reject(byte, &position);
                 }
                 match usize::from(seen) + 1 == word.len() {
                     true => self.end_of_value(),
                     false => State::Word(word, seen + 1),
                 }
             }
-            (State::Over, _) => State::Over,
+            (State::Done, _) => State::Done,
         };
         Ok(())
     }
@@ -185,12 +185,12 @@ impl Scan {
             b't' => State::Word("true", 1),
             b'f' => State::Word("false", 1),
             b'n' => State::Word("null", 1),
-            _ => return refuse(byte, "looking for beginning of value"),
+            _ => return reject(byte, "looking for beginning of value"),
         })
     }
 
     fn enter(&mut self, open: Open) -> Result<State, String> {
-        if self.open.len() == MOST_LEVELS {
+        if self.open.len() == MAX_LEVELS {
             return Err("exceeded max depth".into());
         }
         self.open.push(open);
@@ -203,7 +203,7 @@ impl Scan {
     }
 
     fn end_of_value(&self) -> State {
-        if self.open.is_empty() { State::Over } else { State::Comma }
+        if self.open.is_empty() { State::Done } else { State::Comma }
     }
 
     fn after_value(&mut self, byte: u8) -> Result<State, String> {
@@ -211,20 +211,20 @@ impl Scan {
             (Some(Open::Object), b',') => State::Key,
             (Some(Open::Array), b',') => State::Value,
             (Some(Open::Object), b'}') | (Some(Open::Array), b']') => self.close(),
-            (Some(Open::Object), _) => return refuse(byte, "after object key:value pair"),
-            _ => return refuse(byte, "after array element"),
+            (Some(Open::Object), _) => return reject(byte, "after object key:value pair"),
+            _ => return reject(byte, "after array element"),
         })
     }
 }
 
-fn refuse<T>(byte: u8, place: &str) -> Result<T, String> {
+fn reject<T>(byte: u8, position: &str) -> Result<T, String> {
     let shown = match byte {
         b'\'' => "\\'".to_owned(),
         b'"' => "\"".to_owned(),
         // Go takes the byte for a character.
         _ => text::quote(char::from(byte).to_string().as_bytes()).trim_matches('"').to_owned(),
     };
-    Err(format!("invalid character '{shown}' {place}"))
+    Err(format!("invalid character '{shown}' {position}"))
 }
 
 #[cfg(test)]
@@ -232,11 +232,11 @@ mod tests {
     use super::*;
 
     fn end_of(text: &str) -> Result<Option<usize>, String> {
-        let whole = Scan::default().go_on(text.as_bytes());
+        let whole = Scan::default().feed(text.as_bytes());
         let mut scan = Scan::default();
         let mut piecemeal = Ok(None);
         for at in 0..text.len() {
-            piecemeal = scan.go_on(&text.as_bytes()[at..=at]).map(|end| end.map(|end| at + end));
+            piecemeal = scan.feed(&text.as_bytes()[at..=at]).map(|end| end.map(|end| at + end));
             if piecemeal != Ok(None) {
                 break;
             }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn values_end_where_they_end() {
+    fn finds_the_end_of_a_value() {
         let cases = [
             ("{} {}", Some(2)),
             ("  {\"a\":[1,2.5e+3,\"\\u00e9\\\"\",{}],\"b\":null}x", Some(41)),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_in_go_s_words() {
+    fn errors_match_go() {
         let cases = [
             ("hello", "invalid character 'h' looking for beginning of value"),
             ("{'a':1}", "invalid character '\\'' looking for beginning of object key string"),
@@ -289,7 +289,7 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(end_of(text), Err(expected.to_owned()), "{text}");
         }
-        let deep = "[".repeat(MOST_LEVELS + 1);
+        let deep = "[".repeat(MAX_LEVELS + 1);
         assert_eq!(end_of(&deep), Err("exceeded max depth".to_owned()));
     }
 }

@@ -4,28 +4,28 @@ use std::borrow::Cow;
 
 /// What is wrong with a value, and where; the text is protojson's.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Complaint {
+pub(super) struct JsonError {
     pub(super) at: usize,
-    pub(super) what: What,
+    pub(super) what: ErrorKind,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ErrorKind {
     /// Not what may stand here.
     Syntax(String),
     /// What it says can't be.
-    Meaning(String),
+    Semantic(String),
     /// Said without a place.
-    CutShort,
+    UnexpectedEof,
 }
 
-impl Complaint {
-    pub(super) fn syntax<T>(at: usize, text: String) -> Result<T, Complaint> {
-        Err(Complaint { at, what: What::Syntax(text) })
+impl JsonError {
+    pub(super) fn syntax<T>(at: usize, text: String) -> Result<T, JsonError> {
+        Err(JsonError { at, what: ErrorKind::Syntax(text) })
     }
 
-    pub(super) fn meaning<T>(at: usize, text: String) -> Result<T, Complaint> {
-        Err(Complaint { at, what: What::Meaning(text) })
+    pub(super) fn semantic<T>(at: usize, text: String) -> Result<T, JsonError> {
+        Err(JsonError { at, what: ErrorKind::Semantic(text) })
     }
 
     /// For the client.
@@ -35,9 +35,9 @@ impl Complaint {
         let last = before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
         let column = String::from_utf8_lossy(last).chars().count() + 1;
         match &self.what {
-            What::Syntax(text) => format!("proto: syntax error (line {line}:{column}): {text}"),
-            What::Meaning(text) => format!("proto: (line {line}:{column}): {text}"),
-            What::CutShort => "proto: unexpected EOF".into(),
+            ErrorKind::Syntax(text) => format!("proto: syntax error (line {line}:{column}): {text}"),
+            ErrorKind::Semantic(text) => format!("proto: (line {line}:{column}): {text}"),
+            ErrorKind::UnexpectedEof => "proto: unexpected EOF".into(),
         }
     }
 }
@@ -46,11 +46,11 @@ impl Complaint {
 pub(super) struct Token<'v> {
     pub(super) at: usize,
     pub(super) raw: &'v [u8],
-    pub(super) is: Is<'v>,
+    pub(super) is: TokenKind<'v>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Is<'v> {
+pub(super) enum TokenKind<'v> {
     ObjectOpen,
     ObjectClose,
     ArrayOpen,
@@ -66,8 +66,8 @@ impl Token<'_> {
         String::from_utf8_lossy(self.raw)
     }
 
-    pub(super) fn is_unexpected<T>(&self) -> Result<T, Complaint> {
-        Complaint::syntax(self.at, format!("unexpected token {}", self.raw()))
+    pub(super) fn is_unexpected<T>(&self) -> Result<T, JsonError> {
+        JsonError::syntax(self.at, format!("unexpected token {}", self.raw()))
     }
 }
 
@@ -88,24 +88,24 @@ impl<'v> Tokens<'v> {
         self.value.get(self.at).copied().unwrap_or_default()
     }
 
-    pub(super) fn next(&mut self) -> Result<Token<'v>, Complaint> {
+    pub(super) fn next(&mut self) -> Result<Token<'v>, JsonError> {
         let first = self.peek();
         let (at, rest) = (self.at, &self.value[self.at..]);
         let (length, is) = match first {
-            b'{' => (1, Is::ObjectOpen),
-            b'}' => (1, Is::ObjectClose),
-            b'[' => (1, Is::ArrayOpen),
-            b']' => (1, Is::ArrayClose),
-            b't' => (4, Is::Bool(true)),
-            b'f' => (5, Is::Bool(false)),
-            b'n' => (4, Is::Null),
+            b'{' => (1, TokenKind::ObjectOpen),
+            b'}' => (1, TokenKind::ObjectClose),
+            b'[' => (1, TokenKind::ArrayOpen),
+            b']' => (1, TokenKind::ArrayClose),
+            b't' => (4, TokenKind::Bool(true)),
+            b'f' => (5, TokenKind::Bool(false)),
+            b'n' => (4, TokenKind::Null),
             b'"' => {
                 let length = text_length(rest);
-                (length, Is::Text(self.text(&rest[1..length - 1])?))
+                (length, TokenKind::Text(self.text(&rest[1..length - 1])?))
             }
             _ => {
                 let ends = |byte: &u8| !(byte.is_ascii_alphanumeric() || b"+-.".contains(byte));
-                (rest.iter().position(ends).unwrap_or(rest.len()), Is::Number)
+                (rest.iter().position(ends).unwrap_or(rest.len()), TokenKind::Number)
             }
         };
         self.at += length;
@@ -113,12 +113,12 @@ impl<'v> Tokens<'v> {
     }
 
     /// Leaves out one value, whatever it holds.
-    pub(super) fn skip(&mut self) -> Result<(), Complaint> {
+    pub(super) fn skip(&mut self) -> Result<(), JsonError> {
         let mut open = 0_usize;
         loop {
             match self.next()?.is {
-                Is::ObjectOpen | Is::ArrayOpen => open += 1,
-                Is::ObjectClose | Is::ArrayClose => open -= 1,
+                TokenKind::ObjectOpen | TokenKind::ArrayOpen => open += 1,
+                TokenKind::ObjectClose | TokenKind::ArrayClose => open -= 1,
                 _ => {}
             }
             if open == 0 {
@@ -128,14 +128,14 @@ impl<'v> Tokens<'v> {
     }
 
     /// What stands between quotes at the present place.
-    fn text(&self, inner: &'v [u8]) -> Result<Cow<'v, str>, Complaint> {
+    fn text(&self, inner: &'v [u8]) -> Result<Cow<'v, str>, JsonError> {
         let Ok(plain) = std::str::from_utf8(inner) else {
             // An escape before it may be wrong as well, and is found first.
             let valid = inner.utf8_chunks().next().map_or("", |chunk| chunk.valid());
             if valid.contains('\\') && !valid.ends_with('\\') {
                 self.unescape(valid)?;
             }
-            return Complaint::syntax(self.at, "invalid UTF-8 in string".into());
+            return JsonError::syntax(self.at, "invalid UTF-8 in string".into());
         };
         match plain.contains('\\') {
             false => Ok(Cow::Borrowed(plain)),
@@ -143,7 +143,7 @@ impl<'v> Tokens<'v> {
         }
     }
 
-    fn unescape(&self, escaped: &str) -> Result<String, Complaint> {
+    fn unescape(&self, escaped: &str) -> Result<String, JsonError> {
         let mut out = String::with_capacity(escaped.len());
         let mut rest = escaped;
         while let Some(at) = rest.find('\\') {
@@ -169,7 +169,7 @@ impl<'v> Tokens<'v> {
                             let second = rest.strip_prefix("\\u").and_then(hex).unwrap_or_default();
                             let Some(Ok(pair)) = char::decode_utf16([unit as u16, second as u16]).next()
                             else {
-                                return self.half_a_pair(rest);
+                                return self.unpaired_surrogate(rest);
                             };
                             rest = &rest[6..];
                             pair
@@ -185,13 +185,13 @@ impl<'v> Tokens<'v> {
     }
 
     /// protojson shows what stands where the other half was to be, up to whatever follows the string.
-    fn half_a_pair<T>(&self, rest: &str) -> Result<T, Complaint> {
-        let place = rest.as_ptr().addr() - self.value.as_ptr().addr();
-        match self.value.get(place..place + 6) {
+    fn unpaired_surrogate<T>(&self, rest: &str) -> Result<T, JsonError> {
+        let position = rest.as_ptr().addr() - self.value.as_ptr().addr();
+        match self.value.get(position..position + 6) {
             Some(shown) => {
-                Complaint::syntax(self.at, format!("invalid escape code {} in string", text::quote(shown)))
+                JsonError::syntax(self.at, format!("invalid escape code {} in string", text::quote(shown)))
             }
-            None => Err(Complaint { at: self.at, what: What::CutShort }),
+            None => Err(JsonError { at: self.at, what: ErrorKind::UnexpectedEof }),
         }
     }
 }

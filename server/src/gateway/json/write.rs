@@ -12,13 +12,13 @@ pub(in super::super) fn write(bytes: &[u8], of: &'static Message, out: &mut Stri
     let mut levels = vec![Level::read(bytes, of)?];
     out.push('{');
     while let Some(level) = levels.last_mut() {
-        let Some((place, value)) = level.found.get(level.next).copied() else {
+        let Some((position, value)) = level.found.get(level.next).copied() else {
             out.push_str(if level.list.is_some() { "]}" } else { "}" });
             levels.pop();
             continue;
         };
-        let field = &level.of.fields[place];
-        level.name(place, field, out);
+        let field = &level.of.fields[position];
+        level.name(position, field, out);
         level.next += 1;
         match (value, &field.kind) {
             (Value::Bytes(bytes), Kind::Message(of)) => {
@@ -69,8 +69,8 @@ impl<'b> Level<'b> {
                 // No field of these messages is of another type.
                 _ => return None,
             };
-            let Some(place) = of.fields.iter().position(|field| field.number == number) else { continue };
-            let field = &of.fields[place];
+            let Some(position) = of.fields.iter().position(|field| field.number == number) else { continue };
+            let field = &of.fields[position];
             let is_default = match (value, &field.kind) {
                 (_, Kind::Message(_)) => false,
                 (Value::Number(number), _) => number == 0,
@@ -84,21 +84,21 @@ impl<'b> Level<'b> {
                 | (Value::Bytes(packed), Kind::Uint32 | Kind::Uint64) => {
                     let mut packed = packed;
                     while packed.has_remaining() {
-                        found.push((place, Value::Number(decode_varint(&mut packed).ok()?)));
+                        found.push((position, Value::Number(decode_varint(&mut packed).ok()?)));
                     }
                 }
-                _ => found.push((place, value)),
+                _ => found.push((position, value)),
             }
         }
-        if !found.is_sorted_by_key(|(place, _)| *place) {
-            found.sort_by_key(|(place, _)| *place);
+        if !found.is_sorted_by_key(|(position, _)| *position) {
+            found.sort_by_key(|(position, _)| *position);
         }
         Some(Level { of, found, next: 0, list: None })
     }
 
     /// What stands before a value.
-    fn name(&mut self, place: usize, field: &Field, out: &mut String) {
-        if self.list == Some(place) {
+    fn name(&mut self, position: usize, field: &Field, out: &mut String) {
+        if self.list == Some(position) {
             return out.push(',');
         }
         if self.list.take().is_some() {
@@ -112,7 +112,7 @@ impl<'b> Level<'b> {
         out.push_str("\":");
         if field.repeated {
             out.push('[');
-            self.list = Some(place);
+            self.list = Some(position);
         }
     }
 }
@@ -188,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn answers_as_protojson_writes_them() {
+    fn responses_match_protojson() {
         let header = Some(ResponseHeader { cluster_id: u64::MAX, member_id: 2, revision: 3, raft_term: 0 });
         let kv = |key: &'static str| KeyValue { key: key.into(), version: 1, ..KeyValue::default() };
-        let answer = RangeResponse { header, kvs: vec![kv("a"), kv("b?>")], more: true, count: 9 };
+        let response = RangeResponse { header, kvs: vec![kv("a"), kv("b?>")], more: true, count: 9 };
         assert_eq!(
-            json("/etcdserverpb.KV/Range", &answer),
+            json("/etcdserverpb.KV/Range", &response),
             r#"{"header":{"cluster_id":"18446744073709551615","member_id":"2","revision":"3"},"kvs":[{"key":"YQ==","version":"1"},{"key":"Yj8+","version":"1"}],"more":true,"count":"9"}"#
         );
         let event = Event { r#type: 1, kv: Some(kv("a")), prev_kv: None };
-        let answer = WatchResponse { events: vec![event, Event::default()], ..WatchResponse::default() };
+        let response = WatchResponse { events: vec![event, Event::default()], ..WatchResponse::default() };
         assert_eq!(
-            json("/etcdserverpb.Watch/Watch", &answer),
+            json("/etcdserverpb.Watch/Watch", &response),
             r#"{"events":[{"type":"DELETE","kv":{"key":"YQ==","version":"1"}},{}]}"#
         );
         let member = Member {
@@ -208,14 +208,17 @@ mod tests {
             peer_urls: vec!["http://x".into(), String::new()],
             ..Member::default()
         };
-        let answer = MemberListResponse { header: None, members: vec![member] };
+        let response = MemberListResponse { header: None, members: vec![member] };
         assert_eq!(
-            json("/etcdserverpb.Cluster/MemberList", &answer),
+            json("/etcdserverpb.Cluster/MemberList", &response),
             "{\"members\":[{\"ID\":\"7\",\"name\":\"a\\\"\\\\\\n\\u0001\u{e9}<\",\"peerURLs\":[\"http://x\",\"\"]}]}"
         );
-        let answer =
+        let response =
             LeaseTimeToLiveResponse { ttl: -1, granted_ttl: 5, ..LeaseTimeToLiveResponse::default() };
-        assert_eq!(json("/etcdserverpb.Lease/LeaseTimeToLive", &answer), r#"{"TTL":"-1","grantedTTL":"5"}"#);
+        assert_eq!(
+            json("/etcdserverpb.Lease/LeaseTimeToLive", &response),
+            r#"{"TTL":"-1","grantedTTL":"5"}"#
+        );
     }
 
     #[test]

@@ -12,14 +12,13 @@ use api::graven::MemberRecord;
 use replication::{Bootstrap, Identity, InitialMember};
 use serde::{Deserialize, Serialize};
 
-use super::ask::members_in;
+use super::peer_queries::members_from_json;
 use crate::cluster::context_of;
-use crate::run::whole_file::write_whole;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::run) struct FirstPeers {
+pub(in crate::run) struct InitialPeers {
     pub(in crate::run) identity: Identity,
-    pub(in crate::run) standing: Standing,
+    pub(in crate::run) origin: Origin,
     /// This one among them. Those of a new cluster ascend by id: all founders must write the same log.
     pub(in crate::run) members: Vec<MemberRecord>,
 }
@@ -27,7 +26,7 @@ pub(in crate::run) struct FirstPeers {
 /// How a member came to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(in crate::run) enum Standing {
+pub(in crate::run) enum Origin {
     /// A founder of which too few others have said that it has never run.
     Unconfirmed,
     Founder,
@@ -41,35 +40,36 @@ pub(in crate::run) enum Standing {
 struct Stored {
     cluster_id: u64,
     member_id: u64,
-    standing: Standing,
+    #[serde(rename = "standing")]
+    origin: Origin,
     members: serde_json::Value,
 }
 
-impl FirstPeers {
-    pub(in crate::run) fn read(path: &Path) -> Result<Option<FirstPeers>> {
+impl InitialPeers {
+    pub(in crate::run) fn read(path: &Path) -> Result<Option<InitialPeers>> {
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let damaged = || format!("{} is damaged", path.display());
-        let Stored { cluster_id, member_id, standing, members } =
-            serde_json::from_slice(&bytes).with_context(damaged)?;
-        let members = members_in(members.to_string().as_bytes())
+        let corrupt = || format!("{} is damaged", path.display());
+        let Stored { cluster_id, member_id, origin, members } =
+            serde_json::from_slice(&bytes).with_context(corrupt)?;
+        let members = members_from_json(members.to_string().as_bytes())
             .context("it lists no members")
-            .with_context(damaged)?;
-        Ok(Some(FirstPeers { identity: Identity { cluster_id, member_id }, standing, members }))
+            .with_context(corrupt)?;
+        Ok(Some(InitialPeers { identity: Identity { cluster_id, member_id }, origin, members }))
     }
 
     pub(in crate::run) fn keep(&self, path: &Path) -> Result<()> {
         if self.members.len() <= 1 {
-            return FirstPeers::forget(path);
+            return InitialPeers::forget(path);
         }
         let Identity { cluster_id, member_id } = self.identity;
         let members = self.members.iter().map(|member| serde_json::from_slice(&context_of(member)));
         let members = serde_json::Value::Array(members.collect::<Result<_, _>>()?);
-        let text =
-            serde_json::to_string(&Stored { cluster_id, member_id, standing: self.standing, members })?;
-        write_whole(path, 0o600, &text).with_context(|| format!("cannot write {}", path.display()))
+        let text = serde_json::to_string(&Stored { cluster_id, member_id, origin: self.origin, members })?;
+        files::write_atomic(path, 0o600, text.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
     pub(in crate::run) fn forget(path: &Path) -> Result<()> {
@@ -81,10 +81,10 @@ impl FirstPeers {
 
     /// From now on it is nobody's question whether this founder has run before.
     pub(in crate::run) fn confirm(&mut self, path: &Path) -> Result<()> {
-        if self.standing != Standing::Unconfirmed {
+        if self.origin != Origin::Unconfirmed {
             return Ok(());
         }
-        self.standing = Standing::Founder;
+        self.origin = Origin::Founder;
         self.keep(path)
     }
 
@@ -99,16 +99,16 @@ impl FirstPeers {
     /// What an empty log begins with.
     pub(in crate::run) fn bootstrap(&self) -> Bootstrap {
         let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
-        match self.standing {
-            Standing::Joiner => Bootstrap::Join,
-            Standing::Recovering => Bootstrap::Recover,
-            Standing::Founder | Standing::Unconfirmed => {
+        match self.origin {
+            Origin::Joiner => Bootstrap::Join,
+            Origin::Recovering => Bootstrap::Recover,
+            Origin::Founder | Origin::Unconfirmed => {
                 Bootstrap::New(self.members.iter().map(initial).collect())
             }
         }
     }
 
-    pub(super) fn urls_of_others(&self) -> Vec<String> {
+    pub(super) fn peer_urls_of_others(&self) -> Vec<String> {
         let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
         others.flat_map(|member| member.peer_urls.clone()).collect()
     }
@@ -119,21 +119,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_read_back_whole_or_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("first-peers");
-        assert_eq!(FirstPeers::read(&path).unwrap(), None);
+    fn round_trips_and_rejects_a_truncated_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("first-peers");
+        assert_eq!(InitialPeers::read(&path).unwrap(), None);
         let member =
             |id| MemberRecord { id, peer_urls: vec![format!("unix://{id}")], ..MemberRecord::default() };
         let identity = Identity { cluster_id: 7, member_id: u64::MAX };
         let first =
-            FirstPeers { identity, standing: Standing::Joiner, members: vec![member(1), member(u64::MAX)] };
+            InitialPeers { identity, origin: Origin::Joiner, members: vec![member(1), member(u64::MAX)] };
         first.keep(&path).unwrap();
-        assert_eq!(FirstPeers::read(&path).unwrap(), Some(first));
+        assert_eq!(InitialPeers::read(&path).unwrap(), Some(first));
         let whole = fs::read(&path).unwrap();
         for length in 0..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();
-            assert!(FirstPeers::read(&path).unwrap_err().to_string().ends_with("first-peers is damaged"));
+            assert!(InitialPeers::read(&path).unwrap_err().to_string().ends_with("first-peers is damaged"));
         }
     }
 }

@@ -7,64 +7,67 @@ use api::graven::MemberRecord;
 use replication::Identity;
 use tracing::warn;
 
-use super::ask::{self, Listing, Reply};
-use super::{FirstPeers, RESOLVE_LIMIT, Standing, has_run_before, own, refuse_duplicate_urls};
+use super::peer_queries::{self, RemoteCluster, Reply};
+use super::{InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls};
 use crate::cluster::Version;
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
 /// For the list of members.
-const LIST_LIMIT: Duration = Duration::from_secs(10);
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Client) -> Result<FirstPeers> {
+pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Client) -> Result<InitialPeers> {
     own(&listed, &config.name)?;
-    refuse_duplicate_urls(&listed)?;
+    reject_duplicate_urls(&listed)?;
     if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
         bail!("discovery URL should not be set when joining existing initial cluster");
     }
     let others = listed.0.iter().filter(|member| member.name != config.name);
     let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    let listings = answered(ask::listings(client, &urls, LIST_LIMIT), "failed to get cluster response");
-    let first = place_in(&listings, &listed, &config.name)?;
+    let remotes = successful(
+        peer_queries::remotes(client, &urls, MEMBER_LIST_TIMEOUT),
+        "failed to get cluster response",
+    );
+    let first = find_self(&remotes, &listed, &config.name)?;
     ensure!(is_compatible(config, client, &urls), "incompatible with current running cluster");
     let learners = first.members.iter().filter(|member| member.is_learner).count();
     ensure!(learners <= config.membership.max_learners, "membership: too many learner members in cluster");
     Ok(first)
 }
 
-fn answered<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
+fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
     let logged =
-        |Reply { url, answer }| answer.map_err(|error| warn!(address = url, error, "{failure}")).ok();
+        |Reply { url, response }| response.map_err(|error| warn!(address = url, error, "{failure}")).ok();
     replies.into_iter().filter_map(logged).collect()
 }
 
 /// A peer that lags does not list this member yet, or still lists the one it replaces: any other one will do.
-fn place_in(listings: &[Listing], listed: &InitialCluster, name: &str) -> Result<FirstPeers> {
-    let mut refusal = anyhow!(
+fn find_self(remotes: &[RemoteCluster], listed: &InitialCluster, name: &str) -> Result<InitialPeers> {
+    let mut rejection = anyhow!(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
     );
     let mut wiped = None;
-    let deadline = Instant::now() + RESOLVE_LIMIT;
-    for listing in listings {
-        match own_id(listing, listed, name, deadline) {
-            Ok(id) if listings.iter().any(|any| any.has_seen_running(id)) => wiped = Some(id),
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    for remote in remotes {
+        match own_id(remote, listed, name, deadline) {
+            Ok(id) if remotes.iter().any(|any| any.has_seen_running(id)) => wiped = Some(id),
             Ok(member_id) => {
-                let identity = Identity { cluster_id: listing.cluster_id, member_id };
-                return Ok(FirstPeers {
+                let identity = Identity { cluster_id: remote.cluster_id, member_id };
+                return Ok(InitialPeers {
                     identity,
-                    standing: Standing::Joiner,
-                    members: listing.members.clone(),
+                    origin: Origin::Joiner,
+                    members: remote.members.clone(),
                 });
             }
-            Err(why) => refusal = why.context(format!("error validating peerURLs {}", describe(listing))),
+            Err(why) => rejection = why.context(format!("error validating peerURLs {}", describe(remote))),
         }
     }
-    Err(wiped.map_or(refusal, has_run_before))
+    Err(wiped.map_or(rejection, has_run_before))
 }
 
-fn own_id(listing: &Listing, listed: &InitialCluster, name: &str, deadline: Instant) -> Result<u64> {
-    ensure!(listing.members.len() == listed.0.len(), "member count is unequal");
+fn own_id(remote: &RemoteCluster, listed: &InitialCluster, name: &str, deadline: Instant) -> Result<u64> {
+    ensure!(remote.members.len() == listed.0.len(), "member count is unequal");
     let mut own = None;
-    for member in &listing.members {
+    for member in &remote.members {
         if counterpart(member, listed, deadline)?.name == name {
             own = Some(member.id);
         }
@@ -92,7 +95,7 @@ fn counterpart<'a>(
 }
 
 /// As etcd prints a cluster.
-fn describe(listing: &Listing) -> String {
+fn describe(remote: &RemoteCluster) -> String {
     let member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }: &MemberRecord| {
         let (peer_urls, client_urls) = (peer_urls.join(" "), client_urls.join(" "));
         format!(
@@ -100,19 +103,19 @@ fn describe(listing: &Listing) -> String {
              Attributes:{{Name:{name} ClientURLs:[{client_urls}]}}}}"
         )
     };
-    let members: Vec<_> = listing.members.iter().map(member).collect();
-    format!("{{ClusterID:{:x} Members:[{}] RemovedMemberIDs:[]}}", listing.cluster_id, members.join(" "))
+    let members: Vec<_> = remote.members.iter().map(member).collect();
+    format!("{{ClusterID:{:x} Members:[{}] RemovedMemberIDs:[]}}", remote.cluster_id, members.join(" "))
 }
 
 /// The cluster's version must be decided, and no newer than the one that this member reports. During a downgrade the leader
 /// lowers it before any member is replaced.
 fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bool {
-    let replies = ask::all(client, urls, "/version", config.cluster.request_timeout(), |answer| {
+    let replies = peer_queries::all(client, urls, "/version", config.cluster.request_timeout(), |response| {
         Version::parse(
-            serde_json::from_slice::<serde_json::Value>(&answer.body).ok()?["etcdcluster"].as_str()?,
+            serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["etcdcluster"].as_str()?,
         )
     });
-    let Some(newest) = answered(replies, "failed to get version").into_iter().max() else { return false };
+    let Some(newest) = successful(replies, "failed to get version").into_iter().max() else { return false };
     let fits = newest >= Version::PROVISIONAL && Some(newest) <= Version::parse(&config.membership.version);
     if !fits {
         warn!(
@@ -129,27 +132,27 @@ mod tests {
     use super::*;
 
     /// Members by id, socket and whether they have run.
-    fn listing(members: &[(u64, &str, bool)]) -> Listing {
+    fn remote(members: &[(u64, &str, bool)]) -> RemoteCluster {
         let member = |&(id, socket, has_run): &(u64, &str, bool)| MemberRecord {
             id,
             peer_urls: vec![format!("unix://{socket}")],
             client_urls: has_run.then(|| "unix://clients".to_owned()).into_iter().collect(),
             ..MemberRecord::default()
         };
-        Listing { cluster_id: 9, members: members.iter().map(member).collect() }
+        RemoteCluster { cluster_id: 9, members: members.iter().map(member).collect() }
     }
 
-    fn id_by(listings: &[Listing]) -> Result<u64, String> {
+    fn id_by(remotes: &[RemoteCluster]) -> Result<u64, String> {
         let listed = InitialCluster::parse("a=unix://a,b=unix://b").unwrap();
-        place_in(listings, &listed, "b")
+        find_self(remotes, &listed, "b")
             .map(|first| first.identity.member_id)
             .map_err(|error| format!("{error:#}"))
     }
 
     #[test]
-    fn peers_that_lag_neither_keep_a_new_member_out_nor_let_a_wiped_one_in() {
-        let with = |id, has_run| listing(&[(1, "a", true), (id, "b", has_run)]);
-        assert_eq!(id_by(&[listing(&[(1, "a", true)]), with(2, true), with(3, false)]), Ok(3));
+    fn lagging_peers_neither_block_a_new_member_nor_admit_a_wiped_one() {
+        let with = |id, has_run| remote(&[(1, "a", true), (id, "b", has_run)]);
+        assert_eq!(id_by(&[remote(&[(1, "a", true)]), with(2, true), with(3, false)]), Ok(3));
         assert_eq!(
             id_by(&[with(2, false), with(2, true)]).unwrap_err(),
             "member 2 has already been bootstrapped"

@@ -11,26 +11,26 @@
 //! list. A founder may find nobody up, so it starts, but says nothing to raft's peers until enough of them for a majority
 //! have answered that it is new ([`confirm`]).
 
-mod ask;
 mod first_peers;
-mod found;
 mod join;
+mod new_cluster;
+mod peer_queries;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use discovery::Resolver;
 
-pub(super) use first_peers::{FirstPeers, Standing};
-pub(super) use found::{alone, confirm};
+pub(super) use first_peers::{InitialPeers, Origin};
+pub(super) use new_cluster::{confirm, single_member};
 
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
 /// How long names in URLs may take to appear in the DNS.
-const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks whoever the flags name. Nothing is written.
-pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<FirstPeers> {
+pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<InitialPeers> {
     let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
     let listed = match &config.cluster.bootstrap.source {
         MemberSource::Listed(listed) => listed.clone()?,
@@ -44,7 +44,7 @@ pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<FirstPeer
     };
     match config.cluster.bootstrap.joins {
         true => join::join(config, listed, client),
-        false => found::found(config, listed, client),
+        false => new_cluster::found(config, listed, client),
     }
 }
 
@@ -53,7 +53,7 @@ fn own<'a>(listed: &'a InitialCluster, name: &str) -> Result<&'a InitialMember> 
     own.with_context(|| format!("couldn't find local name {name:?} in the initial cluster configuration"))
 }
 
-fn refuse_duplicate_urls(listed: &InitialCluster) -> Result<()> {
+fn reject_duplicate_urls(listed: &InitialCluster) -> Result<()> {
     ensure!(!listed.has_duplicate_url(), "initial cluster {listed} has duplicate url");
     Ok(())
 }

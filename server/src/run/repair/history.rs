@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::run::whole_file::write_whole;
-
 /// Each repair costs the cluster an election and a snapshot.
-const REPAIRS_AN_HOUR_MAX: usize = 3;
+const MAX_REPAIRS_PER_HOUR: usize = 3;
 const HOUR_SECONDS: u64 = 3600;
 
 pub(super) struct History {
@@ -17,8 +15,8 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn read(folder: &Path) -> History {
-        let path = folder.join("repairs");
+    pub(super) fn read(dir: &Path) -> History {
+        let path = dir.join("repairs");
         History { text: String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned(), path }
     }
 
@@ -34,12 +32,13 @@ impl History {
             self.path.display(),
         );
         ensure!(
-            recent < REPAIRS_AN_HOUR_MAX,
+            recent < MAX_REPAIRS_PER_HOUR,
             "it has done so {recent} times within an hour: check the disk, then delete {path}"
         );
         let line = format!("{} {}\n", now.max(self.latest().saturating_add(1)), reason.replace('\n', " "));
         let lines: Vec<_> = self.text.lines().chain([line.as_str()]).collect();
-        write_whole(&self.path, 0o600, &lines.join("\n")).with_context(|| format!("cannot write {path}"))
+        files::write_atomic(&self.path, 0o600, lines.join("\n").as_bytes())
+            .with_context(|| format!("cannot write {path}"))
     }
 
     fn times(&self) -> impl Iterator<Item = u64> {

@@ -14,10 +14,10 @@
 //!
 //! A member without which there is no quorum is not repaired: it may have the only copy of something.
 
-mod aside;
-mod damage;
+mod corruption;
 mod history;
 mod peers;
+mod quarantine;
 
 use std::error::Error;
 use std::os::unix::process::CommandExt;
@@ -29,20 +29,19 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, ensure};
 use tracing::{error, warn};
 
-use super::bootstrap::{FirstPeers, Standing};
+use super::bootstrap::{InitialPeers, Origin};
 use super::storage::since_epoch;
-use super::whole_file::write_whole;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::logging;
 use crate::metrics::Metrics;
 
-pub(super) use self::peers::{PeersKeeper, check_identity, forget_peers, known_peers};
-use aside::Aside;
-pub(super) use damage::Lost;
+pub(super) use self::peers::{PeersFileWriter, check_identity, known_peers, remove_peers_file};
+pub(super) use corruption::DataLost;
 use history::History;
+use quarantine::Quarantine;
 
-const DECIDED: &str = "repair";
+const REPAIR_MARKER: &str = "repair";
 
 /// The folder `member` of the one member that this process is. Held by whoever decides a repair.
 static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
@@ -50,16 +49,16 @@ static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 /// Lets this process replace itself with a new run of its program when its member's storage is damaged. For a `main` only.
 pub fn allow_repair(config: &Config) {
     // Who forces a new cluster has no other copy.
-    let folder = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
-    *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = folder;
+    let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
+    *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = dir;
 }
 
 /// Returns only if this is no damage, or none that the cluster can make up for.
 pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(folder) = process.as_deref().filter(|_| damage::is_damage(failure)) else { return };
-    let reason = logging::reasons(failure);
-    match decide(folder, &reason, since_epoch().as_secs()) {
+    let Some(dir) = process.as_deref().filter(|_| corruption::is_corruption(failure)) else { return };
+    let reason = logging::error_chain(failure);
+    match decide(dir, &reason, since_epoch().as_secs()) {
         Ok(false) => {}
         Ok(true) => {
             error!(error = reason, "storage is damaged; the member restarts to take the state of its peers");
@@ -69,58 +68,57 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
             let error = env::current_exe().map_or_else(|error| error, run);
             error!(%error, "cannot restart; the next start repairs the member");
         }
-        Err(why) => error!(error = logging::reasons(why.as_ref()), "the member cannot repair itself"),
+        Err(why) => error!(error = logging::error_chain(why.as_ref()), "the member cannot repair itself"),
     }
 }
 
 /// False for a member that is alone.
-fn decide(folder: &Path, reason: &str, now: u64) -> Result<bool> {
-    let Some(known) = peers::read(folder)? else { return Ok(false) };
+fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
+    let Some(known) = peers::read(dir)? else { return Ok(false) };
     ensure!(has_quorum_without(&known), "the other members are no quorum without it");
-    History::read(folder).add(now, reason)?;
-    let decided = folder.join(DECIDED);
-    write_whole(&decided, 0o600, "").with_context(|| format!("cannot write {}", decided.display()))?;
+    History::read(dir).add(now, reason)?;
+    let decided = dir.join(REPAIR_MARKER);
+    files::write_atomic(&decided, 0o600, b"")
+        .with_context(|| format!("cannot write {}", decided.display()))?;
     Ok(true)
 }
 
-fn has_quorum_without(known: &FirstPeers) -> bool {
+fn has_quorum_without(known: &InitialPeers) -> bool {
     let voters = || known.members.iter().filter(|member| !member.is_learner);
     voters().filter(|voter| voter.id != known.identity.member_id).count() > voters().count() / 2
 }
 
 /// Carries out a repair that was decided, before anything is opened.
-pub(super) fn carry_out(config: &Config, metrics: &Metrics) -> Result<()> {
+pub(super) fn run_pending(config: &Config, metrics: &Metrics) -> Result<()> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
-    let folder = path.join("member");
-    let (decided, latest) = (folder.join(DECIDED), History::read(&folder).latest());
+    let dir = path.join("member");
+    let (decided, latest) = (dir.join(REPAIR_MARKER), History::read(&dir).latest());
     metrics.last_repair_seconds.set(i64::try_from(latest).unwrap_or(i64::MAX));
     if !decided.exists() {
         return Ok(());
     }
     let data_dir = DataDir::open(path, wal_dir)?;
-    let known = peers::read(&folder)?
+    let known = peers::read(&dir)?
         .with_context(|| format!("{} is there, but no peers are known", decided.display()))?;
-    let aside = Aside::of(&config.storage, latest);
-    aside.take(&data_dir).context("cannot put the damaged files aside")?;
+    let quarantine = Quarantine::of(&config.storage, latest);
+    quarantine.take(&data_dir).context("cannot put the damaged files aside")?;
     data_dir.sync_entries()?;
     known.keep(&data_dir.first_peers_file())?;
     fs::remove_file(&decided).with_context(|| format!("cannot remove {}", decided.display()))?;
     data_dir.sync_entries()?;
-    warn!(path = %aside.database.display(), "put the damaged files aside; the member does not vote until it has caught up");
+    warn!(path = %quarantine.database.display(), "put the damaged files aside; the member does not vote until it has caught up");
     Ok(())
 }
 
 /// The first peers of a member whose files are aside, and that has no new log yet.
-pub(super) fn under_way(data_dir: &DataDir) -> Option<FirstPeers> {
-    FirstPeers::read(&data_dir.first_peers_file())
-        .ok()?
-        .filter(|first| first.standing == Standing::Recovering)
+pub(super) fn in_progress(data_dir: &DataDir) -> Option<InitialPeers> {
+    InitialPeers::read(&data_dir.first_peers_file()).ok()?.filter(|first| first.origin == Origin::Recovering)
 }
 
 /// Once the member has caught up, only the files of its last repair are kept.
-pub(super) fn tidy(config: &Config) {
+pub(super) fn remove_old_quarantines(config: &Config) {
     let latest = History::read(&config.storage.data_dir.join("member")).latest();
-    Aside::of(&config.storage, latest).remove_older();
+    Quarantine::of(&config.storage, latest).remove_older();
 }
 
 #[cfg(test)]
@@ -140,30 +138,30 @@ mod tests {
         };
         let (identity, members) =
             (Identity { cluster_id: 7, member_id: 1 }, (1..).zip(letters.chars()).map(member).collect());
-        let folder = tempfile::tempdir().unwrap();
-        FirstPeers { identity, standing: Standing::Recovering, members }
-            .keep(&folder.path().join(peers::FILE))
+        let dir = tempfile::tempdir().unwrap();
+        InitialPeers { identity, origin: Origin::Recovering, members }
+            .keep(&dir.path().join(peers::FILE))
             .unwrap();
-        folder
+        dir
     }
 
     #[test]
-    fn only_a_member_that_the_quorum_can_spare_gives_up_its_files() {
+    fn repairs_only_if_the_others_have_a_quorum() {
         for (letters, repairs) in
             [("V", false), ("VV", false), ("VLL", false), ("VVL", false), ("LV", true), ("VVV", true)]
         {
-            let folder = among(letters);
-            assert_eq!(decide(folder.path(), "a page", 1).unwrap_or(false), repairs, "{letters}");
-            assert_eq!(folder.path().join(DECIDED).exists(), repairs, "{letters}");
+            let dir = among(letters);
+            assert_eq!(decide(dir.path(), "a page", 1).unwrap_or(false), repairs, "{letters}");
+            assert_eq!(dir.path().join(REPAIR_MARKER).exists(), repairs, "{letters}");
         }
     }
 
     #[test]
-    fn a_disk_that_fails_again_and_again_is_left_to_the_operator() {
-        let folder = among("VVV");
+    fn limits_repairs_per_hour() {
+        let dir = among("VVV");
         let decided = [10_000, 10_000, 10_001, 10_100, 13_599, 13_600]
-            .map(|now| decide(folder.path(), "a\npage", now).is_ok());
+            .map(|now| decide(dir.path(), "a\npage", now).is_ok());
         assert_eq!(decided, [true, true, true, false, false, true]);
-        assert_eq!(History::read(folder.path()).latest(), 13_600);
+        assert_eq!(History::read(dir.path()).latest(), 13_600);
     }
 }

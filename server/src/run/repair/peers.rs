@@ -10,30 +10,29 @@ use replication::Identity;
 
 use crate::cluster::Members;
 use crate::data_dir::DataDir;
-use crate::run::bootstrap::{FirstPeers, Standing};
+use crate::run::bootstrap::{InitialPeers, Origin};
 
 pub(super) const FILE: &str = "peers";
 
-pub(super) fn read(folder: &Path) -> Result<Option<FirstPeers>> {
+pub(super) fn read(dir: &Path) -> Result<Option<InitialPeers>> {
     // Whatever the file says: as anything else it would vote.
-    Ok(FirstPeers::read(&folder.join(FILE))?
-        .map(|known| FirstPeers { standing: Standing::Recovering, ..known }))
+    Ok(InitialPeers::read(&dir.join(FILE))?.map(|known| InitialPeers { origin: Origin::Recovering, ..known }))
 }
 
 /// `None` also if the file is damaged: it is written anew then.
-pub(in crate::run) fn known_peers(data_dir: &DataDir) -> Option<FirstPeers> {
+pub(in crate::run) fn known_peers(data_dir: &DataDir) -> Option<InitialPeers> {
     read(data_dir.engine_file().parent()?).ok()?
 }
 
 /// For a directory in which a new member begins.
-pub(in crate::run) fn forget_peers(data_dir: &DataDir) -> Result<()> {
-    FirstPeers::forget(&data_dir.engine_file().with_file_name(FILE))
+pub(in crate::run) fn remove_peers_file(data_dir: &DataDir) -> Result<()> {
+    InitialPeers::forget(&data_dir.engine_file().with_file_name(FILE))
 }
 
 /// Another member's log disagrees with the database as a damaged one does, and must not be put aside for that.
 pub(in crate::run) fn check_identity(data_dir: &DataDir, of_log: Identity) -> Result<()> {
     let path = data_dir.engine_file().with_file_name(FILE);
-    let Some(FirstPeers { identity, .. }) = known_peers(data_dir) else { return Ok(()) };
+    let Some(InitialPeers { identity, .. }) = known_peers(data_dir) else { return Ok(()) };
     ensure!(
         identity == of_log,
         "{} is of member {:x}, the log in {} of member {:x}: they do not belong together",
@@ -46,25 +45,25 @@ pub(in crate::run) fn check_identity(data_dir: &DataDir, of_log: Identity) -> Re
 }
 
 /// Writes the file whenever the members change, on a thread of its own, until it is dropped.
-pub(in crate::run) struct PeersKeeper {
+pub(in crate::run) struct PeersFileWriter {
     changes: Sender<Option<Vec<MemberRecord>>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl PeersKeeper {
+impl PeersFileWriter {
     pub(in crate::run) fn start(
         data_dir: &DataDir,
         identity: Identity,
         members: &Members,
-    ) -> Result<PeersKeeper> {
+    ) -> Result<PeersFileWriter> {
         let (path, (changes, changed)) = (data_dir.engine_file().with_file_name(FILE), channel());
         let keep = move || {
             while let Ok(Some(members)) = changed.recv() {
-                let known = FirstPeers { identity, standing: Standing::Recovering, members };
-                let is_kept = FirstPeers::read(&path).is_ok_and(|kept| kept.as_ref() == Some(&known));
-                if !is_kept && let Err(error) = known.keep(&path) {
+                let known = InitialPeers { identity, origin: Origin::Recovering, members };
+                let is_stored = InitialPeers::read(&path).is_ok_and(|kept| kept.as_ref() == Some(&known));
+                if !is_stored && let Err(error) = known.keep(&path) {
                     tracing::warn!(
-                        error = crate::logging::reasons(error.as_ref()),
+                        error = crate::logging::error_chain(error.as_ref()),
                         "cannot note the peers for a repair"
                     );
                 }
@@ -74,18 +73,18 @@ impl PeersKeeper {
             .name("graven-roster".into())
             .spawn(keep)
             .context("no thread to note the peers")?;
-        let tell = changes.clone();
+        let sender = changes.clone();
         members.on_change(move |membership| {
             // Before that it reads history, or may yet be refused as one that was wiped.
             if membership.member(identity.member_id).is_some_and(|own| !own.client_urls.is_empty()) {
-                let _ = tell.send(Some(membership.members.clone()));
+                let _ = sender.send(Some(membership.members.clone()));
             }
         });
-        Ok(PeersKeeper { changes, thread: Some(thread) })
+        Ok(PeersFileWriter { changes, thread: Some(thread) })
     }
 }
 
-impl Drop for PeersKeeper {
+impl Drop for PeersFileWriter {
     fn drop(&mut self) {
         let _ = self.changes.send(None);
         let _ = self.thread.take().map(JoinHandle::join);

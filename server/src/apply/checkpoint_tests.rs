@@ -1,0 +1,109 @@
+//! When the machine's state is brought to disk, and what becomes of it on one that is full.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::*;
+use prost::Message;
+use replication::StateMachine;
+
+use super::failing::FailingFile;
+use super::rig::Rig;
+use super::tests::{put, read};
+use crate::kv::Operation;
+use crate::maintenance::CheckpointPolicy;
+
+/// A compaction changes pages without an entry of the log, and is stored all the same; then there is nothing to write.
+#[test]
+fn an_idle_member_checkpoints_once() {
+    let mut rig = Rig::new();
+    for value in ["1", "2"] {
+        rig.done::<PutResponse>(Operation::Put, &put("a", value));
+    }
+    let minute = CheckpointPolicy::default().interval;
+    let stored = |rig: &mut Rig| {
+        rig.pass(minute);
+        rig.machine.store().is_stored()
+    };
+    rig.maintain_until(stored);
+    let compaction = CompactionRequest { revision: 3, physical: false };
+    rig.propose(Operation::Compaction, &compaction).expect("an answer").expect("success");
+    rig.maintain_until(|rig| !rig.machine.store().compaction_pending() && stored(rig));
+    for _ in 0..10 {
+        rig.pass(minute);
+        rig.machine.maintain();
+        assert!(rig.machine.store().is_stored(), "nothing has changed, and a checkpoint has begun");
+    }
+}
+
+/// The log hears of it, and gives back what it keeps for itself.
+#[test]
+fn a_checkpoint_reports_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let policy =
+        CheckpointPolicy { dirty_bytes: 1 << 20, spacing: Duration::ZERO, ..CheckpointPolicy::default() };
+    let mut rig = Rig::over(file.clone(), dir, policy);
+    file.most_bytes.store(0, Ordering::Relaxed);
+    let value = "v".repeat(1 << 20);
+    for key in ["a", "b", "c"] {
+        rig.done::<PutResponse>(Operation::Put, &put(key, &value));
+    }
+    let started = Instant::now();
+    loop {
+        let maintenance = rig.machine.maintain();
+        assert_eq!(maintenance.release_before, None, "nothing was stored");
+        if maintenance.short_of_space {
+            break;
+        }
+        std::thread::yield_now();
+        assert!(started.elapsed() < Duration::from_secs(60), "it is never told");
+    }
+    file.most_bytes.store(u64::MAX, Ordering::Relaxed);
+    // When it is tried again.
+    rig.pass(Duration::from_secs(1));
+    rig.maintain_until(|rig| rig.machine.store().durable_applied().index == rig.at.index);
+}
+
+/// Packing what is left of extents anew takes pages before it gives any back, and only a checkpoint gives them. On a disk that has fewer
+/// left than all of it takes, it is done in parts.
+#[test]
+fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+    let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
+    let mut rig = Rig::over(file.clone(), dir, policy);
+    let value = "v".repeat(4 << 10);
+    for key in 0..32 << 10 {
+        rig.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
+        if key % 256 == 255 {
+            rig.end_batch();
+            rig.machine.maintain();
+        }
+    }
+    // Of each extent a quarter is left: 32 MiB of 128.
+    for key in (0..32 << 10).filter(|key| key % 4 != 0) {
+        let request = DeleteRangeRequest { key: format!("{key:05}").into(), ..Default::default() };
+        rig.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
+    }
+    rig.end_batch();
+    let stored = |rig: &mut Rig| {
+        rig.pass(Duration::from_millis(100));
+        rig.machine.store().durable_applied().index == rig.at.index
+    };
+    rig.maintain_until(stored);
+    let revision = rig.view().revision();
+    file.most_bytes.store(rig.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
+    let response = rig.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
+    response.expect("an answer").expect("success");
+    rig.maintain_until(|rig| {
+        rig.pass(Duration::from_millis(10));
+        !rig.machine.store().compaction_pending() && rig.machine.store().is_stored()
+    });
+    let sizes = rig.machine.store().sizes();
+    assert!(sizes.in_use_bytes < 48 << 20, "{sizes:?}");
+    let all =
+        RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..Default::default() };
+    assert_eq!(read(&rig, &all).count, 8 << 10);
+}

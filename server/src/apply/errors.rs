@@ -1,0 +1,55 @@
+//! Why an entry, a state or a proposal of a client's is not taken.
+
+use bytes::Bytes;
+use front::grpc::{self, Code, Status};
+use prost::Message;
+use replication::Refused;
+
+use crate::kv::{Failure, ProposalDecodeError};
+
+pub(super) fn decode<M: Message + Default>(body: Bytes) -> Result<M, Failure> {
+    M::decode(body).map_err(|_| undecodable().into())
+}
+
+pub(super) fn undecodable() -> Status {
+    Status::fixed(Code::Internal, "etcdserver: the entry holds no proposal")
+}
+
+/// An entry that was agreed on and that this member can't apply.
+#[derive(Debug, thiserror::Error)]
+#[error("entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one")]
+pub(super) struct ApplyError {
+    pub(super) index: u64,
+    pub(super) why: ProposalDecodeError,
+}
+
+/// A state of another member's that can't take the place of this one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InstallError {
+    #[error("the received database cannot be put in place")]
+    NotPersisted(#[source] std::io::Error),
+    /// With applied indexes and revisions.
+    #[error(
+        "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
+        received.0, received.1, own.0, own.1
+    )]
+    Stale { at: u64, own: (u64, i64), received: (u64, i64) },
+    #[error(transparent)]
+    Damaged(#[from] engine::Error),
+}
+
+/// What a client is told about a proposal or a read that was not carried out.
+pub(crate) fn rejection(why: Refused) -> Status {
+    match why {
+        Refused::NoLeader | Refused::NotLeader => grpc::NO_LEADER,
+        Refused::Unknown => {
+            Status::fixed(Code::Internal, "etcdserver: the request is not known to every member")
+        }
+        Refused::TooLarge => grpc::REQUEST_TOO_LARGE,
+        Refused::TooMany => grpc::REQUEST_TOO_MANY_REQUESTS,
+        Refused::NoSpace => grpc::NO_SPACE,
+        Refused::LogDamaged => grpc::LOG_DAMAGED,
+        Refused::Overwritten | Refused::LeaderChanged => grpc::TIMEOUT_DUE_TO_LEADER_FAIL,
+        Refused::Stopped => grpc::STOPPED,
+    }
+}

@@ -1,0 +1,113 @@
+//! Members, cluster version and downgrade as the log changes them.
+
+use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
+use bytes::Bytes;
+use engine::Store;
+use replication::MembershipChange;
+
+use super::errors::{decode, undecodable};
+use crate::cluster::{self, Members, Membership, Version};
+use crate::kv::{Failure, Operation};
+
+/// Changes the membership in the store, and shows it to everybody at the end of a batch.
+pub(super) struct MembershipApplier {
+    shared: Members,
+    changed: bool,
+}
+
+impl MembershipApplier {
+    pub(super) fn new(store: &Store, shared: Members) -> Result<MembershipApplier, engine::Error> {
+        shared.set(Membership::load(store.contents())?);
+        Ok(MembershipApplier { shared, changed: false })
+    }
+
+    /// Whether the cluster may have members that propose requests of the v2 API.
+    pub(super) fn allows_v2_requests(&self) -> bool {
+        self.shared.get().version() <= Some(Version::OLDEST)
+    }
+
+    /// Carries out a request about the cluster.
+    pub(super) fn execute(
+        &mut self,
+        store: &mut Store,
+        operation: Operation,
+        body: Bytes,
+    ) -> Result<(), Failure> {
+        self.changed = true;
+        match operation {
+            Operation::ClusterVersionSet => {
+                cluster::store_version(store, &decode::<ClusterVersionSetRequest>(body)?.ver)?;
+            }
+            Operation::ClusterMemberAttrSet => {
+                let request = decode::<ClusterMemberAttrSetRequest>(body)?;
+                let attributes = request.member_attributes.unwrap_or_default();
+                cluster::store_attributes(store, request.member_id, attributes.name, attributes.client_urls)?;
+            }
+            Operation::DowngradeInfoSet => {
+                let request = decode::<DowngradeInfoSetRequest>(body)?;
+                cluster::store_downgrade(store, request.enabled.then_some(request.ver))?;
+            }
+            _ => return Err(undecodable().into()),
+        }
+        Ok(())
+    }
+
+    pub(super) fn admits(&self, store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
+        let membership = Membership::load(store.contents())?;
+        Ok(cluster::validate(&membership, change, self.shared.options().max_learners).is_ok())
+    }
+
+    /// Carries out a change of the membership. `conf_state` is raft's after it, whether it is valid or not.
+    pub(super) fn change(
+        &mut self,
+        store: &mut Store,
+        change: &MembershipChange,
+        conf_state: &[u8],
+    ) -> Result<(), Failure> {
+        cluster::store_conf_state(store, conf_state)?;
+        let membership = Membership::load(store.contents())?;
+        let effect = cluster::validate(&membership, change, self.shared.options().max_learners)?;
+        self.changed = true;
+        Ok(cluster::store_change(store, &effect)?)
+    }
+
+    pub(super) fn publish(&mut self, store: &Store) -> Result<(), engine::Error> {
+        if std::mem::take(&mut self.changed) {
+            self.replace(Membership::load(store.contents())?);
+        }
+        Ok(())
+    }
+
+    /// This is the membership from here on.
+    pub(super) fn replace(&self, membership: Membership) {
+        assert!(!self.changed, "a membership is replaced between two batches");
+        log_differences(&self.shared.get(), &membership);
+        self.shared.set(membership);
+    }
+}
+
+/// In etcd's words, which runbooks wait for.
+fn log_differences(before: &Membership, after: &Membership) {
+    for member in &after.members {
+        let what = match before.member(member.id) {
+            None => "added member",
+            Some(old) if old.is_learner != member.is_learner => "promote member",
+            Some(old) if old.peer_urls != member.peer_urls => "updated member",
+            Some(_) => continue,
+        };
+        tracing::info!(member_id = format_args!("{:x}", member.id), is_learner = member.is_learner, "{what}");
+    }
+    for member in before.members.iter().filter(|member| after.member(member.id).is_none()) {
+        tracing::info!(member_id = format_args!("{:x}", member.id), "removed member");
+    }
+    match (before.version(), after.version()) {
+        (None, Some(version)) => tracing::info!("cluster-version" = %version, "set initial cluster version"),
+        (Some(from), Some(to)) if from != to => {
+            tracing::info!(%from, %to, "updated cluster version");
+            if to < from {
+                tracing::info!("target-version" = %to, "The server is ready to downgrade");
+            }
+        }
+        _ => {}
+    }
+}

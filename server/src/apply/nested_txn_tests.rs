@@ -1,0 +1,70 @@
+//! Transactions nested as deep as a log may hold them.
+
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutResponse, RequestOp};
+use bytes::{Buf, Bytes};
+use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
+
+use super::Ticket;
+use super::rig::Rig;
+use super::tests::{put, read};
+use crate::kv::{Operation, nest};
+
+// Fields of TxnResponse and ResponseOp.
+const HEADER: u32 = 1;
+const SUCCEEDED: u32 = 2;
+const RESPONSES: u32 = 3;
+const RESPONSE_PUT: u32 = 2;
+const RESPONSE_TXN: u32 = 4;
+
+/// The next field: its number, and the contents of a message.
+fn field(bytes: &mut Bytes) -> (u32, Bytes) {
+    let (number, wire_type) = decode_key(bytes).expect("a field");
+    let value = decode_varint(bytes).expect("a number") as usize;
+    match wire_type {
+        WireType::LengthDelimited => (number, bytes.split_to(value)),
+        _ => (number, Bytes::from(vec![value as u8])),
+    }
+}
+
+/// Unpacks a response level by level, to the put in the middle.
+fn unpack(mut response: Bytes, levels: usize) -> PutResponse {
+    for level in 0..=levels {
+        let (number, header) = field(&mut response);
+        assert_eq!(
+            (number, header.is_empty()),
+            (HEADER, level > 0),
+            "only the outermost header says something"
+        );
+        assert_eq!(field(&mut response), (SUCCEEDED, Bytes::from_static(&[1])), "level {level}");
+        let (number, mut only) = field(&mut response);
+        assert_eq!((number, response.has_remaining()), (RESPONSES, false), "level {level}");
+        let (number, contents) = field(&mut only);
+        assert_eq!(number, if level == levels { RESPONSE_PUT } else { RESPONSE_TXN }, "level {level}");
+        response = contents;
+    }
+    PutResponse::decode(response).expect("the response of a put")
+}
+
+#[test]
+fn executes_deep_nesting_on_a_small_stack() {
+    let mut rig = Rig::new();
+    let put = RequestOp { request: Some(Request::RequestPut(put("a", "1"))) };
+    std::thread::scope(|scope| {
+        // A function that called itself for each level would need some hundred bytes a level.
+        let thread = std::thread::Builder::new().stack_size(256 << 10);
+        let work = || {
+            for levels in [0, 1, 9, 5000, 20_000] {
+                let call = rig.call();
+                rig.apply(Operation::Txn, &nest(levels, &put), Some(Ticket::Call(call)));
+                let (_, response) = rig.end_batch().pop().expect("an answer");
+                let response = unpack(response.expect("success"), levels);
+                assert_eq!(response.header.map(|header| header.revision), Some(rig.view().revision()));
+            }
+        };
+        thread.spawn_scoped(scope, work).expect("a thread").join().expect("no panic");
+    });
+    let kv = read(&rig, &api::etcdserverpb::RangeRequest { key: "a".into(), ..Default::default() }).kvs;
+    assert_eq!(kv[0].version, 5);
+}

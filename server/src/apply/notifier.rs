@@ -1,0 +1,46 @@
+//! What the machine tells the member's own tasks: what became of their proposals, and who leads.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use front::grpc::Status;
+use replication::Leadership;
+use tokio::sync::{oneshot, watch};
+
+type ProposalResult = Result<(), Status>;
+
+/// Shared by the machine and the member. Telling never waits.
+#[derive(Debug, Default)]
+pub struct TaskNotifier {
+    pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
+    leadership: watch::Sender<Leadership>,
+}
+
+impl TaskNotifier {
+    fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<ProposalResult>>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where the verdict on the proposal with this id will arrive.
+    pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<ProposalResult> {
+        let (sender, receiver) = oneshot::channel();
+        self.pending().insert(id, sender);
+        receiver
+    }
+
+    /// The proposal was refused, or its effect is published.
+    pub(crate) fn complete(&self, id: u64, result: ProposalResult) {
+        if let Some(sender) = self.pending().remove(&id) {
+            // Whoever asked may have given up.
+            let _ = sender.send(result);
+        }
+    }
+
+    pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    pub(super) fn set_leadership(&self, leadership: Leadership) {
+        self.leadership.send_replace(leadership);
+    }
+}

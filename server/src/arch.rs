@@ -1,0 +1,44 @@
+//! Which processors a member runs on without being told to: etcd's, where its users have found out that it works.
+
+/// Go's name of this processor, if the member is not to run on it: not unless `ETCD_UNSUPPORTED_ARCH` names it.
+pub fn unsupported_arch(allowed: Option<&str>) -> Option<&'static str> {
+    check_supported(go_name(std::env::consts::ARCH, cfg!(target_endian = "little")), allowed)
+}
+
+fn check_supported<'a>(name: &'a str, allowed: Option<&str>) -> Option<&'a str> {
+    let is_supported = matches!(name, "amd64" | "arm64" | "ppc64le" | "s390x");
+    (!is_supported && allowed != Some(name)).then_some(name)
+}
+
+fn go_name(rust_name: &'static str, little_endian: bool) -> &'static str {
+    match (rust_name, little_endian) {
+        ("x86_64", _) => "amd64",
+        ("x86", _) => "386",
+        ("aarch64", _) => "arm64",
+        ("powerpc64", true) => "ppc64le",
+        ("powerpc64", false) => "ppc64",
+        ("loongarch64", _) => "loong64",
+        (same, _) => same,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsupported_architectures_must_be_allowed_by_name() {
+        let cases = [
+            ("x86_64", None, None),
+            ("powerpc64", None, None),
+            ("x86_64", Some("arm"), None),
+            ("riscv64", None, Some("riscv64")),
+            ("riscv64", Some("riscv64"), None),
+            ("x86", Some("x86"), Some("386")),
+            ("x86", Some("386"), None),
+        ];
+        for (name, allowed, rejected) in cases {
+            assert_eq!(check_supported(go_name(name, true), allowed), rejected, "{name} with {allowed:?}");
+        }
+    }
+}

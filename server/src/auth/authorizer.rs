@@ -1,0 +1,353 @@
+//! Whoever sends a request, told by a token or a certificate, and whether they may do it.
+
+use std::cell::LazyCell;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use engine::{Contents, Reader};
+use front::LogLimit;
+use front::grpc::{self, Call, Metadata, Status};
+use front::loops::LoopId;
+use ring::rand::SystemRandom;
+
+use super::access::Access;
+use super::jwt::{Jwt, KeyError};
+use super::passwords::Passwords;
+use super::policy::{AuthPolicy, Principal, ROOT};
+use super::tokens::{TokenHandle, Tokens};
+use crate::config::{Auth, AuthTokens};
+use crate::kv::{Failure, Header};
+use crate::lease::Clock;
+
+/// Letters in front of a token's index: 136 bits.
+const PREFIX_LETTERS: usize = 24;
+
+/// Letters in etcd's. A shorter word could be guessed.
+const MIN_LETTERS: usize = 16;
+
+const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+
+/// Who may do what, as every thread finds it. Apply publishes the rules, and only what is behind an atomic pointer is
+/// looked at for a request.
+pub struct Authorizer {
+    is_on: AtomicBool,
+    revocations: AtomicU64,
+    /// Of the rules, and never behind them.
+    revision: AtomicU64,
+    policy: ArcSwap<AuthPolicy>,
+    kind: Kind,
+    tokens: Tokens,
+    rejections: LogLimit,
+    pub(crate) passwords: Passwords,
+}
+
+enum Kind {
+    Simple,
+    Jwt(Box<Jwt>),
+    /// Nobody can log in, and no token is valid.
+    None,
+}
+
+/// What the front end knows of who sends a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Credentials<'a> {
+    metadata: &'a Metadata,
+    common_name: Option<&'a str>,
+    at: LoopId,
+    now: Instant,
+}
+
+impl<'a> Credentials<'a> {
+    /// Whoever makes this call.
+    pub fn of(call: &Call<'a>) -> Credentials<'a> {
+        let Call { metadata, common_name, id, now, .. } = *call;
+        Credentials { metadata, common_name, at: id.loop_id(), now }
+    }
+
+    /// Whoever makes calls of their own on behalf of `metadata`.
+    pub fn new(
+        metadata: &'a Metadata,
+        common_name: Option<&'a str>,
+        at: LoopId,
+        now: Instant,
+    ) -> Credentials<'a> {
+        Credentials { metadata, common_name, at, now }
+    }
+}
+
+/// Somebody who was let in. Nobody in particular where it does not matter who they are.
+#[derive(Clone, Debug, Default)]
+pub struct Caller(Option<Identified>);
+
+#[derive(Clone, Debug)]
+struct Identified {
+    by: Evidence,
+    revision: u64,
+}
+
+#[derive(Clone, Debug)]
+enum Evidence {
+    Token(Arc<TokenHandle>),
+    /// That of a certificate, or the member's own.
+    Name(Arc<str>),
+    /// They were asked and showed none, which is enough for an empty transaction.
+    Nothing,
+}
+
+impl Caller {
+    fn principal(&self) -> Principal<'_> {
+        let Some(Identified { by, revision }) = &self.0 else { return Principal::default() };
+        let name = match by {
+            Evidence::Token(handle) => &handle.0.login.user,
+            Evidence::Name(name) => name,
+            Evidence::Nothing => return Principal::default(),
+        };
+        Principal { name, revision: *revision }
+    }
+
+    /// Whether it is known who they are.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.0.as_ref().is_some_and(|known| !matches!(known.by, Evidence::Nothing))
+    }
+
+    /// What the log says of them.
+    pub(crate) fn header(&self, id: u64) -> Header<'_> {
+        let Principal { name, revision } = self.principal();
+        Header { id, username: name, auth_revision: revision }
+    }
+}
+
+impl Authorizer {
+    /// With authentication off until rules are published. Reads the keys of tokens that are signed.
+    pub fn new(config: &Auth, loops: usize, clock: Clock) -> Result<Authorizer, KeyError> {
+        let kind = match &config.tokens {
+            AuthTokens::Simple => Kind::Simple,
+            AuthTokens::Jwt(options) => Kind::Jwt(Box::new(Jwt::open(options)?)),
+            AuthTokens::None => Kind::None,
+        };
+        Ok(Authorizer {
+            is_on: AtomicBool::new(false),
+            revocations: AtomicU64::new(0),
+            revision: AtomicU64::new(AuthPolicy::default().revision),
+            policy: ArcSwap::default(),
+            kind,
+            rejections: LogLimit::default(),
+            tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
+            passwords: Passwords::new(config.bcrypt_cost, clock),
+        })
+    }
+
+    /// The newest rules.
+    pub(crate) fn policy(&self) -> Arc<AuthPolicy> {
+        self.policy.load_full()
+    }
+
+    /// From here on these hold. True if somebody may have lost a right: who reads all the time has to be asked again.
+    pub(crate) fn publish(&self, policy: Arc<AuthPolicy>) -> bool {
+        let (is_on, revocations) = (policy.enabled, policy.revocations);
+        self.revision.store(policy.revision, Ordering::Release);
+        self.policy.store(policy);
+        self.is_on.store(is_on, Ordering::Release);
+        self.revocations.swap(revocations, Ordering::Release) != revocations
+    }
+
+    /// Changes whenever somebody may have lost a right.
+    pub(crate) fn revocations(&self) -> u64 {
+        self.revocations.load(Ordering::Acquire)
+    }
+
+    /// Lets a request in, or says why not.
+    pub(crate) fn admit(
+        &self,
+        credentials: Credentials<'_>,
+        access: Access<'_>,
+        reader: &Reader,
+    ) -> Result<Caller, Failure> {
+        if !self.is_on.load(Ordering::Acquire) || matches!(access, Access::Open) {
+            return Ok(Caller::default());
+        }
+        let policy = self.policy.load();
+        let caller = self.identify(&policy, credentials)?;
+        let view = LazyCell::new(|| reader.view());
+        policy.authorize(caller.principal(), access, &|| view.contents())?;
+        Ok(caller)
+    }
+
+    /// Logs that `admit` has refused a request for good.
+    pub(crate) fn log_denial(
+        &self,
+        credentials: Credentials<'_>,
+        method: &str,
+        from: Option<IpAddr>,
+        why: &Status,
+    ) {
+        let Some(untold) = self.rejections.line(credentials.now) else { return };
+        let caller = self.identify(&self.policy.load(), credentials).unwrap_or_default();
+        let remote_addr = from.map(|from| from.to_string()).unwrap_or_default();
+        let cause = why.message.trim_start_matches("etcdserver: ");
+        tracing::warn!(user = caller.principal().name, method, remote_addr, untold, "{cause}");
+    }
+
+    /// Whether what somebody was let in for would be granted again. That a token has grown old meanwhile takes nothing away;
+    /// that it was taken back does.
+    pub(crate) fn recheck(
+        &self,
+        caller: &Caller,
+        access: Access<'_>,
+        reader: &Reader,
+    ) -> Result<(), Failure> {
+        let policy = self.policy.load();
+        if !policy.enabled {
+            return Ok(());
+        }
+        if matches!(&caller.0, Some(Identified { by: Evidence::Token(handle), .. }) if handle.0.login.is_revoked())
+        {
+            return Err(grpc::INVALID_AUTH_TOKEN.into());
+        }
+        let principal = caller.principal();
+        let principal = if principal == Principal::default() {
+            principal
+        } else {
+            Principal { revision: policy.revision, ..principal }
+        };
+        let view = reader.view();
+        policy.authorize(principal, access, &|| view.contents())
+    }
+
+    /// To be asked when an answer is ready: what was read may be newer than the rules under which it was allowed.
+    pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
+        match &caller.0 {
+            Some(Identified { by: Evidence::Nothing, .. }) => Ok(()),
+            Some(known) if known.revision != self.revision.load(Ordering::Acquire) => {
+                Err(grpc::AUTH_OLD_REVISION)
+            }
+            // Let in by a member that had yet to learn that it matters who asks.
+            None if self.is_on.load(Ordering::Acquire) => Err(grpc::USER_EMPTY),
+            _ => Ok(()),
+        }
+    }
+
+    /// The member itself, for what it does on its own.
+    pub(crate) fn own(&self) -> Caller {
+        if !self.is_on.load(Ordering::Acquire) {
+            return Caller::default();
+        }
+        let policy = self.policy.load();
+        Caller(Some(Identified { by: Evidence::Name(policy.name(ROOT)), revision: policy.revision }))
+    }
+
+    /// A token says who somebody is, and else a certificate: never both.
+    fn identify(&self, policy: &AuthPolicy, credentials: Credentials<'_>) -> Result<Caller, Status> {
+        let Credentials { metadata, common_name, at, now } = credentials;
+        if let Some(text) = metadata.token() {
+            let read = || match &self.kind {
+                Kind::Jwt(jwt) => jwt.read(text),
+                Kind::Simple | Kind::None => None,
+            };
+            let handle = self.tokens.find(text, at, now, read).ok_or(grpc::INVALID_AUTH_TOKEN)?;
+            let revision = handle.0.revision.unwrap_or(policy.revision);
+            return Ok(Caller(Some(Identified { by: Evidence::Token(handle), revision })));
+        }
+        // The gateway's own certificate says nothing of whoever sent the request through it.
+        let name = common_name.filter(|_| !metadata.from_gateway());
+        let by = name.map_or(Evidence::Nothing, |name| Evidence::Name(policy.name(name)));
+        Ok(Caller(Some(Identified { by, revision: policy.revision })))
+    }
+
+    /// What a login begins with, if tokens are given out through the log.
+    pub(crate) fn token_prefix(&self) -> Option<String> {
+        match self.kind {
+            Kind::Simple => Some(random_letters()),
+            Kind::Jwt(_) | Kind::None => None,
+        }
+    }
+
+    /// A token that needs no log: it says everything itself.
+    pub(crate) fn sign(&self, user: &str, revision: u64) -> Result<String, Status> {
+        match &self.kind {
+            Kind::Jwt(jwt) => jwt.sign(user, revision),
+            Kind::Simple | Kind::None => Err(grpc::AUTH_FAILED),
+        }
+    }
+
+    /// A user has logged in with the entry of this index. All members give out the same token.
+    pub(crate) fn assign(&self, prefix: &str, index: u64, user: &str) -> String {
+        let token = format!("{prefix}.{index}");
+        if matches!(self.kind, Kind::Simple) && prefix.len() >= MIN_LETTERS {
+            self.tokens.assign(&token, self.policy.load().name(user));
+        }
+        token
+    }
+
+    /// Takes back the tokens of a user.
+    pub(crate) fn invalidate_tokens_of(&self, user: &str) {
+        self.tokens.revoke_user(user);
+    }
+
+    /// Takes back all tokens.
+    pub(crate) fn invalidate_all_tokens(&self) {
+        self.tokens.revoke_all();
+    }
+
+    /// Forgets what has ended, now and then.
+    pub(crate) fn sweep(&self) {
+        self.tokens.sweep();
+        self.passwords.sweep();
+    }
+}
+
+/// Each letter as likely as any other.
+fn random_letters() -> String {
+    let mut letters = String::with_capacity(PREFIX_LETTERS);
+    while letters.len() < PREFIX_LETTERS {
+        let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
+        let bytes = random.expect("the system has random numbers").expose();
+        let fair = bytes.iter().map(|byte| usize::from(*byte)).filter(|byte| *byte < 4 * LETTERS.len());
+        let missing = PREFIX_LETTERS - letters.len();
+        letters.extend(fair.take(missing).map(|byte| char::from(LETTERS[byte % LETTERS.len()])));
+    }
+    letters
+}
+
+/// Decides for the state machine, on a store that nobody sees yet.
+pub(crate) fn authorize(
+    policy: &AuthPolicy,
+    header: Header<'_>,
+    access: Access<'_>,
+    contents: Contents<'_>,
+) -> Result<(), Failure> {
+    let principal = Principal { name: header.username, revision: header.auth_revision };
+    policy.authorize(principal, access, &|| contents)
+}
+
+impl fmt::Debug for Authorizer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rights").field("enabled", &self.policy.load().enabled).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{HashMap, HashSet};
+
+    use super::*;
+
+    #[test]
+    fn s20_a_token_can_not_be_guessed() {
+        const WORDS: usize = 20_000;
+        let words: HashSet<String> = (0..WORDS).map(|_| random_letters()).collect();
+        assert_eq!(words.len(), WORDS);
+        let mut times: HashMap<char, usize> = HashMap::new();
+        words.iter().flat_map(|word| word.chars()).for_each(|letter| *times.entry(letter).or_default() += 1);
+        assert_eq!(times.len(), LETTERS.len());
+        // Eight standard deviations to each side.
+        let expected = WORDS * PREFIX_LETTERS / LETTERS.len();
+        let far = 8 * expected.isqrt();
+        assert!(times.values().all(|times| times.abs_diff(expected) < far), "{times:?}");
+        assert!(PREFIX_LETTERS as f64 * (LETTERS.len() as f64).log2() >= 128.0);
+    }
+}

@@ -1,0 +1,134 @@
+//! Sets of keys that somebody may touch, merged from whatever was granted.
+
+mod tree;
+
+use bytes::Bytes;
+
+use tree::Tree;
+
+/// The end that means every key from the first one on.
+const FROM_KEY: &[u8] = b"\0";
+
+/// Keys from `first` to before `end`, or all from `first` on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KeyInterval {
+    first: Bytes,
+    end: Option<Bytes>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeyRanges {
+    /// In order, and no two touch: what is granted in pieces is asked for as a whole.
+    merged: Vec<KeyInterval>,
+    as_granted: Tree,
+}
+
+impl KeyRanges {
+    /// From keys and range ends as etcd writes them, in the order of the roles and their permissions.
+    pub(super) fn merge(granted: impl Iterator<Item = (Bytes, Bytes)>) -> KeyRanges {
+        let mut all: Vec<KeyInterval> =
+            granted.map(|(key, range_end)| KeyInterval::new(key, &range_end)).collect();
+        let as_granted = Tree::of(&all);
+        all.sort_by(|a, b| a.first.cmp(&b.first));
+        let mut merged: Vec<KeyInterval> = Vec::new();
+        for span in all {
+            match merged.last_mut() {
+                Some(last) if last.end.as_ref().is_none_or(|end| *end >= span.first) => {
+                    last.end = match (last.end.take(), span.end) {
+                        (Some(one), Some(other)) => Some(one.max(other)),
+                        _ => None,
+                    };
+                }
+                _ => merged.push(span),
+            }
+        }
+        KeyRanges { merged, as_granted }
+    }
+
+    /// Whether all that the range names is in here.
+    pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
+        let after = self.merged.partition_point(|span| span.first[..] <= *key);
+        let Some(span) = after.checked_sub(1).map(|at| &self.merged[at]) else { return false };
+        match range_end {
+            [] => span.ends_after(key),
+            FROM_KEY => span.end.is_none(),
+            end if end <= key => self.as_granted.finds(key, end),
+            end => span.end.as_ref().is_none_or(|last| *end <= last[..]),
+        }
+    }
+}
+
+impl KeyInterval {
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_ref().is_none_or(|end| *key < end[..])
+    }
+
+    fn new(key: Bytes, range_end: &Bytes) -> KeyInterval {
+        let end = match &range_end[..] {
+            [] => Some([&key[..], b"\0"].concat().into()),
+            FROM_KEY => None,
+            _ => Some(range_end.clone()),
+        };
+        KeyInterval { first: key, end }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ranges(granted: &[(&'static str, &'static str)]) -> KeyRanges {
+        KeyRanges::merge(granted.iter().map(|(key, end)| (Bytes::from(*key), Bytes::from(*end))))
+    }
+
+    #[test]
+    fn adjacent_ranges_merge() {
+        let granted = ranges(&[("m", "p"), ("a", "c"), ("c", "f"), ("x", ""), ("x\0", ""), ("d", "e")]);
+        for (key, end, covered) in [
+            ("a", "f", true),
+            ("a", "f\0", false),
+            ("b", "e", true),
+            ("f", "", false),
+            ("e\u{7f}", "", true),
+            ("m", "p", true),
+            ("e", "n", false),
+            ("x", "x\0\0", true),
+            ("x", "y", false),
+            ("x\0\0", "", false),
+            ("m", "\0", false),
+            ("", "a", false),
+            // Nothing, asked for where something was granted and elsewhere.
+            ("o", "n", true),
+            ("o", "b", false),
+            ("g", "f", false),
+        ] {
+            assert_eq!(granted.cover(key.as_bytes(), end.as_bytes()), covered, "{key:?} to {end:?}");
+        }
+    }
+
+    #[test]
+    fn a_backward_range_is_allowed_if_the_search_gets_to_its_key() {
+        let (low, middle, high) = (("a", "c"), ("c", "m"), ("m", "p"));
+        for (granted, covered) in [
+            (&[high][..], true),
+            (&[low, high][..], true),
+            (&[high, middle][..], true),
+            (&[middle, high][..], false),
+            // One rotation, and two, make `middle` the root.
+            (&[low, middle, high][..], false),
+            (&[high, low, middle][..], false),
+        ] {
+            assert_eq!(ranges(granted).cover(b"n", b"b"), covered, "{granted:?}");
+        }
+    }
+
+    #[test]
+    fn an_unbounded_range_absorbs_later_ones() {
+        let granted = ranges(&[("q", "\0"), ("z", "zz"), ("b", "c")]);
+        assert_eq!(granted.merged, ranges(&[("b", "c"), ("q", "\0")]).merged);
+        assert!(granted.cover(b"q", b"\0") && granted.cover(b"zzz", b"\0") && granted.cover(b"r", b"s"));
+        assert!(!granted.cover(b"p", b"\0") && !granted.cover(b"b", b"\0"));
+        assert!(ranges(&[("\0", "\0")]).cover(b"\0", b"\0"));
+        assert!(!ranges(&[]).cover(b"a", b""));
+    }
+}

@@ -1,0 +1,88 @@
+//! Whether somebody may name a range that ends where it begins, or before.
+//!
+//! Such a range has no keys, but a txn that holds it is refused or carried out as a whole, and all members must agree.
+//! etcd allows it if a search of its red-black tree of permissions meets one that has the range's key. The search stops
+//! at permissions that lie between the range's end and its key, so the answer depends on the tree's shape. This tree has
+//! the shape of etcd 3.7's.
+
+use super::KeyInterval;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tree(Option<Box<Node>>);
+
+#[derive(Clone, Debug)]
+struct Node {
+    span: KeyInterval,
+    is_red: bool,
+    /// Left and right.
+    sides: [Tree; 2],
+}
+
+impl Tree {
+    /// Inserts them in this order.
+    pub(super) fn of(ranges: &[KeyInterval]) -> Tree {
+        let mut tree = Tree::default();
+        for span in ranges {
+            tree.insert(span);
+            tree.root().is_red = false;
+        }
+        tree
+    }
+
+    /// `end` is not after `key`.
+    pub(super) fn finds(&self, key: &[u8], end: &[u8]) -> bool {
+        let Some(node) = &self.0 else { return false };
+        if *key < node.span.first[..] {
+            return node.sides[0].finds(key, end);
+        }
+        node.span.ends_after(key)
+            || (node.span.first[..] < *end && node.sides.iter().any(|side| side.finds(key, end)))
+    }
+
+    fn insert(&mut self, span: &KeyInterval) {
+        let Some(node) = &mut self.0 else {
+            self.0 = Some(Box::new(Node { span: span.clone(), is_red: true, sides: Default::default() }));
+            return;
+        };
+        let [new, here] = [span, &node.span].map(|span| (&span.first, span.end.is_none(), &span.end));
+        let side = usize::from(new >= here);
+        node.sides[side].insert(span);
+        self.balance(side);
+    }
+
+    /// Mends two red nodes in a row on this side of the root.
+    fn balance(&mut self, side: usize) {
+        let (node, other) = (self.root(), 1 - side);
+        let child = node.sides[side].root();
+        let is_bent = child.sides[other].is_red();
+        if !(child.is_red && child.sides.iter().any(Tree::is_red)) {
+            return;
+        }
+        node.is_red = true;
+        if node.sides[other].is_red() {
+            node.sides.iter_mut().for_each(|child| child.root().is_red = false);
+            return;
+        }
+        if is_bent {
+            node.sides[side].lift(other);
+        }
+        self.lift(side);
+        self.root().is_red = false;
+    }
+
+    /// A rotation: the child on this side becomes the root.
+    fn lift(&mut self, side: usize) {
+        let mut child = std::mem::take(&mut self.root().sides[side]);
+        self.root().sides[side] = std::mem::take(&mut child.root().sides[1 - side]);
+        child.root().sides[1 - side] = std::mem::take(self);
+        *self = child;
+    }
+
+    fn is_red(&self) -> bool {
+        self.0.as_ref().is_some_and(|node| node.is_red)
+    }
+
+    fn root(&mut self) -> &mut Node {
+        self.0.as_deref_mut().expect("only trees that have a node are balanced")
+    }
+}

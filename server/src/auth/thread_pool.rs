@@ -1,0 +1,127 @@
+//! Threads for hashes that take long: as many as leave room for everything else.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Callers that wait longer than this for a thread are refused at once: they would be gone when their turn comes.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+
+/// Most callers that wait, however fast the hashes are.
+const MAX_WAITING: usize = 16 << 10;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// They are started when there is something to do.
+pub(super) struct ThreadPool {
+    queue: Arc<Queue>,
+    max: usize,
+}
+
+impl Default for ThreadPool {
+    /// On half of the cores.
+    fn default() -> ThreadPool {
+        let max = thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1));
+        ThreadPool { queue: Arc::default(), max }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    state: Mutex<QueueState>,
+    wakeup: Condvar,
+    /// How long the last job took, in microseconds.
+    took: AtomicU64,
+}
+
+#[derive(Default)]
+struct QueueState {
+    jobs: VecDeque<Job>,
+    threads: usize,
+    idle: usize,
+    closed: bool,
+}
+
+impl ThreadPool {
+    /// Runs `job` on one of the threads. False, at once, where too many wait for one.
+    pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
+        let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let took = Duration::from_micros(self.queue.took.load(Ordering::Relaxed));
+        let before = state.jobs.len();
+        if before >= MAX_WAITING || took * (before / self.max) as u32 > MAX_WAIT {
+            return false;
+        }
+        if state.idle <= before && state.threads < self.max {
+            let queue = Arc::clone(&self.queue);
+            let spawned = thread::Builder::new().name("graven-password".into()).spawn(move || queue.work());
+            match spawned {
+                Ok(_) => state.threads += 1,
+                Err(error) if state.threads == 0 => {
+                    tracing::error!(%error, "no thread to check passwords on");
+                    return false;
+                }
+                Err(_) => {}
+            }
+        }
+        state.jobs.push_back(Box::new(job));
+        drop(state);
+        self.queue.wakeup.notify_one();
+        true
+    }
+}
+
+impl Queue {
+    fn work(&self) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        while !state.closed {
+            let Some(job) = state.jobs.pop_front() else {
+                state.idle += 1;
+                state = self.wakeup.wait(state).unwrap_or_else(PoisonError::into_inner);
+                state.idle -= 1;
+                continue;
+            };
+            drop(state);
+            let started = Instant::now();
+            job();
+            self.took.store(started.elapsed().as_micros() as u64, Ordering::Relaxed);
+            state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+}
+
+/// Lets the threads go. Jobs may hold what holds this, so that nobody waits for them.
+impl Drop for ThreadPool {
+    fn drop(&mut self) {
+        let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.closed = true;
+        let jobs = std::mem::take(&mut state.jobs);
+        drop(state);
+        drop(jobs);
+        self.queue.wakeup.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_full_queue_rejects_immediately() {
+        let threads = ThreadPool { max: 1, queue: Arc::default() };
+        let (open, gate) = mpsc::channel::<()>();
+        let (sender, done) = mpsc::channel();
+        assert!(threads.run(move || gate.recv().unwrap()));
+        let jobs = (0..=MAX_WAITING + 1).map(|number| {
+            let sender = sender.clone();
+            threads.run(move || sender.send(number).unwrap())
+        });
+        let taken = jobs.take_while(|taken| *taken).count();
+        assert!((MAX_WAITING - 1..=MAX_WAITING + 1).contains(&taken), "{taken}");
+        open.send(()).unwrap();
+        assert!(done.iter().take(taken).eq(0..taken), "in order, every one");
+    }
+}

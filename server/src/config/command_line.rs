@@ -1,0 +1,411 @@
+//! The command line: every flag of etcd 3.7, its environment variable, and how the two combine.
+//!
+//! Go's flag syntax is accepted (`-name v`, `--name v`, `--name=v`, `--bool`, `--bool=false`). A flag that is not
+//! given is looked up in the environment. A configuration file takes the place of both.
+//!
+//! Each flag says how far it goes today: [`Effect::Used`] changes something, [`Effect::Inert`] is accepted because it
+//! tunes a part of etcd that Graven does not have, [`Effect::Absent`] names a feature that is not built yet and is
+//! refused unless it is given its default. Nothing is accepted and then silently not done.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
+use super::notes::ConfigNote;
+use super::{file, gates, urls, values};
+
+/// Why the command line can't be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FlagError {
+    /// Broken syntax or an unknown flag: the process exits with 2 after a usage line.
+    Usage(String),
+    /// A word that belongs to no flag: exit 1.
+    Positional(String),
+    /// A variable or a configuration file that can't be used: exit 1.
+    Refused(String),
+    /// Flag and environment variable both given: exit 1.
+    Shadowed {
+        /// The environment variable.
+        env: String,
+    },
+    /// A feature that is not built yet was asked for: exit 1.
+    Absent {
+        /// The flag's name.
+        flag: &'static str,
+    },
+}
+
+impl fmt::Display for FlagError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Usage(text) | Self::Refused(text) => f.write_str(text),
+            Self::Positional(word) => write!(f, "{word:?} is not a valid flag"),
+            Self::Shadowed { env } => write!(f, "{SHADOWED}: {env}"),
+            Self::Absent { flag } => {
+                write!(f, "--{flag} is not supported yet; leave it at its default")
+            }
+        }
+    }
+}
+
+impl std::error::Error for FlagError {}
+
+/// etcd's words for [`FlagError::Shadowed`].
+pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
+
+/// Whether the process should go on after reading its command line.
+#[derive(Debug)]
+pub enum Parsed {
+    /// `-h`, `--help`.
+    Help,
+    /// The values to start with.
+    Run(Flags),
+}
+
+/// Values by flag name, with where each came from.
+#[derive(Clone, Debug, Default)]
+pub struct Flags {
+    values: BTreeMap<&'static str, String>,
+    given: BTreeMap<&'static str, Source>,
+    /// The file that all of them are from, if there is one.
+    pub(super) file: Option<PathBuf>,
+    /// Warnings for the log, once there is one.
+    pub(crate) notices: Vec<String>,
+    /// What else the log is told.
+    pub(super) remarks: Vec<ConfigNote>,
+}
+
+/// Where a value is from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Line,
+    Env,
+    /// The line of the configuration file.
+    File(usize),
+}
+
+impl Flags {
+    /// Reads the words after the program's name, then the configuration file that they or the environment name, or else
+    /// the environment.
+    pub fn parse(
+        words: impl IntoIterator<Item = String>,
+        environment: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Parsed, FlagError> {
+        let mut flags = Self::default();
+        if flags.read_args(words)? == Line::Help {
+            return Ok(Parsed::Help);
+        }
+        if flags.asks_for_version() {
+            return Ok(Parsed::Run(flags));
+        }
+        let environment: Vec<_> = environment.into_iter().collect();
+        match flags.config_file(&environment) {
+            Some(path) => {
+                let beside = flags.ignored_settings(&environment);
+                flags = file::read(&path)?;
+                flags.remarks.extend(beside);
+            }
+            None => flags.read_environment(&environment)?,
+        }
+        flags.note_deprecated();
+        flags.reject_unsupported()?;
+        Ok(Parsed::Run(flags))
+    }
+
+    fn read_args(&mut self, words: impl IntoIterator<Item = String>) -> Result<Line, FlagError> {
+        let mut words = words.into_iter();
+        while let Some(word) = words.next() {
+            let Some(stripped) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+                return Err(FlagError::Positional(word));
+            };
+            if stripped.is_empty() {
+                // Go ends the flags at "--"; whatever follows is positional.
+                return match words.next() {
+                    Some(next) if word == "--" => Err(FlagError::Positional(next)),
+                    None if word == "--" => Ok(Line::Run),
+                    _ => Err(FlagError::Positional(word)),
+                };
+            }
+            if stripped.starts_with('-') || stripped.starts_with('=') {
+                return Err(FlagError::Usage(format!("bad flag syntax: {word}")));
+            }
+            let (name, inline) = match stripped.split_once('=') {
+                Some((name, value)) => (name, Some(value.to_owned())),
+                None => (stripped, None),
+            };
+            if name == "h" || name == "help" {
+                return Ok(Line::Help);
+            }
+            if IGNORED.contains(&name) {
+                self.remarks.push(ConfigNote::IgnoredFlag(name.to_owned()));
+                continue;
+            }
+            let Some(flag) = FLAGS.iter().find(|f| f.name == name) else {
+                return Err(FlagError::Usage(format!("flag provided but not defined: -{name}")));
+            };
+            let value = match (inline, flag.kind) {
+                (Some(value), _) => value,
+                (None, Kind::Bool) => "true".to_owned(),
+                (None, _) => words
+                    .next()
+                    .ok_or_else(|| FlagError::Usage(format!("flag needs an argument: -{name}")))?,
+            };
+            let checked = checked(flag, &value).map_err(|reason| match flag.kind {
+                Kind::Bool => {
+                    FlagError::Usage(format!("invalid boolean value {value:?} for -{name}: {reason}"))
+                }
+                _ => {
+                    let value = redacted(flag, &value);
+                    FlagError::Usage(format!("invalid value {value:?} for flag -{name}: {reason}"))
+                }
+            })?;
+            self.set(flag, checked, Source::Line);
+        }
+        Ok(Line::Run)
+    }
+
+    /// Keeps a value that was checked.
+    pub(super) fn set(&mut self, flag: &'static Flag, value: String, source: Source) {
+        if is_quoted(&value) {
+            let place = match source {
+                Source::Line => format!("--{}", flag.name),
+                Source::Env => env_name(flag.name),
+                Source::File(_) => file::key_of(flag.name),
+            };
+            let value = redacted(flag, &value);
+            self.notices.push(format!("the value of {place} has quotes as a part of it: {value}"));
+        }
+        self.given.insert(flag.name, source);
+        let before = self.values.remove(flag.name);
+        let value = match before {
+            Some(before) if flag.kind == Kind::Gates => format!("{before},{value}"),
+            _ => value,
+        };
+        self.values.insert(flag.name, value);
+    }
+
+    /// What etcd says of flags that it will remove.
+    fn note_deprecated(&mut self) {
+        let given = DEPRECATED.iter().filter(|(name, _)| self.given.contains_key(name));
+        self.remarks.extend(given.map(|(_, text)| ConfigNote::Deprecated(text)));
+    }
+
+    fn reject_unsupported(&self) -> Result<(), FlagError> {
+        for flag in FLAGS.iter().filter(|f| f.effect == Effect::Absent) {
+            if self.values.get(flag.name).is_some_and(|value| value != flag.default) {
+                return Err(FlagError::Absent { flag: flag.name });
+            }
+        }
+        Ok(())
+    }
+
+    /// `--version`.
+    pub fn asks_for_version(&self) -> bool {
+        self.bool("version")
+    }
+
+    /// The flag's value, or its default.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        match self.values.get(name) {
+            Some(value) => value,
+            None => default_of(name),
+        }
+    }
+
+    /// Whether the flag, its environment variable or its key in the file was given.
+    pub(crate) fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
+    pub(crate) fn bool(&self, name: &str) -> bool {
+        self.text(name) == "true"
+    }
+
+    pub(crate) fn uint(&self, name: &str) -> u64 {
+        self.text(name).parse().expect("checked when it was read")
+    }
+
+    pub(crate) fn int(&self, name: &str) -> i64 {
+        self.text(name).parse().expect("checked when it was read")
+    }
+
+    pub(crate) fn duration(&self, name: &str) -> std::time::Duration {
+        values::duration(self.text(name)).expect("checked when it was read")
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum Line {
+    Help,
+    Run,
+}
+
+/// The value of a flag that is not given.
+pub(super) fn default_of(name: &str) -> &'static str {
+    FLAGS.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default)
+}
+
+/// A flag's value, for the log.
+pub(super) fn redacted(flag: &Flag, value: &str) -> String {
+    match flag.name {
+        "discovery-user" | "discovery-password" => "...".to_owned(),
+        _ => urls::without_passwords(value),
+    }
+}
+
+/// The environment variable of a flag.
+pub fn env_name(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// etcd's warnings.
+const DEPRECATED: [(&str, &str); 2] = [
+    ("max-snapshots", "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
+    (
+        "v2-deprecation",
+        "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
+    ),
+];
+
+/// Checks `value` against the flag's kind and brings it into one spelling.
+pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
+    // No value has one, and a name or a path that ends with it looks right wherever it is shown.
+    if value.ends_with('\r') {
+        return Err(
+            "it ends with a carriage return: the file it comes from has the line ends of Windows".into()
+        );
+    }
+    let owned = || value.to_owned();
+    let read = match flag.kind {
+        Kind::Text => Ok(owned()),
+        Kind::Bool => values::boolean(value).map(|on| on.to_string()).map_err(str::to_owned),
+        Kind::Int => values::signed(value).map(|n| n.to_string()).map_err(str::to_owned),
+        Kind::Uint => values::unsigned(value).map(|n| n.to_string()).map_err(str::to_owned),
+        Kind::Uint32 => match values::unsigned(value) {
+            Ok(number) if number <= u32::MAX.into() => Ok(number.to_string()),
+            Ok(_) | Err("value out of range") => {
+                Err(format!("strconv.ParseUint: parsing {value:?}: value out of range"))
+            }
+            Err(_) => Err(format!("strconv.ParseUint: parsing {value:?}: invalid syntax")),
+        },
+        Kind::Duration => values::duration(value).map(|_| owned()).map_err(str::to_owned),
+        Kind::Gates => gates::parse(value).map(|_| owned()),
+        Kind::Urls => urls::check(value).map(|()| owned()),
+        Kind::OneOf(choices) if choices.contains(&value) => Ok(owned()),
+        Kind::OneOf(choices) => Err(format!("invalid value (it must be one of {})", choices.join(", "))),
+    };
+    read.map_err(|reason| with_quote_hint(reason, value))
+}
+
+/// Names the quotes where a value is refused that would be fine without them.
+pub(super) fn with_quote_hint(reason: String, value: &str) -> String {
+    match is_quoted(value) {
+        true => format!("{reason} (the quotes are part of the value, as docker --env-file passes them on)"),
+        false => reason,
+    }
+}
+
+fn is_quoted(value: &str) -> bool {
+    let within = |quote| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
+    within('"') || within('\'')
+}
+
+/// The text of `--help`.
+pub fn help() -> String {
+    let mut text = String::from("Usage:\n\n  graven [flags]\n    Start a member.\n\nFlags:\n\n");
+    for flag in FLAGS {
+        let note = match flag.effect {
+            Effect::Used if flag.own => " (not in etcd)",
+            Effect::Used => "",
+            Effect::Inert => " (accepted, no effect)",
+            Effect::Absent => " (not supported yet)",
+        };
+        text.push_str(&format!("  --{} '{}'\n    {}{}\n", flag.name, flag.default, flag.help, note));
+        if flag.kind == Kind::Gates {
+            text.push_str(&gates::help());
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        line.split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn parse(line: &str, env: &[(&str, &str)]) -> Result<Flags, FlagError> {
+        let env = env.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+        match Flags::parse(words(line), env)? {
+            Parsed::Run(flags) => Ok(flags),
+            Parsed::Help => panic!("asked for help"),
+        }
+    }
+
+    #[test]
+    fn go_spellings() {
+        for line in ["--name a", "-name a", "--name=a", "-name=a"] {
+            assert_eq!(parse(line, &[]).unwrap().text("name"), "a", "{line}");
+        }
+        assert!(parse("--socket-reuse-port", &[]).unwrap().bool("socket-reuse-port"));
+        assert!(!parse("--socket-reuse-port=F", &[]).unwrap().bool("socket-reuse-port"));
+        assert_eq!(parse("--name=", &[]).unwrap().text("name"), "");
+    }
+
+    #[test]
+    fn errors_name_the_flag() {
+        let cases = [
+            ("--nmae x", "flag provided but not defined: -nmae"),
+            ("--name", "flag needs an argument: -name"),
+            ("---name x", "bad flag syntax: ---name"),
+            ("--=x", "bad flag syntax: --=x"),
+            ("--pre-vote=2", "invalid boolean value \"2\" for -pre-vote: parse error"),
+            ("--max-txn-ops -1", "invalid value \"-1\" for flag -max-txn-ops: parse error"),
+            (
+                "--max-concurrent-streams 4294967296",
+                "invalid value \"4294967296\" for flag -max-concurrent-streams: strconv.ParseUint: parsing \"4294967296\": value out of range",
+            ),
+            (
+                "--grpc-keepalive-interval 5",
+                "invalid value \"5\" for flag -grpc-keepalive-interval: parse error",
+            ),
+            (
+                "--initial-cluster-state old",
+                "invalid value \"old\" for flag -initial-cluster-state: invalid value (it must be one of new, existing)",
+            ),
+            ("--enable-v2", "flag provided but not defined: -enable-v2"),
+            ("--experimental-foo=1", "flag provided but not defined: -experimental-foo"),
+            ("serve", "\"serve\" is not a valid flag"),
+            ("--pre-vote false", "\"false\" is not a valid flag"),
+            ("-- x", "\"x\" is not a valid flag"),
+            ("--unsafe-no-fsync", "--unsafe-no-fsync is not supported yet; leave it at its default"),
+        ];
+        for (line, text) in cases {
+            assert_eq!(parse(line, &[]).unwrap_err().to_string(), text, "{line}");
+        }
+    }
+
+    #[test]
+    fn feature_gates_given_twice_add_up() {
+        let flags =
+            parse("--feature-gates AllAlpha=true --feature-gates=LeaseCheckpoint=false", &[]).unwrap();
+        assert_eq!(flags.text("feature-gates"), "AllAlpha=true,LeaseCheckpoint=false");
+        let error = parse("--feature-gates X=true", &[]).unwrap_err();
+        let text = "invalid value \"X=true\" for flag -feature-gates: unrecognized feature gate: X";
+        assert_eq!(error, FlagError::Usage(text.to_owned()));
+    }
+
+    #[test]
+    fn every_default_is_of_its_kind() {
+        for flag in FLAGS {
+            assert!(checked(flag, flag.default).is_ok(), "{}", flag.name);
+        }
+        let mut names: Vec<_> = FLAGS.iter().map(|f| f.name).collect();
+        names.sort_unstable();
+        names.dedup();
+        assert_eq!(names.len(), FLAGS.len(), "a flag stands twice");
+    }
+}

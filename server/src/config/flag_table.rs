@@ -1,0 +1,391 @@
+//! Every flag, in the order in which the help shows them.
+
+/// What a flag's text must look like.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Any text.
+    Text,
+    /// `true`, `false` and Go's other spellings; may stand without a value.
+    Bool,
+    /// A signed integer.
+    Int,
+    /// An unsigned integer.
+    Uint,
+    /// An unsigned integer of 32 bits.
+    Uint32,
+    /// A Go duration such as `1m30s`.
+    Duration,
+    /// URLs with commas between them.
+    Urls,
+    /// Feature gates; when given again, adds to those from before.
+    Gates,
+    /// One of a fixed set.
+    OneOf(&'static [&'static str]),
+}
+
+/// How far a flag goes today.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It changes something.
+    Used,
+    /// Accepted: it tunes a part of etcd that is not there.
+    Inert,
+    /// Its feature is not there: refused unless it is given its default.
+    Absent,
+}
+
+/// One flag.
+#[derive(Clone, Copy, Debug)]
+pub struct Flag {
+    /// Without its dashes.
+    pub name: &'static str,
+    /// What its value must look like.
+    pub kind: Kind,
+    /// As it is written on a command line.
+    pub default: &'static str,
+    /// How far it goes.
+    pub effect: Effect,
+    /// One sentence.
+    pub help: &'static str,
+    /// Whether etcd does not have it.
+    pub own: bool,
+}
+
+const fn flag(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    effect: Effect,
+    help: &'static str,
+) -> Flag {
+    Flag { name, kind, default, effect, help, own: false }
+}
+
+/// One that etcd does not have.
+const fn own(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
+    Flag { own: true, ..flag(name, kind, default, Used, help) }
+}
+
+pub use super::command_line::env_name;
+
+use Effect::{Absent, Inert, Used};
+use Kind::{Bool, Duration, Gates, Int, OneOf, Text, Uint, Uint32, Urls};
+
+/// Every flag, in the order in which the help shows them.
+pub const FLAGS: &[Flag] = &[
+    // Member
+    flag("name", Text, "default", Used, "Human-readable name for this member."),
+    flag("data-dir", Text, "", Used, "Path to the data directory; <name>.graven when empty."),
+    flag("wal-dir", Text, "", Used, "Path to a dedicated directory for the write-ahead log."),
+    flag(
+        "snapshot-count",
+        Uint,
+        "10000",
+        Used,
+        "Applied entries that ask for a checkpoint; under load they come less often.",
+    ),
+    flag("snapshot-catchup-entries", Uint, "5000", Used, "Entries kept for a slow follower."),
+    flag("heartbeat-interval", Uint, "100", Used, "Milliseconds between heartbeats."),
+    flag("election-timeout", Uint, "1000", Used, "Milliseconds before an election starts."),
+    flag("initial-election-tick-advance", Bool, "true", Used, "Fast-forward the first election."),
+    flag("listen-peer-urls", Urls, "http://localhost:2380", Used, "URLs to listen on for peers."),
+    flag("listen-client-urls", Urls, "http://localhost:2379", Used, "URLs to listen on for clients."),
+    flag(
+        "listen-client-http-urls",
+        Urls,
+        "",
+        Used,
+        "URLs to listen on for HTTP only; then the others serve gRPC only.",
+    ),
+    flag("max-snapshots", Uint, "5", Inert, "Deprecated in etcd; no effect."),
+    flag("max-wals", Uint, "5", Inert, "Segments are recycled by themselves."),
+    flag("memory-mlock", Bool, "false", Used, "Keep the database's pages in memory."),
+    flag(
+        "quota-backend-bytes",
+        Int,
+        "0",
+        Used,
+        "Size at which writes are refused; 0 is 2 GiB, below 0 never.",
+    ),
+    flag("backend-bbolt-freelist-type", Text, "map", Inert, "Tunes bbolt; there is none here."),
+    flag("backend-batch-interval", Duration, "0s", Inert, "Tunes bbolt; there is none here."),
+    flag("backend-batch-limit", Int, "0", Inert, "Tunes bbolt; there is none here."),
+    flag("max-txn-ops", Uint, "128", Used, "Most operations in one transaction."),
+    flag("max-request-bytes", Uint, "1572864", Used, "Largest request in bytes."),
+    flag("max-concurrent-streams", Uint32, "4294967295", Used, "Most streams of one connection."),
+    flag("grpc-keepalive-min-time", Duration, "5s", Used, "Least time between two pings of a client."),
+    flag(
+        "grpc-keepalive-interval",
+        Duration,
+        "2h0m0s",
+        Used,
+        "Time between two pings of the server; 0 is off.",
+    ),
+    flag("grpc-keepalive-timeout", Duration, "20s", Used, "Time a ping may stay unanswered; 0 is off."),
+    flag("socket-reuse-port", Bool, "false", Used, "Set SO_REUSEPORT on listeners."),
+    flag("socket-reuse-address", Bool, "false", Inert, "SO_REUSEADDR is always set, as in etcd."),
+    flag("enable-grpc-gateway", Bool, "true", Used, "Serve the JSON gateway."),
+    flag("raft-read-timeout", Duration, "5s", Used, "Time a peer may be silent; at least 5s."),
+    flag("raft-write-timeout", Duration, "5s", Used, "Time a peer may take nothing; at least 5s."),
+    flag("feature-gates", Gates, "", Used, "Feature gates, A=true,B=false."),
+    // Clustering
+    flag(
+        "initial-advertise-peer-urls",
+        Urls,
+        "http://localhost:2380",
+        Used,
+        "Peer URLs told to the cluster.",
+    ),
+    flag(
+        "initial-cluster",
+        Text,
+        "default=http://localhost:2380",
+        Used,
+        "Members at bootstrap, name=url,...",
+    ),
+    flag("initial-cluster-state", OneOf(&["new", "existing"]), "new", Used, "new or existing."),
+    flag("initial-cluster-token", Text, "etcd-cluster", Used, "Token that sets this cluster apart."),
+    flag("advertise-client-urls", Urls, "http://localhost:2379", Used, "Client URLs told to the cluster."),
+    flag("discovery-token", Text, "", Used, "Token of v3 discovery."),
+    flag("discovery-endpoints", Text, "", Used, "Endpoints of v3 discovery."),
+    flag("discovery-dial-timeout", Duration, "2s", Used, "Time to connect to the discovery service."),
+    flag("discovery-request-timeout", Duration, "5s", Used, "Time for it to answer."),
+    flag("discovery-keepalive-time", Duration, "2s", Used, "Time between two pings to it; at least 10s."),
+    flag("discovery-keepalive-timeout", Duration, "6s", Used, "Time such a ping may stay unanswered."),
+    flag("discovery-insecure-transport", Bool, "true", Used, "Speak to it without TLS."),
+    flag("discovery-insecure-skip-tls-verify", Bool, "false", Used, "Accept any certificate of it."),
+    flag("discovery-cert", Text, "", Used, "Certificate to show to the discovery service."),
+    flag("discovery-key", Text, "", Used, "Key of that certificate."),
+    flag("discovery-cacert", Text, "", Used, "Authorities of the discovery service's certificate."),
+    flag("discovery-user", Text, "", Used, "User of the discovery service, name[:password]."),
+    flag("discovery-password", Text, "", Used, "Password of that user."),
+    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Inert, "Only exit is left in etcd."),
+    flag("discovery-srv", Text, "", Used, "DNS domain to find the cluster by."),
+    flag("discovery-srv-name", Text, "", Used, "Suffix of the DNS service name."),
+    flag("strict-reconfig-check", Bool, "true", Used, "Refuse reconfigurations that lose quorum."),
+    flag("pre-vote", Bool, "true", Inert, "Always on."),
+    flag(
+        "auto-compaction-mode",
+        Text,
+        "periodic",
+        Used,
+        "What --auto-compaction-retention counts: periodic (time) or revision.",
+    ),
+    flag(
+        "auto-compaction-retention",
+        Text,
+        "0",
+        Used,
+        "History kept by automatic compaction, such as 30m; 5 is 5 hours, or revisions; 0 is off.",
+    ),
+    flag(
+        "v2-deprecation",
+        OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]),
+        "write-only",
+        Inert,
+        "Deprecated in etcd; no effect.",
+    ),
+    // Security
+    flag("cert-file", Text, "", Used, "Certificate of the client listeners."),
+    flag("key-file", Text, "", Used, "Key of the client listeners."),
+    flag("client-cert-file", Text, "", Inert, "Certificate the server uses as a client."),
+    flag("client-key-file", Text, "", Inert, "Key the server uses as a client."),
+    flag("client-cert-auth", Bool, "false", Used, "Ask clients for certificates."),
+    flag("client-crl-file", Text, "", Used, "Revoked client certificates."),
+    flag("client-cert-allowed-hostname", Text, "", Used, "Names a client certificate may carry."),
+    flag("trusted-ca-file", Text, "", Used, "Authorities of client certificates."),
+    flag("auto-tls", Bool, "false", Used, "Make a certificate for the client listeners."),
+    flag("peer-cert-file", Text, "", Used, "Certificate of the peer listeners."),
+    flag("peer-key-file", Text, "", Used, "Key of the peer listeners."),
+    flag("peer-client-cert-file", Text, "", Used, "Certificate for dialing peers."),
+    flag("peer-client-key-file", Text, "", Used, "Key for dialing peers."),
+    flag("peer-client-cert-auth", Bool, "false", Used, "Ask peers for certificates."),
+    flag("peer-trusted-ca-file", Text, "", Used, "Authorities of peer certificates."),
+    flag("peer-auto-tls", Bool, "false", Used, "Make a certificate for the peer listeners."),
+    flag("peer-cert-allowed-cn", Text, "", Used, "Common names a peer certificate may carry."),
+    flag("peer-cert-allowed-hostname", Text, "", Used, "Names a peer certificate may carry."),
+    flag("peer-crl-file", Text, "", Used, "Revoked peer certificates."),
+    flag("peer-skip-client-san-verification", Bool, "false", Used, "Skip the SAN check of peers."),
+    flag("self-signed-cert-validity", Uint, "1", Used, "Years a made certificate is valid."),
+    flag("cipher-suites", Text, "", Used, "TLS cipher suites."),
+    flag("cors", Text, "*", Used, "Origins whose pages may read answers."),
+    flag("host-whitelist", Text, "*", Used, "Host names accepted in HTTP requests without TLS."),
+    flag("tls-min-version", Text, "TLS1.2", Used, "Lowest TLS version."),
+    flag("tls-max-version", Text, "", Used, "Highest TLS version."),
+    // Auth
+    flag(
+        "auth-token",
+        Text,
+        "simple",
+        Used,
+        "Tokens of users: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=10m.",
+    ),
+    flag(
+        "bcrypt-cost",
+        Uint,
+        "10",
+        Used,
+        "Work in the hash of a password, from 4 to 31; each step doubles it.",
+    ),
+    flag("auth-token-ttl", Uint, "300", Used, "Seconds a simple token holds that is not used."),
+    // Profiling, monitoring, tracing
+    flag("enable-pprof", Bool, "false", Inert, "Serve profiles of Go's runtime over HTTP."),
+    flag(
+        "metrics",
+        OneOf(&["basic", "extensive"]),
+        "basic",
+        Used,
+        "basic, or extensive: also how long calls take.",
+    ),
+    flag("listen-metrics-urls", Urls, "", Used, "URLs that serve only metrics and health."),
+    flag("enable-distributed-tracing", Bool, "false", Used, "Export OpenTelemetry traces."),
+    flag("distributed-tracing-address", Text, "localhost:4317", Used, "Collector's address."),
+    flag("distributed-tracing-service-name", Text, "etcd", Used, "Service name in traces."),
+    flag("distributed-tracing-instance-id", Text, "", Used, "Instance id in traces."),
+    flag(
+        "distributed-tracing-sampling-rate",
+        Int,
+        "0",
+        Used,
+        "Traces followed of a million that begin here.",
+    ),
+    // Logging
+    flag("logger", Text, "zap", Used, "zap, the only one."),
+    flag("log-outputs", Text, "default", Used, "default, stderr, stdout, systemd/journal, file paths."),
+    flag("log-level", Text, "info", Used, "debug, info, warn, error, panic or fatal."),
+    flag("log-format", Text, "json", Used, "json or console."),
+    flag("enable-log-rotation", Bool, "false", Used, "Rotate the file that the log goes to."),
+    flag(
+        "log-rotation-config-json",
+        Text,
+        r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
+        Used,
+        "When it is rotated (MB, days, number of files).",
+    ),
+    flag(
+        "warning-unary-request-duration",
+        Duration,
+        "300ms",
+        Used,
+        "Duration above which a write is logged.",
+    ),
+    // Features and tuning
+    flag("corrupt-check-time", Duration, "0s", Used, "Time between two corruption checks among members."),
+    flag("compact-hash-check-time", Duration, "1m0s", Used, "Time between two comparisons of hashes."),
+    flag("compaction-batch-limit", Int, "0", Inert, "Slices are bounded by time here."),
+    flag("compaction-sleep-interval", Duration, "0s", Inert, "Slices are bounded by time here."),
+    flag("watch-progress-notify-interval", Duration, "0s", Used, "Time between two progress notifications."),
+    flag("warning-apply-duration", Duration, "100ms", Used, "Duration above which an apply is logged."),
+    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Inert, "See --auto-defragment."),
+    flag("max-learners", Int, "1", Used, "Most learners in the cluster; the same on all members."),
+    flag("downgrade-check-time", Duration, "5s", Used, "Time between two downgrade checks."),
+    // Unsafe
+    flag("force-new-cluster", Bool, "false", Used, "Start a one-member cluster from this data."),
+    flag("unsafe-no-fsync", Bool, "false", Absent, "Graven never runs without durable writes."),
+    // Program
+    flag(
+        "config-file",
+        Text,
+        "",
+        Used,
+        "Path to a configuration file; flags and environment variables beside it are ignored.",
+    ),
+    flag("version", Bool, "false", Used, "Print the version and exit."),
+    // Graven's own
+    own(
+        "reported-version",
+        Text,
+        crate::version::ETCD_VERSION,
+        "Version of etcd that peers and clients are told: 3.5, 3.6 or 3.7, with or without a patch.",
+    ),
+    own("learner-auto-promote", Bool, "false", "As a learner, ask to be promoted once caught up."),
+    own(
+        "peer-cert-bind-member",
+        Bool,
+        "false",
+        "A peer's certificate must be valid for a host of the member it claims to be.",
+    ),
+    own(
+        "discovery-srv-resolver",
+        Text,
+        "",
+        "Name server for SRV records, IP[:PORT]; the system's when empty.",
+    ),
+    own(
+        "wal-sync-method",
+        OneOf(&["auto", "ring", "direct-dsync", "dsync", "fdatasync"]),
+        "auto",
+        "Durable-write method of the log; auto measures once for each device and kernel.",
+    ),
+    own("wal-segment-bytes", Uint, "67108864", "Length of a log segment, a multiple of 4096."),
+    own(
+        "checkpoint-bytes",
+        Uint,
+        "0",
+        "Bytes of changes in memory that begin a checkpoint; 0 takes a 64th of the memory, from 16 MiB to 256 MiB.",
+    ),
+    own("loops", Uint, "0", "Network threads; 0 takes one per core."),
+    own(
+        "auto-defragment",
+        Bool,
+        "true",
+        "Keep the database's file within 1.3 times of what it holds, or 16 MiB, in the background.",
+    ),
+    own(
+        "backup-url",
+        Text,
+        "",
+        "Folder, s3://, gs:// or az:// URL to back up to continuously; off when empty.",
+    ),
+    own("backup-key-file", Text, "", "File of 64 hexadecimal digits that the backup is encrypted with."),
+    own("backup-max-lag", Duration, "10s", "How far the backup may be behind."),
+    own(
+        "backup-retention",
+        Duration,
+        "168h0m0s",
+        "How far back every moment can be restored; the largest unit is h.",
+    ),
+    own(
+        "backup-checkpoint-interval",
+        Duration,
+        "6h0m0s",
+        "Longest time between two full copies in the backup.",
+    ),
+    own(
+        "backup-buffer-bytes",
+        Uint,
+        "67108864",
+        "Memory for changes that are not backed up yet; beyond it the backup has a gap.",
+    ),
+    own(
+        "scrub-interval",
+        Duration,
+        "24h0m0s",
+        "Time in which every stored byte is read and verified once; 0 is off.",
+    ),
+    own(
+        "disk-stall-warning",
+        Duration,
+        "100ms",
+        "Duration of a durable write of the log above which it is logged; 0 is off.",
+    ),
+];
+
+/// Flags that etcd accepts with a warning and does nothing about.
+pub(super) const IGNORED: &[&str] = &[
+    "cluster-active-size",
+    "cluster-remove-delay",
+    "cluster-sync-interval",
+    "config",
+    "force",
+    "max-result-buffer",
+    "max-retry-attempts",
+    "peer-heartbeat-interval",
+    "peer-election-timeout",
+    "retry-interval",
+    "snapshot",
+    "v",
+    "vv",
+    "test.coverprofile",
+    "test.outputdir",
+];

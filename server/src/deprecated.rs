@@ -1,0 +1,55 @@
+//! Former names of public items. Each module is re-exported at its old path.
+#![expect(missing_docs, reason = "aliases")]
+#![allow(deprecated, reason = "aliases")]
+
+pub(crate) mod root {
+    #[deprecated(note = "use `error_chain`")] pub fn reasons(error: &dyn std::error::Error) -> String { crate::error_chain(error) }
+    #[deprecated(note = "use `unsupported_arch`")] pub fn refused_processor(allowed: Option<&str>) -> Option<&'static str> { crate::unsupported_arch(allowed) }
+    #[deprecated(note = "use `HttpOptions`")] pub type Browsers = crate::HttpOptions;
+    #[deprecated(note = "use `FeatureGate`")] pub type Gate = crate::FeatureGate;
+    #[deprecated(note = "use `AllowList`")] pub type Names = crate::AllowList;
+    #[deprecated(note = "use `LivenessProbe`")] pub type Pulse = crate::LivenessProbe;
+    #[deprecated(note = "use `ConfigNote`")] pub type Remark = crate::ConfigNote;
+    #[deprecated(note = "use `SlowThresholds`")] pub type Slow = crate::SlowThresholds;
+}
+pub(crate) mod alarm {
+    #[deprecated(note = "use `ActiveAlarms`")] pub type Raised = crate::alarm::ActiveAlarms;
+}
+pub(crate) mod apply {
+    #[deprecated(note = "use `InternalProposal`")] pub type Errand = crate::apply::InternalProposal;
+    #[deprecated(note = "use `TaskNotifier`")] pub type Notices = crate::apply::TaskNotifier;
+}
+pub(crate) mod auth {
+    #[deprecated(note = "use `Authorizer`")] pub type Rights = crate::auth::Authorizer;
+    #[deprecated(note = "use `AuthPolicy`")] pub type Rules = crate::auth::AuthPolicy;
+    #[deprecated(note = "use `Credentials`")] pub type Sender<'a> = crate::auth::Credentials<'a>;
+}
+pub(crate) mod compaction {
+    #[deprecated(note = "use `AutoCompactionResult`")] pub type Ended = crate::compaction::AutoCompactionResult;
+}
+pub(crate) mod kv {
+    #[deprecated(note = "use `CompactionHashes`")] pub type Hashes = crate::kv::CompactionHashes;
+    #[deprecated(note = "use `ProposalDecodeError`")] pub type Unreadable = crate::kv::ProposalDecodeError;
+}
+pub(crate) mod member {
+    #[deprecated(note = "use `BackgroundTasks`")] pub type Errands = crate::tasks::BackgroundTasks;
+    #[deprecated(note = "use `SnapshotSlots`")] pub type Snapshots = crate::member::SnapshotSlots;
+    #[deprecated(note = "use `StartupCheckError`")] pub type Unfit = crate::tasks::StartupCheckError;
+}
+pub(crate) mod services {
+    #[deprecated(note = "use `PeerHttpHandler`")] pub type PeerPages = crate::services::PeerHttpHandler;
+}
+pub mod upkeep {
+    pub use crate::maintenance::*;
+    #[deprecated(note = "use `LONG_VIEW_THRESHOLD`")] pub const LONG_VIEW: std::time::Duration = LONG_VIEW_THRESHOLD;
+    #[deprecated(note = "use `DefragmentRequests`")] pub type Defragments = crate::maintenance::DefragmentRequests;
+    #[deprecated(note = "use `MemoryPressure`")] pub type Gauge = crate::maintenance::MemoryPressure;
+    #[deprecated(note = "use `Maintainer`")] pub type Upkeep = crate::maintenance::Maintainer;
+    #[deprecated(note = "use `MaintainerParts`")] pub type UpkeepParts = crate::maintenance::MaintainerParts;
+    #[deprecated(note = "use `WatchedDisk`")] pub type Watched = crate::maintenance::WatchedDisk;
+}
+
+impl crate::AllowList { #[deprecated(note = "use `allows_all`")] pub fn is_everybody(&self) -> bool { self.allows_all() } }
+impl crate::Server { #[deprecated(note = "use `liveness_probe`")] pub fn pulse(&self) -> crate::LivenessProbe { self.liveness_probe() } }
+impl crate::member::Member { #[deprecated(note = "use `transfer_leadership_before_stop`")] pub fn hand_over(self: &std::sync::Arc<Self>) { self.transfer_leadership_before_stop() } }
+impl crate::watch::Hub { #[deprecated(note = "use `has_watchers`")] pub fn is_wanted(&self) -> bool { self.has_watchers() } }

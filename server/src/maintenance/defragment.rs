@@ -1,0 +1,144 @@
+//! Defragmentation from the first request to the last answer.
+//!
+//! What a run does is the engine's to say (`engine::Keeper`): slices and checkpoints in turn, beside everything else. Here
+//! is who asks for one. Who asks while a run is under way waits for that one: the file is one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use api::etcdserverpb::DefragmentResponse;
+use bytes::BytesMut;
+use engine::{Defragmented, Defragmenting, Keeper};
+use front::grpc::{CallId, Frame, STOPPED, Status};
+use front::loops::Completions;
+
+use super::events::{Event, Events};
+use crate::metrics::Metrics;
+
+/// Calls on their way to the driver and back. Loops put them in, the driver takes them.
+pub struct DefragmentRequests {
+    completions: Completions,
+    queued: Mutex<Queued>,
+}
+
+#[derive(Default)]
+struct Queued {
+    calls: Vec<CallId>,
+    closed: bool,
+}
+
+impl DefragmentRequests {
+    /// Nobody has asked yet.
+    pub fn new(completions: Completions) -> DefragmentRequests {
+        DefragmentRequests { completions, queued: Mutex::default() }
+    }
+
+    fn queued(&self) -> MutexGuard<'_, Queued> {
+        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has this call answered when the file is defragmented.
+    pub(crate) fn ask(&self, call: CallId) -> Result<(), Status> {
+        let mut queued = self.queued();
+        if queued.closed {
+            return Err(STOPPED);
+        }
+        queued.calls.push(call);
+        Ok(())
+    }
+
+    /// The member stops: whoever waits is told so, and a run under way ends where it is.
+    pub fn close(&self) {
+        let calls = {
+            let mut queued = self.queued();
+            queued.closed = true;
+            std::mem::take(&mut queued.calls)
+        };
+        self.respond(calls, &Err(STOPPED));
+    }
+
+    fn respond(&self, calls: Vec<CallId>, result: &Result<(), Status>) {
+        for call in calls {
+            let respond = result.clone();
+            let respond =
+                respond.map(|()| Frame::encode(&DefragmentResponse { header: None }, &mut BytesMut::new()));
+            self.completions.complete(call, respond);
+        }
+    }
+}
+
+/// The driver's side.
+pub(super) struct DefragmentCalls {
+    queued: Arc<DefragmentRequests>,
+    waiting: Vec<CallId>,
+    metrics: Arc<Metrics>,
+    events: Events,
+}
+
+impl DefragmentCalls {
+    pub(super) fn new(queued: Arc<DefragmentRequests>, metrics: Arc<Metrics>, events: Events) -> Self {
+        DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
+    }
+
+    /// Passes on what was asked for.
+    pub(super) fn poll(&mut self, keeper: &mut Keeper, now: Instant) {
+        let (calls, closed) = {
+            let mut queued = self.queued.queued();
+            (std::mem::take(&mut queued.calls), queued.closed)
+        };
+        if closed {
+            if let Some(took) = keeper.stop_defragmenting(now) {
+                tracing::info!(?took, "defragmentation stopped");
+                self.metrics.disk_defrag_inflight.set(0);
+            }
+            self.queued.respond(std::mem::take(&mut self.waiting), &Err(STOPPED));
+            return;
+        }
+        for _ in &calls {
+            tracing::info!("starting defragment");
+            keeper.defragment();
+        }
+        self.waiting.extend(calls);
+        self.metrics.disk_defrag_inflight.set(i64::from(!self.waiting.is_empty()));
+    }
+
+    /// Says so.
+    pub(super) fn begun(run: Defragmenting) {
+        tracing::info!(
+            automatic = run.automatic,
+            "current-db-size-bytes" = run.before.file_bytes,
+            "current-db-size-in-use-bytes" = run.before.in_use_bytes,
+            "defragmenting"
+        );
+    }
+
+    /// Answers whoever waits.
+    pub(super) fn ended(&mut self, Defragmented { before, after, took }: Defragmented) {
+        tracing::info!(
+            "current-db-size-bytes-diff" = after.file_bytes.cast_signed() - before.file_bytes.cast_signed(),
+            "current-db-size-bytes" = after.file_bytes,
+            "current-db-size-in-use-bytes" = after.in_use_bytes,
+            ?took,
+            "finished defragmenting directory"
+        );
+        let calls = std::mem::take(&mut self.waiting);
+        if calls.is_empty() {
+            self.metrics.auto_defragments_total.inc();
+            (self.events)(Event::AutoDefragmented);
+        } else {
+            self.metrics.disk_backend_defrag_duration_seconds.observe(took.as_secs_f64());
+            self.metrics.disk_defrag_inflight.set(0);
+        }
+        for _ in &calls {
+            tracing::info!("finished defragment");
+        }
+        self.queued.respond(calls, &Ok(()));
+    }
+}
+
+impl Drop for DefragmentCalls {
+    fn drop(&mut self) {
+        self.queued.close();
+        self.queued.respond(std::mem::take(&mut self.waiting), &Err(STOPPED));
+    }
+}

@@ -1,0 +1,217 @@
+//! Another member's state takes the place of this one's, under everybody who looks at it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::*;
+use api::graven::MemberRecord;
+use engine::{OsFile, Store};
+use front::loops::{LoopId, Loops, Prepared};
+use front::testing::{StreamEnd, posts};
+use prost::Message;
+use replication::{Leadership, MembershipChange, MembershipKind, Position, Progress, Snapshot, StateMachine};
+
+use super::HubSink;
+use crate::apply::Received;
+use crate::apply::rig::Rig;
+use crate::cluster::context_of;
+use crate::kv::Operation;
+use crate::maintenance::CheckpointPolicy;
+use crate::watch::{Hub, WatchOptions, WatchStream};
+
+fn put(key: &str, value: &str) -> PutRequest {
+    PutRequest {
+        key: key.as_bytes().to_vec().into(),
+        value: value.as_bytes().to_vec().into(),
+        ..PutRequest::default()
+    }
+}
+
+fn in_place(store: Store) -> Received {
+    Received { store, keep: Box::new(|| Ok(())) }
+}
+
+/// A client that watches, on the only loop.
+struct Client {
+    loops: Prepared,
+    hub: Arc<Hub>,
+    stream: WatchStream,
+    end: StreamEnd,
+}
+
+impl Client {
+    fn new(loops: Prepared, hub: Arc<Hub>) -> Client {
+        let end = StreamEnd::new(1 << 20);
+        Client { loops, stream: hub.open(end.waker()), hub, end }
+    }
+
+    fn watch(&mut self, key: &[u8], range_end: &[u8]) {
+        let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
+        let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        self.end.enter(Instant::now(), |out| self.stream.request(request, out));
+        self.end.take_sent();
+    }
+
+    /// What the loop does: watch id, revision and key of each event that is sent.
+    fn events(&mut self) -> Vec<(i64, i64, String)> {
+        posts(&self.loops).into_iter().for_each(|item| self.hub.on_post(LoopId(0), item));
+        while self.end.run(Instant::now(), |out| self.stream.advance(out)) {}
+        let mut events = Vec::new();
+        for frame in self.end.take_sent() {
+            let response = WatchResponse::decode(frame.message()).unwrap();
+            assert!(!response.canceled, "{response:?}");
+            for kv in response.events.into_iter().filter_map(|event| event.kv) {
+                let key = String::from_utf8(kv.key.to_vec()).unwrap();
+                events.push((response.watch_id, kv.mod_revision, key));
+            }
+        }
+        events.sort();
+        events
+    }
+}
+
+fn watched() -> (Rig, Client) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
+    let (loops, mut hub) = (Loops::prepare(1), None);
+    let rig = Rig::with_sink(file, dir, CheckpointPolicy::default(), |store, _| {
+        let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
+        let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes: 1 << 20 };
+        let made = Arc::new(Hub::new(store.reader(), loops.inbox(), header, options));
+        hub = Some(Arc::clone(&made));
+        Box::new(HubSink(made))
+    });
+    (rig, Client::new(loops, hub.unwrap()))
+}
+
+/// Entries that both members have.
+fn begin(rig: &mut Rig) {
+    for id in [7, 8] {
+        rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id });
+    }
+    rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 8, ..put("leased", "1") });
+    rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    let compaction = CompactionRequest { revision: 3, physical: false };
+    rig.done::<CompactionResponse>(Operation::Compaction, &compaction);
+    rig.maintain_until(|rig| rig.hashes.at(3).is_some());
+}
+
+fn store(rig: &mut Rig) {
+    rig.maintain_until(|rig| {
+        rig.pass(CheckpointPolicy::default().interval);
+        rig.machine.store().is_stored()
+    });
+}
+
+/// A member that has gone on by itself: its state, what it says of it, and the folder of its file.
+fn ahead() -> (Rig, Snapshot<engine::View>) {
+    let mut rig = Rig::new();
+    begin(&mut rig);
+    rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
+    rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 });
+    rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 90, id: 9 });
+    for value in 0..3000 {
+        rig.apply(Operation::Put, &put("many", &value.to_string()).encode_to_vec(), None);
+    }
+    let member = MemberRecord { id: 0x3e, peer_urls: vec!["http://p".into()], ..MemberRecord::default() };
+    let (kind, context) = (MembershipKind::AddVoter, context_of(&member));
+    rig.at.index += 1;
+    let change = MembershipChange { id: 0, kind, member_id: 0x3e, context };
+    rig.machine.apply_membership(rig.at, change, b"voters".to_vec(), None);
+    rig.end_batch();
+    let saved = rig.machine.save();
+    (rig, saved)
+}
+
+#[test]
+fn readers_watchers_and_leases_continue_after_an_install() {
+    let (mut ahead, saved) = ahead();
+    assert_eq!((saved.at, &*saved.conf_state), (ahead.at, &b"voters"[..]));
+    store(&mut ahead);
+    let members = ahead.members.get();
+    let received = ahead.close();
+    let file = Arc::new(OsFile::open(&received.path().join("db")).unwrap());
+    let state = Store::open(file, engine::Options::default()).unwrap();
+    let (hash, revision) = (saved.state.hash_all().unwrap(), saved.state.revision());
+
+    let (mut rig, mut client) = watched();
+    begin(&mut rig);
+    client.watch(b"\0", b"\0");
+    client.watch(b"many", b"");
+    rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
+    let leadership = Leadership { leader: 0x99, term: rig.at.term, is_leader: false };
+    rig.machine.leadership(leadership);
+    let before = rig.view();
+    let (old_revision, old_hash) = (before.revision(), before.hash_all().unwrap());
+    // A checkpoint is under way, or has ended and nobody knows.
+    rig.pass(CheckpointPolicy::default().interval);
+    rig.machine.maintain();
+
+    let (reader, installed) = (rig.machine.store().reader(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let read = || {
+            let started = Instant::now();
+            loop {
+                assert!(started.elapsed() < Duration::from_secs(60), "nothing new is seen");
+                let shown = installed.load(Ordering::SeqCst);
+                let view = reader.view();
+                let found = (view.revision(), view.hash_all().unwrap());
+                if found == (revision, hash) {
+                    break;
+                }
+                assert!(!shown && found == (old_revision, old_hash), "{found:?}");
+            }
+        };
+        let readers = [scope.spawn(read), scope.spawn(read)];
+        std::thread::yield_now();
+        let Snapshot { at, conf_state, .. } = saved.clone();
+        rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
+        installed.store(true, Ordering::SeqCst);
+        readers.into_iter().for_each(|reader| reader.join().unwrap());
+    });
+    assert_eq!((before.revision(), before.hash_all().unwrap()), (old_revision, old_hash));
+    assert_eq!((rig.machine.applied(), rig.machine.conf_state()), (saved.at, saved.conf_state));
+    assert_eq!(*rig.members.get(), *members);
+    assert_eq!(rig.hashes.at(3), None);
+    let leases = |rig: &Rig| [7, 8, 9].map(|id| rig.lessor.remaining(id).map(|left| left.ttl));
+    assert_eq!(leases(&rig), [Some(60), None, Some(90)]);
+
+    // The put of `b` was on its way to the watchers.
+    let history = saved.state.changes(old_revision).map(Result::unwrap);
+    let history =
+        history.map(|change| (change.revision.main, String::from_utf8(change.key.to_vec()).unwrap()));
+    let (all, many): (Vec<_>, Vec<_>) = history.map(|(at, key)| ((0, at, key.clone()), (1, at, key))).unzip();
+    let many = many.into_iter().filter(|(.., key)| key == "many");
+    assert_eq!(client.events(), all.into_iter().chain(many).collect::<Vec<_>>(), "once each, in order");
+
+    // It leads, and what the old store had written is not taken for this one's.
+    rig.at = Position { index: saved.at.index + 1, term: saved.at.term + 1 };
+    rig.machine.leadership(Leadership { leader: 0x3e, term: rig.at.term, is_leader: true });
+    rig.machine.applied_empty(rig.at);
+    rig.machine.end_batch(Progress::default());
+    assert!(rig.lessor.is_primary());
+    let response = rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 9, ..put("c", "1") });
+    assert_eq!(response.header.unwrap().revision, revision + 1);
+    assert_eq!(client.events(), [(0, revision + 1, "c".to_owned())]);
+    store(&mut rig);
+    let (last, hash) = (rig.at, rig.view().hash_all().unwrap());
+    drop(rig.close());
+    let rig = Rig::open(received, CheckpointPolicy::default());
+    assert_eq!((rig.at.index, rig.view().hash_all().unwrap()), (last.index + 1, hash));
+    assert_eq!(rig.view().audit().unwrap(), Vec::<String>::new());
+}
+
+#[test]
+#[should_panic(expected = "the snapshot of index")]
+fn rejects_a_stale_snapshot() {
+    let mut rig = Rig::new();
+    let Snapshot { at, conf_state, .. } = rig.machine.save();
+    begin(&mut rig);
+    let dir = tempfile::tempdir().unwrap();
+    let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
+    let state = Store::open(file, engine::Options::default()).unwrap();
+    rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
+}

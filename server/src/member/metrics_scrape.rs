@@ -1,0 +1,109 @@
+//! Gauges and counters that are looked up when somebody asks for the metrics.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::Member;
+use crate::config::FeatureGate;
+use crate::metrics::{init_for_member, render_wal_sync};
+
+impl Member {
+    /// Has every scrape of its metrics read the member's own counters.
+    pub fn connect_metrics(&self, gates: &[FeatureGate]) {
+        let metrics = &self.metrics;
+        let id = format!("{:x}", self.member_id);
+        metrics.server_id.with_label_values(&[&id]).set(1);
+        init_for_member(metrics, &id);
+        metrics.server_quota_backend_bytes.set(self.quota.bytes());
+        self.show_membership(id);
+        for gate in gates {
+            let labels = [gate.name, gate.stage];
+            metrics.server_feature_enabled.with_label_values(&labels).set(gate.enabled.into());
+        }
+        let (status, reader) = (self.status.clone(), self.reader.clone());
+        let (sizes, hub) = (Arc::clone(&self.sizes), Arc::clone(&self.hub));
+        let (log_disk, rights) = (self.log_disk.clone(), Arc::clone(&self.rights));
+        let log = status.clone();
+        metrics.on_render(move |text| {
+            if let Some(wal) = log.wal() {
+                render_wal_sync(&wal.sync_latency, text);
+            }
+        });
+        let syncs_seen = Mutex::new(Vec::new());
+        metrics.on_scrape(move |families| {
+            let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+            families.server_has_leader.set(i64::from(status.leader() != 0));
+            families.server_is_leader.set(i64::from(status.is_leader()));
+            families.server_is_learner.set(i64::from(status.is_learner()));
+            families.server_proposals_committed_total.set(signed(status.commit()));
+            families.server_proposals_applied_total.set(signed(status.applied()));
+            families.server_proposals_pending.set(signed(status.proposals_pending()));
+            advance_counter(&families.server_proposals_failed_total, status.proposals_failed());
+            advance_counter(&families.server_leader_changes_seen_total, status.leader_changes());
+            advance_counter(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
+            advance_counter(&families.loop_turns_total, status.turns_by_callers());
+            families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
+            families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
+            families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());
+            let view = reader.view();
+            families.debugging_mvcc_current_revision.set(view.revision());
+            families.debugging_mvcc_compact_revision.set(view.compact_revision());
+            if let Ok(keys) = view.count(&engine::KeyRange::all(), 0) {
+                families.debugging_mvcc_keys_total.set(signed(keys));
+            }
+            families.debugging_auth_revision.set(signed(rights.policy().revision));
+            advance_counter(&families.passwords_compared_total, rights.passwords.compared());
+            advance_counter(&families.logins_refused_total, rights.passwords.rejected());
+            let watch = hub.counters();
+            families.debugging_mvcc_watch_stream_total.set(watch.streams.load(Ordering::Relaxed));
+            families.debugging_mvcc_watcher_total.set(watch.watchers.load(Ordering::Relaxed));
+            families.debugging_mvcc_slow_watcher_total.set(watch.lagging.load(Ordering::Relaxed));
+            advance_counter(&families.debugging_mvcc_events_total, watch.events.load(Ordering::Relaxed));
+            if let Some(wal) = status.wal() {
+                families.disk_wal_write_bytes_total.set(signed(wal.bytes));
+                // It changes when the file system begins to refuse one.
+                families.wal_sync_method.reset();
+                families.wal_sync_method.with_label_values(&[wal.chosen.method.word()]).set(1);
+                let mut seen = syncs_seen.lock().unwrap_or_else(PoisonError::into_inner);
+                observe_new_samples(&wal.sync_latency, &mut seen, |seconds| {
+                    families.disk_wal_fsync_duration_seconds.observe(seconds);
+                    // One call writes and syncs; etcd's second histogram has nothing else to show.
+                    families.disk_wal_write_duration_seconds.observe(seconds);
+                });
+            }
+        });
+    }
+
+    /// Keeps the cluster version and the known peers up to date.
+    fn show_membership(&self, own: String) {
+        let metrics = Arc::clone(&self.metrics);
+        self.members.on_change(move |membership| {
+            if let Some(version) = &membership.cluster_version {
+                metrics.set_cluster_version(version);
+            }
+            let known = |id: u64| metrics.network_known_peers.with_label_values(&[&own, &format!("{id:x}")]);
+            membership.members.iter().for_each(|member| known(member.id).set(1));
+            membership.removed.iter().for_each(|id| known(*id).set(0));
+        });
+    }
+}
+
+/// Reports what a histogram of the log gained since the last scrape, at the resolution it was counted with.
+fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut observe: impl FnMut(f64)) {
+    let longest = latencies.max();
+    for (at, (bound, count)) in latencies.buckets().enumerate() {
+        if seen.len() <= at {
+            seen.push(0);
+        }
+        let seconds = bound.unwrap_or(longest).as_secs_f64();
+        for _ in seen[at]..count {
+            observe(seconds);
+        }
+        seen[at] = count;
+    }
+}
+
+/// Brings a counter up to what was counted elsewhere.
+fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
+    counter.inc_by(total.saturating_sub(counter.get()));
+}

@@ -1,0 +1,149 @@
+//! Bounds the requests on their way to the leader: each takes a connection.
+//!
+//! A few are enough while the leader answers at once. But an etcd leader holds the renewal of an expired lease until that is
+//! revoked, which may take many seconds, and the renewals of living leases must get past it.
+
+use std::time::Duration;
+
+use front::grpc::{self, Status};
+use peers::{Answer, Request};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::Member;
+use super::peering::RETRY_INTERVAL;
+
+/// Requests at once that are not slow.
+const MAX_FAST: usize = 32;
+
+/// A request that takes so long is slow.
+const SLOW: Duration = Duration::from_millis(20);
+
+pub(super) struct ForwardLimiter {
+    fast: Semaphore,
+    slow: Semaphore,
+}
+
+impl ForwardLimiter {
+    pub(super) fn new(max_slow: usize) -> ForwardLimiter {
+        ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
+    }
+
+    /// Runs `request` when there is a place for it.
+    pub(super) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
+        let permit = self.fast.acquire().await;
+        let move_to_slow = async {
+            sleep(SLOW).await;
+            let _slow_permit = self.slow.acquire().await;
+            drop(permit);
+            std::future::pending().await
+        };
+        tokio::select! {
+            response = request => response,
+            never = move_to_slow => never,
+        }
+    }
+}
+
+impl Member {
+    /// A peer's answer, if it gives one.
+    pub(crate) fn ask(
+        &self,
+        id: u64,
+        request: Request,
+        limit: Duration,
+    ) -> impl Future<Output = Option<Answer>> + use<> {
+        let peers = self.peering.peers.get().cloned();
+        let request = request.header("X-Etcd-Cluster-ID", &format!("{:x}", self.cluster_id));
+        async move {
+            let response = peers?.ask(id, &request, limit).await;
+            response
+                .inspect_err(
+                    |error| tracing::debug!(peer = format!("{id:x}"), %error, "failed to reach peer"),
+                )
+                .ok()
+        }
+    }
+
+    /// Asks all other members at once.
+    pub(crate) async fn request_all_peers(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Vec<(u64, Option<Answer>)> {
+        let mut requests = JoinSet::new();
+        for peer in self.members.get().others(self.member_id) {
+            let (id, response) = (peer.id, self.ask(peer.id, request.clone(), limit));
+            requests.spawn(async move { (id, response.await) });
+        }
+        requests.join_all().await
+    }
+
+    /// Has whoever leads do something, through all changes of the leader until the time is up: this member by `here`,
+    /// another by `request`, whose answer `read` understands. Either says `None` to have it tried again.
+    pub(super) async fn run_on_leader<T, F: Future<Output = Option<Result<T, Status>>>>(
+        &self,
+        here: impl Fn() -> F,
+        request: impl Fn() -> Request,
+        read: impl Fn(Answer) -> Option<Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let mut leadership = self.peering.notices.leadership();
+        let attempts = async {
+            loop {
+                let leader = leadership.borrow_and_update().leader;
+                let outcome = if leader == self.member_id {
+                    here().await
+                } else {
+                    // A leader that hangs must not keep the request from its successor.
+                    tokio::select! {
+                        response = self.forward(leader, request()) => response.and_then(&read),
+                        _ = leadership.changed() => continue,
+                    }
+                };
+                match outcome {
+                    Some(outcome) => return outcome,
+                    None => _ = timeout(3 * RETRY_INTERVAL, leadership.changed()).await,
+                }
+            }
+        };
+        let late = |_| Err(if self.status.leader() == 0 { grpc::NO_LEADER } else { grpc::TIMEOUT });
+        timeout(self.limits.request_timeout, attempts).await.unwrap_or_else(late)
+    }
+
+    async fn forward(&self, leader: u64, request: Request) -> Option<Answer> {
+        self.peering.forwarding.run(self.ask(leader, request, self.limits.request_timeout)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_requests_free_their_permits_up_to_a_limit() {
+        const MAX_SLOW: usize = 100;
+        let (forwarding, (begins, mut started)) =
+            (Arc::new(ForwardLimiter::new(MAX_SLOW)), mpsc::unbounded_channel());
+        let ask = |_| {
+            let (forwarding, begins) = (Arc::clone(&forwarding), begins.clone());
+            let stalled = async move {
+                begins.send(()).unwrap();
+                std::future::pending::<()>().await;
+            };
+            tokio::spawn(async move { forwarding.run(stalled).await })
+        };
+        let requests: Vec<_> = (0..=MAX_FAST + MAX_SLOW).map(ask).collect();
+        let mut one_begins = async |within| timeout(within, started.recv()).await.is_ok();
+        for _ in 0..MAX_FAST + MAX_SLOW {
+            assert!(one_begins(Duration::from_secs(60)).await);
+        }
+        assert!(!one_begins(3 * SLOW).await, "all places are taken");
+        requests[0].abort();
+        assert!(one_begins(Duration::from_secs(60)).await);
+    }
+}

@@ -1,0 +1,198 @@
+//! The write path: a request becomes a raft proposal, on the leader and on a follower alike.
+//!
+//! ```text
+//!   services        validate and authorize the request
+//!   here            apply backpressure, wrap it in an `InternalRaftRequest`, queue it with a `Waiter`
+//!   replication     the leader appends it to the log. A follower keeps the waiter under the proposal id and
+//!                   forwards the proposal as a raft message (`crate::transport`)
+//!   apply           every member applies the committed entry. The member that has the waiter responds
+//! ```
+
+use std::time::Instant;
+
+use bytes::Buf;
+use front::grpc::{self, Call, Outcome, Status};
+use prost::Message;
+use replication::{Rejected, Room};
+use spans::Span;
+
+use super::Member;
+use crate::apply::{InternalProposal, Ticket, Waiter, rejection};
+use crate::auth::Caller;
+use crate::kv::{Operation, Proposal};
+use crate::maintenance::MemoryEffect;
+use crate::metrics;
+
+/// A proposal is refused while more entries than this are agreed and not yet applied.
+const MAX_UNAPPLIED_ENTRIES: u64 = 5000;
+
+impl Member {
+    /// Sends a request through the log.
+    pub(crate) fn propose(
+        &self,
+        call: Call<'_>,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+    ) -> Outcome {
+        self.propose_with_space_effect(call, caller, operation, request, operation.room())
+    }
+
+    /// As `propose`, where the operation alone doesn't say what room it needs.
+    pub(crate) fn propose_with_space_effect(
+        &self,
+        call: Call<'_>,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+        room: Room,
+    ) -> Outcome {
+        let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
+        // What frees space is followed by upkeep, which is the driver's.
+        let alone = call.alone && room == Room::Needs;
+        match self.submit(
+            waiter,
+            alone,
+            caller,
+            ProposalRequest { operation, request, room, span: call.metadata.span() },
+        ) {
+            Ok(()) => Outcome::Pending(self.request_timeout()),
+            Err(status) => status.into(),
+        }
+    }
+
+    /// Sends the request of a call that has waited for something else before. Whatever becomes of it reaches the caller.
+    pub(crate) fn propose_deferred(
+        &self,
+        waiter: Waiter,
+        caller: &Caller,
+        operation: Operation,
+        request: &[u8],
+    ) {
+        let proposal_request = ProposalRequest { operation, request, room: operation.room(), span: None };
+        if let (Err(status), Some(id)) =
+            (self.submit(waiter, false, caller, proposal_request), waiter.ticket.caller())
+        {
+            self.completions.complete(id, Err(status));
+        }
+    }
+
+    /// On the loop of whoever waits.
+    fn submit(
+        &self,
+        waiter: Waiter,
+        alone: bool,
+        caller: &Caller,
+        proposal_request: ProposalRequest<'_>,
+    ) -> Result<(), Status> {
+        let ProposalRequest { operation, request, room, span } = proposal_request;
+        if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
+            return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
+        }
+        // What was applied waits in memory to be written to the engine's file. etcd says the same when its members apply
+        // slower than they agree, and clients know to slow down.
+        if self.memory.rejects(memory_effect(room)) {
+            self.metrics.refused_for_memory_total.inc();
+            return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
+        }
+        // etcd counts those that end here as well, and one that is too large as no failure.
+        let id = waiter.ticket.caller().unwrap_or_default();
+        let ended = |success| {
+            let cells = self.metrics.of_loop(id.loop_id());
+            cells.request(waiter.kind, success, waiter.since.elapsed(), 1);
+        };
+        let proposal = Proposal::wrap(caller.header(self.ids.next()), operation, request);
+        if proposal.remaining() > self.limits.max_request_bytes {
+            ended(true);
+            return Err(grpc::REQUEST_TOO_LARGE);
+        }
+        if let Some(work) = span.and_then(Span::work) {
+            work.event("Send raft proposal", Instant::now());
+            self.metrics.traced.add(id, work.clone());
+        }
+        let proposed = match alone {
+            true => self.proposer.propose_alone(proposal, waiter, room),
+            false => self.proposer.propose(proposal, waiter, room),
+        };
+        proposed.map_err(|rejected| {
+            self.metrics.traced.take(id);
+            ended(false);
+            rejection(rejected.why)
+        })
+    }
+
+    /// Proposes a request of the member's own, and waits until its effect is published. With a `term` it enters the log
+    /// only if this member leads in it.
+    pub(crate) async fn propose_and_wait(
+        &self,
+        operation: Operation,
+        request: &impl Message,
+        term: Option<u64>,
+    ) -> Result<(), Status> {
+        let (request, own, room) = (request.encode_to_vec(), self.rights.own(), operation.room());
+        let propose = |id, waiter| {
+            let proposal = Proposal::wrap(own.header(id), operation, &request);
+            match term {
+                Some(term) => self.proposer.propose_in_term(proposal, waiter, room, term),
+                None => self.proposer.propose(proposal, waiter, room),
+            }
+        };
+        self.wait_for_proposal(operation.kind(), propose).await
+    }
+
+    /// Has `propose` queue something under a new id, and waits for what becomes of it.
+    pub(crate) async fn wait_for_proposal(
+        &self,
+        kind: metrics::Request,
+        propose: impl FnOnce(u64, Waiter) -> Result<(), Rejected<Waiter>>,
+    ) -> Result<(), Status> {
+        let (id, notices) = (self.ids.next(), &self.peering.notices);
+        let result = notices.expect(id);
+        let waiter =
+            Waiter { ticket: Ticket::Errand(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
+        if let Err(rejected) = propose(id, waiter) {
+            notices.complete(id, Err(rejection(rejected.why)));
+        }
+        result.await.unwrap_or(Err(grpc::STOPPED))
+    }
+
+    /// Whoever waits for a request that begins here.
+    pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
+        Waiter { ticket, kind: operation.kind(), since: self.lessor.now() }
+    }
+}
+
+/// What is to go through the log.
+#[derive(Clone, Copy)]
+struct ProposalRequest<'r> {
+    operation: Operation,
+    request: &'r [u8],
+    room: Room,
+    /// Of the call, if its trace is followed.
+    span: Option<&'r Span>,
+}
+
+/// What needs room in the log takes memory too.
+fn memory_effect(room: Room) -> MemoryEffect {
+    match room {
+        Room::Needs => MemoryEffect::Grows,
+        Room::Frees => MemoryEffect::Frees,
+    }
+}
+
+/// Revocations are let in for twice as long, as with etcd's gate `PriorityRequest`: they release locks.
+fn is_too_far_behind(unapplied: u64, operation: Operation) -> bool {
+    unapplied > MAX_UNAPPLIED_ENTRIES * if operation == Operation::LeaseRevoke { 2 } else { 1 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lagging_member_rejects_revocations_last() {
+        let first_rejection =
+            |operation| (0..20_000).find(|unapplied| is_too_far_behind(*unapplied, operation));
+        assert_eq!([Operation::Put, Operation::LeaseRevoke].map(first_rejection), [Some(5001), Some(10_001)]);
+    }
+}

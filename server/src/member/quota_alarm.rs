@@ -1,0 +1,46 @@
+//! What a member does that has stored as much as it may: it raises the alarm, and so every member refuses to add data.
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use front::grpc::{self, CallId, Outcome, Patience};
+use prost::Message;
+use replication::Room;
+
+use super::Member;
+use crate::apply::{InternalProposal, Ticket};
+use crate::kv::{Operation, Proposal};
+
+impl Member {
+    /// Refuses a request for which there is no room. As in etcd the caller hears of it after the alarm was raised, and
+    /// finds it when it looks.
+    pub(crate) fn reject_over_quota(&self, call: CallId) -> Outcome {
+        match self.propose_no_space(Ticket::OverQuota(call)) {
+            true => Outcome::Pending(Patience { late: grpc::NO_SPACE, ..self.request_timeout() }),
+            false => grpc::NO_SPACE.into(),
+        }
+    }
+
+    /// Raises the alarm where no caller waits: data was added that other members had room for.
+    pub(crate) fn raise_no_space(&self) {
+        self.propose_no_space(Ticket::Errand(InternalProposal::NoSpace));
+    }
+
+    /// Whether it was proposed: not if it stands.
+    fn propose_no_space(&self, ticket: Ticket) -> bool {
+        let alarm = AlarmMember { member_id: self.member_id, alarm: AlarmType::Nospace as i32 };
+        if self.alarms.get().has(&alarm) {
+            return false;
+        }
+        tracing::warn!(
+            "quota-size-bytes" = self.quota.bytes(),
+            "quota-size" = text::byte_size(self.quota.bytes().unsigned_abs()),
+            "current-db-size-bytes" = self.sizes.file_bytes(),
+            "message exceeded backend quota; raising alarm"
+        );
+        let AlarmMember { member_id, alarm } = alarm;
+        let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
+        let own = self.rights.own();
+        let proposal = Proposal::wrap(own.header(self.ids.next()), Operation::Alarm, &request);
+        self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), Room::Frees).is_ok()
+    }
+}

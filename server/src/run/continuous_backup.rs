@@ -1,0 +1,80 @@
+//! A continuous backup in the steps of a member's start, and its metrics.
+
+use std::fmt::Write as _;
+
+use anyhow::{Context as _, Result};
+use backup::{Backup, Health, Key, Prepared, Role, Tap};
+
+use crate::config::Config;
+use crate::member::Member;
+
+/// Election timeouts within which a leader that was replaced has stepped down, with a margin.
+const STALE_LEADER_ELECTIONS: u32 = 5;
+/// In the data directory: names the history that the member adds to.
+const HISTORY_FILE: &str = "member/backup-history";
+
+/// Backs up nothing without `--backup-url`.
+#[derive(Default)]
+pub(super) struct BackupSetup {
+    /// With the size of its buffer.
+    prepared: Option<(Prepared, usize)>,
+    tap: Option<Tap>,
+}
+
+impl BackupSetup {
+    /// Refuses a key or credentials that can't be used, before the data directory is touched.
+    pub(super) fn prepare(config: &Config) -> Result<BackupSetup> {
+        let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
+        let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
+        let prepared = Prepared::new(backup.options.clone(), key).context("--backup-url")?;
+        Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), tap: None })
+    }
+
+    /// Before the log is replayed.
+    pub(super) fn attach(&mut self, config: &Config, store: &mut engine::Store) {
+        if config.cluster.force_new {
+            // The others may have sent entries that this member drops. Fails where there is no such file.
+            let _ = std::fs::remove_file(config.storage.data_dir.join(HISTORY_FILE));
+        }
+        self.tap = self.prepared.as_ref().map(|(_, bytes)| Tap::attach(store, *bytes));
+    }
+
+    /// After it was, and before clients come.
+    pub(super) fn start(self, config: &Config, member: &Member) -> Result<Option<Backup>> {
+        let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
+        let status = member.status.clone();
+        let backed_up = backup::Member {
+            cluster_id: member.cluster_id,
+            member_id: member.member_id,
+            history_file: config.storage.data_dir.join(HISTORY_FILE),
+            doubt: STALE_LEADER_ELECTIONS * config.cluster.election,
+            role: Box::new(move || Role { term: status.term(), leads: status.is_leader() }),
+        };
+        let backup = prepared.start(backed_up, tap).context("no thread for the backup")?;
+        let health = backup.gauge();
+        member.metrics.on_render(move |text| render(health(), text));
+        Ok(Some(backup))
+    }
+}
+
+fn render(health: Health, text: &mut String) {
+    let age = health.restorable.map_or("+Inf".to_owned(), |mark| mark.time.age().as_secs_f64().to_string());
+    let revision = health.restorable.map_or(0, |mark| mark.revision);
+    let families: [(&str, &dyn std::fmt::Display, &str); 9] = [
+        ("age_seconds", &age, "Age of the newest state that can be restored."),
+        ("revision", &revision, "The newest revision that can be restored."),
+        ("healthy", &u8::from(health.is_healthy), "Whether the backup is recent and its store answers."),
+        ("is_writer", &u8::from(health.is_writer), "Whether this member writes the backup."),
+        ("buffered_bytes", &health.buffered_bytes, "Changes in memory that are not known to be backed up."),
+        ("written_bytes_total", &health.written_bytes, "Bytes sent to the backup, after compression."),
+        ("checkpoints_total", &health.checkpoints, "Checkpoints written to the backup."),
+        ("failures_total", &health.failures, "Rounds of the backup that ended with an error."),
+        ("gaps_total", &health.gaps, "Times that the backup began anew after a gap."),
+    ];
+    for (name, value, help) in families {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let name = format!("graven_backup_{name}");
+        writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
+            .expect("a string takes anything");
+    }
+}

@@ -1,0 +1,145 @@
+//! The member's connections to the others: how they are dialed, who they are, and from when on raft may speak to them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use peers::{Client, Dialing, Peers};
+use replication::{Message, Snapshot, Transport};
+
+use super::bootstrap::{self, InitialPeers, Origin};
+use super::removal::Removal;
+use crate::cluster::{Members, Membership};
+use crate::config::{Config, MemberSource};
+use crate::descriptors;
+use crate::metrics::Metrics;
+
+/// For a peer to say whether this founder has run before.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn client(config: &Config) -> Result<Client> {
+    let (tls, settings) = (&config.peer_tls, &config.peer_tls.settings);
+    // Members that make their own certificates neither ask for one nor can check one.
+    let verify = tls.made.is_none();
+    let listens_with =
+        (verify && !tls.is_empty()).then(|| (settings.certificate.clone(), settings.key.clone()));
+    let authorities = settings.callers.as_ref().and_then(|callers| callers.authorities.clone());
+    // Forged records could name any host that a public authority vouches for.
+    let server_name = match &config.cluster.bootstrap.source {
+        MemberSource::Dns { domain, .. } if authorities.is_none() => Some(domain.clone()),
+        _ => None,
+    };
+    let dialing = Dialing {
+        identity: tls.dials_with.clone().or(listens_with),
+        authorities,
+        verify,
+        server_name,
+        allowed: settings
+            .callers
+            .as_ref()
+            .filter(|_| verify)
+            .map(|callers| callers.allowed.clone())
+            .unwrap_or_default(),
+        suites: settings.suites.clone(),
+        versions: settings.versions,
+        local_address: config.cluster.local_address,
+        timeout: Duration::from_secs(1) + config.cluster.election,
+    };
+    Client::start(dialing).context("cannot prepare connections to peers")
+}
+
+/// The transport, which stops when this is dropped.
+pub(super) struct PeerLinks {
+    pub(super) peers: Peers,
+    pub(super) removal: Removal,
+    first: InitialPeers,
+    may_send: Arc<AtomicBool>,
+}
+
+impl PeerLinks {
+    pub(super) fn new(config: &Config, first: InitialPeers, client: Client, metrics: &Metrics) -> PeerLinks {
+        let cluster = &config.cluster;
+        let options = peers::Options {
+            member_id: first.identity.member_id,
+            cluster_id: first.identity.cluster_id,
+            peer_urls: cluster.peer_urls.clone(),
+            version: config.membership.version.clone(),
+            read_timeout: cluster.read_timeout,
+            write_timeout: cluster.write_timeout,
+            max_request_bytes: config.clients.max_request_bytes,
+            max_connections: descriptors::for_peers(),
+            bind_ids: cluster.bind_ids,
+        };
+        let peers = Peers::new(client, options, crate::transport::meters(metrics));
+        let removal = Removal::default();
+        let reported = removal.clone();
+        peers.on_removed(move || reported.announce());
+        let may_send =
+            Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
+        PeerLinks { peers, removal, first, may_send }
+    }
+
+    /// Keeps the transport told of who the members are.
+    pub(super) fn follow(&self, members: &Members) {
+        let (peers, removal, first) = (self.peers.clone(), self.removal.clone(), self.first.clone());
+        let own = first.identity.member_id;
+        members.on_change(move |membership: &Membership| {
+            if membership.removed.contains(&own) {
+                return removal.announce();
+            }
+            // Until a member that joins finds itself in the log, it reads history: those addresses may be long gone.
+            let current = if membership.member(own).is_some() { &membership.members } else { &first.members };
+            let urls = current.iter().map(|member| (member.id, member.peer_urls.clone()));
+            peers.set_members(urls.collect(), &membership.removed);
+        });
+    }
+
+    /// `transport`, silent until this member is [confirmed](PeerLinks::confirm).
+    pub(super) fn guard<T>(&self, transport: T) -> GatedTransport<T> {
+        GatedTransport { transport, may_send: Arc::clone(&self.may_send) }
+    }
+
+    /// Lets raft speak if the member is confirmed, and says whether it is. If not yet, the peers are asked once more, and their
+    /// word is kept in `file`.
+    pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
+        if self.first.origin == Origin::Unconfirmed
+            && bootstrap::confirm(&self.first, self.peers.client(), CONFIRM_TIMEOUT)?
+        {
+            // On disk first: as soon as it has spoken, the peers say that it has run.
+            self.first.confirm(file)?;
+        }
+        let may_send = self.first.origin != Origin::Unconfirmed;
+        self.may_send.store(may_send, Ordering::Release);
+        Ok(may_send)
+    }
+}
+
+impl Drop for PeerLinks {
+    fn drop(&mut self) {
+        self.peers.stop();
+    }
+}
+
+/// Loses all votes and acknowledgments of a member that might have been wiped, or has yet to compare its hash.
+pub(super) struct GatedTransport<T> {
+    transport: T,
+    may_send: Arc<AtomicBool>,
+}
+
+impl<V, T: Transport<V>> Transport<V> for GatedTransport<T> {
+    fn send(&mut self, messages: Vec<Message>) {
+        if self.may_send.load(Ordering::Acquire) {
+            self.transport.send(messages);
+        }
+    }
+
+    fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>) {
+        self.transport.send_snapshot(to, term, snapshot);
+    }
+
+    fn members(&mut self, ids: &[u64]) {
+        self.transport.members(ids);
+    }
+}

@@ -1,0 +1,94 @@
+//! Which failures mean that stored bytes are wrong or gone. A failed write, a full disk, a newer format, another member's files
+//! or an entry that is not understood would be no better with another state.
+
+use std::error::Error;
+use std::io;
+
+use rustix::io::Errno;
+
+use crate::maintenance;
+
+/// The database lacks what no log has.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(in crate::run) struct DataLost(pub(in crate::run) String);
+
+pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(failure), |error| (*error).source()).any(|error| {
+        error.is::<DataLost>()
+            || error.downcast_ref().is_some_and(of_engine)
+            || error.downcast_ref().is_some_and(of_log)
+            || error.downcast_ref().is_some_and(of_replication)
+            || error.downcast_ref().is_some_and(of_maintenance)
+    })
+}
+
+/// A contradiction among sound pages may be a bug that all members meet at the same entry: nobody gives up files for it.
+fn of_engine(error: &engine::Error) -> bool {
+    use engine::Error::{Damaged, Foreign, Io};
+    match error {
+        Io { operation, source, .. } => is_unreadable(operation, source),
+        other => matches!(other, Damaged { .. } | Foreign(_)),
+    }
+}
+
+fn of_log(error: &wal::Error) -> bool {
+    use wal::Error::{Damaged, Io, Misplaced, MissingSegment};
+    match error {
+        Io { operation, source, .. } => is_unreadable(operation, source),
+        other => matches!(other, Damaged(_) | MissingSegment { .. } | Misplaced { .. }),
+    }
+}
+
+fn of_replication(error: &replication::Error) -> bool {
+    use replication::Error::{LogBehindCommit, LogBehindState, StateBehindLog, TermMismatch, Wal};
+    match error {
+        Wal(error) => of_log(error),
+        other => matches!(
+            other,
+            LogBehindCommit { .. } | LogBehindState { .. } | StateBehindLog { .. } | TermMismatch { .. }
+        ),
+    }
+}
+
+fn of_maintenance(error: &maintenance::Error) -> bool {
+    match error {
+        maintenance::Error::Engine(error) => of_engine(error),
+        maintenance::Error::Log(error) => of_log(error),
+    }
+}
+
+/// A bad sector, a checksum of the file system, or a file that was cut.
+fn is_unreadable(operation: &str, error: &io::Error) -> bool {
+    let is_bad = matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::NODATA));
+    operation == "read" && (is_bad || error.kind() == io::ErrorKind::UnexpectedEof)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wrong_or_missing_bytes_are_corruption() {
+        let io = |operation, errno: Errno| engine::Error::Io {
+            file: String::new(),
+            operation,
+            offset: 0,
+            source: errno.into(),
+        };
+        let cases: [(anyhow::Error, bool); 8] = [
+            (io("read", Errno::IO).into(), true),
+            (maintenance::Error::from(io("read", Errno::IO)).into(), true),
+            (replication::Error::StateBehindLog { applied: 0, first: 9 }.into(), true),
+            (io("read", Errno::NOMEM).into(), false),
+            (engine::Error::Inconsistent { file: String::new(), reason: String::new() }.into(), false),
+            (io("write", Errno::IO).into(), false),
+            (engine::Error::NewerFormat { found: 9, supported: 1 }.into(), false),
+            (replication::Error::Wiped { member: 1 }.into(), false),
+        ];
+        for (error, expected) in cases {
+            let error = error.context("cannot open");
+            assert_eq!(is_corruption(error.as_ref()), expected, "{error:#}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Where damaged files go: by rename, so each stays on its device.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use crate::config::Storage;
+use crate::data_dir::DataDir;
+
+/// The folders of one repair.
+pub(super) struct Quarantine {
+    pub(super) database: PathBuf,
+    /// The same, unless the log has a directory of its own.
+    log: PathBuf,
+    time: u64,
+}
+
+impl Quarantine {
+    pub(super) fn of(storage: &Storage, time: u64) -> Quarantine {
+        let (member, name) = (storage.data_dir.join("member"), format!("damaged/{time}"));
+        Quarantine {
+            database: member.join(&name),
+            log: storage.wal_dir.as_ref().unwrap_or(&member).join(name),
+            time,
+        }
+    }
+
+    /// Moves what is still there.
+    pub(super) fn take(&self, data_dir: &DataDir) -> io::Result<()> {
+        move_into(&self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
+        let found = fs::read_dir(data_dir.wal_dir())?.collect::<io::Result<Vec<_>>>()?;
+        let of_log = found.iter().filter(|entry| is_of_log(&entry.file_name().to_string_lossy()));
+        move_into(&self.log.join("wal"), of_log.map(fs::DirEntry::path))
+    }
+
+    pub(super) fn remove_older(&self) {
+        let dirs = [&self.database, &self.log].into_iter().filter_map(|own| fs::read_dir(own.parent()?).ok());
+        for entry in dirs.flatten().flatten() {
+            let is_older =
+                entry.file_name().to_string_lossy().parse().is_ok_and(|time: u64| time < self.time);
+            if is_older && let Err(error) = fs::remove_dir_all(entry.path()) {
+                tracing::warn!(path = %entry.path().display(), %error, "cannot remove the files of an earlier repair");
+            }
+        }
+    }
+}
+
+/// Segments, and what speaks of them. Spare ones bear the mark of their log. The directory may hold anything else.
+fn is_of_log(name: &str) -> bool {
+    name.ends_with(".wal")
+        || name.ends_with(".spare")
+        || name.starts_with("installing-")
+        || name == files::RESTORED
+}
+
+fn move_into(dir: &Path, files: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    for file in files {
+        fs::rename(&file, dir.join(file.file_name().unwrap_or_default()))?;
+    }
+    dir.ancestors().take(3).try_for_each(files::sync_dir)
+}

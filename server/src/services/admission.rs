@@ -1,0 +1,278 @@
+//! The one way to a handler: whatever a client sends, on a call or on a stream, is decoded, checked and asked for here,
+//! and no handler sees it before.
+
+use std::marker::PhantomData;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use front::grpc::{Call, Frame, Metadata, Outcome, Status, Stream, StreamOut};
+use front::loops::LoopId;
+use prost::Message;
+
+use crate::auth::{Access, Caller, Credentials};
+use crate::kv::{QuotaCost, Txn};
+use crate::member::Member;
+
+/// A message of the API, from its bytes.
+pub(super) trait Decode: Sized {
+    fn decode(bytes: Bytes) -> Result<Self, Status>;
+}
+
+impl<M: Message + Default> Decode for M {
+    fn decode(bytes: Bytes) -> Result<M, Status> {
+        <M as Message>::decode(bytes).map_err(|error| Status::undecodable(&error))
+    }
+}
+
+impl Decode for Txn {
+    fn decode(bytes: Bytes) -> Result<Txn, Status> {
+        Txn::decode_request(bytes).map_err(Status::from)
+    }
+}
+
+/// A request that may run.
+pub(crate) struct Admitted<M> {
+    pub(super) request: M,
+    /// As it came, for the log.
+    pub(super) bytes: Bytes,
+    /// Whoever asked.
+    pub(super) caller: Caller,
+}
+
+/// For requests in which etcd refuses nothing without looking at data.
+pub(super) fn no_validation<M>(_: &M) -> Result<(), Status> {
+    Ok(())
+}
+
+/// A unary call on its way to its handler.
+pub(super) struct Admission<'a> {
+    pub(super) member: &'a Arc<Member>,
+    pub(super) call: Call<'a>,
+    pub(super) request: Bytes,
+    pub(super) attempt: Attempt,
+}
+
+/// Whether a refusal for want of rights is final.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    /// Not if the member may be behind.
+    First,
+    /// The member has caught up.
+    Last,
+}
+
+impl Admission<'_> {
+    /// `check` is what etcd refuses without looking at data, `access` says what the request is about to do.
+    pub(super) fn admit_unary<M: Decode>(
+        self,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        access: impl FnOnce(&M) -> Access<'_>,
+        handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
+    ) -> Outcome {
+        match M::decode(self.request.clone()) {
+            Ok(request) => self.admit(request, check, access, handler),
+            Err(status) => status.into(),
+        }
+    }
+
+    /// As [`Admission::admit_unary`], for what may add data. Whether there is room for that is asked first, as in etcd.
+    pub(super) fn admit_with_quota<M: Decode + QuotaCost>(
+        self,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        access: impl FnOnce(&M) -> Access<'_>,
+        handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
+    ) -> Outcome {
+        match M::decode(self.request.clone()) {
+            Ok(request) if !self.member.quota.has_capacity(request.cost()) => {
+                self.member.reject_over_quota(self.call.id)
+            }
+            Ok(request) => self.admit(request, check, access, handler),
+            Err(status) => status.into(),
+        }
+    }
+
+    fn admit<M>(
+        self,
+        request: M,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        access: impl FnOnce(&M) -> Access<'_>,
+        handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
+    ) -> Outcome {
+        let Admission { member, call, request: bytes, attempt } = self;
+        if let Err(status) = check(&request) {
+            return status.into();
+        }
+        let admitted = member.rights.admit(Credentials::of(&call), access(&request), &member.reader);
+        let admitted = admitted.map_err(|failure| member.status_of(failure));
+        let may_be_stale = match &admitted {
+            // A token that was passed over may be from after authentication was enabled.
+            Ok(caller) => !caller.is_authenticated() && member.lags_behind_token(call.metadata),
+            Err(_) => member.may_lag() || member.lags_behind_token(call.metadata),
+        };
+        if may_be_stale && attempt == Attempt::First {
+            return member.retry_after_catch_up(&call, bytes);
+        }
+        match admitted {
+            Ok(caller) => handler(member, call, Admitted { request, bytes, caller }),
+            Err(status) => {
+                member.rights.log_denial(Credentials::of(&call), call.method.name(), call.address, &status);
+                member.alarm_error_or(call.method, bytes, status).into()
+            }
+        }
+    }
+}
+
+/// Whether somebody may still do something.
+pub(super) type PermissionCheck<'a> = &'a dyn Fn(Access<'_>) -> Result<(), Status>;
+
+/// A streaming RPC behind the gate; see [`Stream`].
+pub(super) trait Handler<M> {
+    /// Whoever sends the next request, for a handler that has to know.
+    fn admitted(&mut self, caller: &Caller) {
+        let _ = caller;
+    }
+
+    /// Somebody has lost a right since requests of this stream were let in. What goes on and would not be let in any more has
+    /// to end here, before anything else is sent.
+    fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
+        let _ = (may, out);
+    }
+
+    /// The client sent a request, and it may run.
+    fn request(&mut self, request: M, out: &mut StreamOut<'_>);
+
+    /// The caller has no right to what it asked for.
+    fn denied(&mut self, why: Status, out: &mut StreamOut<'_>) {
+        out.finish(why);
+    }
+
+    fn half_closed(&mut self, out: &mut StreamOut<'_>);
+
+    /// For a handler that waits for an answer under the stream's id.
+    fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        let _ = (response, out);
+    }
+
+    fn wake(&mut self, out: &mut StreamOut<'_>);
+}
+
+/// What a stream needs to see to its requests.
+pub(super) struct StreamAdmission {
+    pub(super) member: Arc<Member>,
+    metadata: Metadata,
+    common_name: Option<Box<str>>,
+    at: LoopId,
+    method: &'static str,
+    address: Option<IpAddr>,
+}
+
+impl StreamAdmission {
+    /// For the stream that this call opens.
+    pub(super) fn new(member: &Arc<Member>, call: &Call<'_>) -> StreamAdmission {
+        StreamAdmission {
+            member: Arc::clone(member),
+            metadata: call.metadata.clone(),
+            common_name: call.common_name.map(Box::from),
+            at: call.id.loop_id(),
+            method: call.method.name(),
+            address: call.address,
+        }
+    }
+
+    /// Each request of the stream passes as the one of a unary call does; see [`Admission::admit_unary`].
+    pub(super) fn guard<M: Decode + 'static>(
+        self,
+        check: impl Fn(&M) -> Result<(), Status> + 'static,
+        access: impl Fn(&M) -> Access<'_> + 'static,
+        handler: impl Handler<M> + 'static,
+    ) -> Box<dyn Stream> {
+        let (revocations, caller) = (self.member.rights.revocations(), Caller::default());
+        Box::new(AdmittedStream {
+            admission: self,
+            check,
+            access,
+            handler,
+            caller,
+            revocations,
+            requests: PhantomData,
+        })
+    }
+}
+
+struct AdmittedStream<M, C, A, H> {
+    admission: StreamAdmission,
+    check: C,
+    access: A,
+    handler: H,
+    /// Of the last request that was let in; all are sent with the same token.
+    caller: Caller,
+    /// As of when the handler was last asked to think again.
+    revocations: u64,
+    requests: PhantomData<fn(M)>,
+}
+
+impl<M, C, A, H: Handler<M>> AdmittedStream<M, C, A, H> {
+    /// To be called before the handler may send anything.
+    fn recheck(&mut self, out: &mut StreamOut<'_>) {
+        let member = &self.admission.member;
+        let revocations = member.rights.revocations();
+        if revocations != self.revocations {
+            self.revocations = revocations;
+            let may = |access: Access<'_>| {
+                let decided = member.rights.recheck(&self.caller, access, &member.reader);
+                decided.map_err(|failure| member.status_of(failure))
+            };
+            self.handler.recheck(&may, out);
+        }
+    }
+}
+
+impl<M, C, A, H> Stream for AdmittedStream<M, C, A, H>
+where
+    M: Decode,
+    C: Fn(&M) -> Result<(), Status>,
+    A: Fn(&M) -> Access<'_>,
+    H: Handler<M>,
+{
+    fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
+        let request = match M::decode(message) {
+            Ok(request) => request,
+            Err(status) => return out.finish(status),
+        };
+        if let Err(status) = (self.check)(&request) {
+            return out.finish(status);
+        }
+        self.recheck(out);
+        let StreamAdmission { member, metadata, common_name, at, method, address } = &self.admission;
+        let credentials = Credentials::new(metadata, common_name.as_deref(), *at, out.now());
+        match member.rights.admit(credentials, (self.access)(&request), &member.reader) {
+            Ok(caller) => {
+                self.handler.admitted(&caller);
+                if caller.is_authenticated() {
+                    self.caller = caller;
+                }
+                self.handler.request(request, out);
+            }
+            Err(failure) => {
+                let status = member.status_of(failure);
+                member.rights.log_denial(credentials, method, *address, &status);
+                self.handler.denied(status, out);
+            }
+        }
+    }
+
+    fn half_closed(&mut self, out: &mut StreamOut<'_>) {
+        self.handler.half_closed(out);
+    }
+
+    fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        self.recheck(out);
+        self.handler.answered(response, out);
+    }
+
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        self.recheck(out);
+        self.handler.wake(out);
+    }
+}

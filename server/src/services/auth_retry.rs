@@ -1,0 +1,125 @@
+//! A member may be behind the one where a client has just logged in, or was given a right. It catches up before it holds
+//! that against the client.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use front::grpc::{
+    self, Call, Frame, Laps, Metadata, Method, Outcome, Patience, Status, Stream, StreamOut, StreamWaker,
+};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::admission::{Admission, Attempt};
+use super::router::dispatch;
+use crate::limits::MAINTENANCE_TIMEOUT;
+use crate::member::Member;
+
+/// What a stream may send while the member catches up.
+const MAX_BUFFERED_BYTES: usize = 4 << 20;
+
+impl Member {
+    /// Whether there may be something to catch up with, and a leader to ask for it.
+    pub(super) fn may_lag(&self) -> bool {
+        !self.can_read_locally() && self.status.leader() != 0
+    }
+
+    /// Whether a simple token says that its login is not applied here: it ends in the index before that entry.
+    pub(super) fn lags_behind_token(&self, metadata: &Metadata) -> bool {
+        let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
+        index().is_some_and(|index| index >= self.status.applied()) && !self.can_read_locally()
+    }
+
+    /// Takes a call through the gate once more, after catching up.
+    pub(super) fn retry_after_catch_up(self: &Arc<Self>, call: &Call<'_>, request: Bytes) -> Outcome {
+        let Call { method, id, address, .. } = *call;
+        let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+        let retry = move |member: &Arc<Member>| {
+            let (metadata, common_name, now) = (&metadata, common_name.as_deref(), Instant::now());
+            let (laps, buffer) = (&Laps::default(), &mut BytesMut::new());
+            let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+            if let Outcome::Ready(response) =
+                dispatch(Admission { member, call, request, attempt: Attempt::Last })
+            {
+                member.completions.complete(id, response);
+            }
+        };
+        let member = Arc::clone(self);
+        self.peering.spawn(async move {
+            match member.catch_up().await {
+                Ok(()) => member.resume_on_loop(id, retry),
+                Err(status) => member.completions.complete(id, Err(status)),
+            }
+        });
+        Outcome::Pending(match method {
+            Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
+                Patience { limit: MAINTENANCE_TIMEOUT, ..self.request_timeout() }
+            }
+            _ => self.request_timeout(),
+        })
+    }
+}
+
+/// A stream that hears nothing of its client before the member has caught up.
+pub(super) struct BufferedStream {
+    stream: Box<dyn Stream>,
+    result: Option<oneshot::Receiver<Result<(), Status>>>,
+    /// `None` is the client's last word.
+    buffered: VecDeque<Option<Bytes>>,
+    buffered_bytes: usize,
+    waker: StreamWaker,
+}
+
+impl BufferedStream {
+    pub(super) fn new(member: &Arc<Member>, stream: Box<dyn Stream>, waker: StreamWaker) -> BufferedStream {
+        let (behind, woken) = (Arc::clone(member), waker.clone());
+        let result = member.peering.run(async move { behind.catch_up().await }, move || woken.wake());
+        BufferedStream { stream, result: Some(result), buffered: VecDeque::new(), buffered_bytes: 0, waker }
+    }
+
+    fn receive(&mut self, input: Option<Bytes>, out: &mut StreamOut<'_>) {
+        if self.result.is_none() && self.buffered.is_empty() {
+            return self.forward(input, out);
+        }
+        self.buffered_bytes += size_of::<Bytes>() + input.as_ref().map_or(0, Bytes::len);
+        self.buffered.push_back(input);
+        if self.buffered_bytes > MAX_BUFFERED_BYTES {
+            out.finish(grpc::REQUEST_TOO_MANY_REQUESTS);
+        }
+    }
+
+    fn forward(&mut self, input: Option<Bytes>, out: &mut StreamOut<'_>) {
+        match input {
+            Some(message) => self.stream.message(message, out),
+            None => self.stream.half_closed(out),
+        }
+    }
+}
+
+impl Stream for BufferedStream {
+    fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
+        self.receive(Some(message), out);
+    }
+
+    fn half_closed(&mut self, out: &mut StreamOut<'_>) {
+        self.receive(None, out);
+    }
+
+    fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        self.stream.answered(response, out);
+    }
+
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        match self.result.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return,
+            Some(Err(TryRecvError::Closed)) => return out.finish(grpc::STOPPED),
+            Some(Ok(Err(status))) => return out.finish(status),
+            Some(Ok(Ok(()))) | None => self.result = None,
+        }
+        // One at a time, since each may end the stream.
+        let Some(input) = self.buffered.pop_front() else { return self.stream.wake(out) };
+        self.forward(input, out);
+        self.waker.wake();
+    }
+}

@@ -1,0 +1,125 @@
+//! Where the steps of a call leave what they want, and find what they get.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::Poll;
+
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use bytes::{Bytes, BytesMut};
+use front::grpc::{Code, Frame, Method, Status};
+use prost::Message;
+
+use super::as_client_error;
+
+/// What the steps want next.
+pub(super) enum Action {
+    /// To ask this.
+    Call(Method, Bytes),
+    /// To see what happens, with a watcher for each request.
+    Watch(Vec<Bytes>),
+    /// To see no more of it.
+    StopWatching,
+}
+
+#[derive(Default)]
+pub(in super::super) struct LocalClient(RefCell<State>);
+
+#[derive(Default)]
+struct State {
+    action: Option<Action>,
+    result: Option<Result<Frame, Status>>,
+    events: VecDeque<Result<Frame, Status>>,
+    responses: Vec<Frame>,
+    cleanup: Option<(Method, Bytes)>,
+}
+
+impl LocalClient {
+    /// Asks the member itself.
+    pub(super) async fn call<A: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        self.0.borrow_mut().action = Some(Action::Call(method, request.encode_to_vec().into()));
+        let result = poll_fn(|_| match self.0.borrow_mut().result.take() {
+            Some(result) => Poll::Ready(result),
+            None => Poll::Pending,
+        });
+        decode(result.await)
+    }
+
+    /// Watches, in place of what was watched before.
+    pub(super) fn watch(&self, requests: impl IntoIterator<Item = WatchCreateRequest>) {
+        let union = |create| WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = requests.into_iter().map(|create| union(create).encode_to_vec().into()).collect();
+        let mut state = self.0.borrow_mut();
+        state.events.clear();
+        state.action = Some(Action::Watch(requests));
+    }
+
+    /// What happens next. A watcher that can't go on is an error.
+    pub(super) async fn next_watch_response(&self) -> Result<WatchResponse, Status> {
+        let event = poll_fn(|_| match self.0.borrow_mut().events.pop_front() {
+            Some(event) => Poll::Ready(event),
+            None => Poll::Pending,
+        });
+        let response: WatchResponse = decode(event.await)?;
+        if response.compact_revision != 0 {
+            let text = "etcdserver: mvcc: required revision has been compacted";
+            return Err(Status::fixed(Code::Unknown, text));
+        }
+        if response.canceled {
+            return Err(Status::new(Code::Unknown, response.cancel_reason));
+        }
+        Ok(response)
+    }
+
+    /// The end of what was watched.
+    pub(super) fn stop_watching(&self) {
+        let mut state = self.0.borrow_mut();
+        state.events.clear();
+        state.action = Some(Action::StopWatching);
+    }
+
+    /// Tells the caller.
+    pub(super) fn respond(&self, response: &impl Message) {
+        self.0.borrow_mut().responses.push(Frame::encode(response, &mut BytesMut::new()));
+    }
+
+    /// What is to be asked if the call ends before `clear_cleanup`.
+    pub(super) fn on_cancel(&self, method: Method, request: &impl Message) {
+        self.0.borrow_mut().cleanup = Some((method, request.encode_to_vec().into()));
+    }
+
+    /// What the call did is to stay.
+    pub(super) fn clear_cleanup(&self) {
+        self.0.borrow_mut().cleanup = None;
+    }
+
+    pub(super) fn take_action(&self) -> Option<Action> {
+        self.0.borrow_mut().action.take()
+    }
+
+    pub(super) fn put_response(&self, result: Result<Frame, Status>) {
+        self.0.borrow_mut().result = Some(result);
+    }
+
+    pub(super) fn put_event(&self, event: Result<Frame, Status>) {
+        self.0.borrow_mut().events.push_back(event);
+    }
+
+    pub(super) fn take_responses(&self) -> Vec<Frame> {
+        std::mem::take(&mut self.0.borrow_mut().responses)
+    }
+
+    pub(super) fn take_cleanup(&self) -> Option<(Method, Bytes)> {
+        self.0.borrow_mut().cleanup.take()
+    }
+}
+
+fn decode<A: Message + Default>(result: Result<Frame, Status>) -> Result<A, Status> {
+    let frame = result.map_err(as_client_error)?;
+    A::decode(frame.message()).map_err(|error| Status::undecodable(&error))
+}

@@ -1,0 +1,214 @@
+//! Locks and elections: what etcd's clients do with transactions, leases and watches, done here for those who only ask.
+//!
+//! A lock or an office belongs to whoever has the oldest key below a name. Everybody else waits for the key before their
+//! own to be deleted, so that each deletion wakes one:
+//!
+//! ```text
+//!   name/694d...a  create revision 10   holds it
+//!   name/694d...b  create revision 12   watches the key of revision 10
+//!   name/694d...c  create revision 13   watches the key of revision 12
+//! ```
+//!
+//! Each call is written down as what it does in order (`lock.rs`, `election.rs`), and asks the member's own services through
+//! its `LocalClient`, with the metadata of its caller: whatever it does, the caller may do. A call that waits is a stream of
+//! the front end and a watcher, no thread; it ends with its client, and what it had queued up goes with it.
+
+mod election;
+mod local_client;
+mod lock;
+mod waiters;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+use front::grpc::{
+    Call, CallId, Code, Frame, Inner, Laps, Metadata, Method, Outcome, Services, Status, StreamOut,
+    StreamWaker,
+};
+
+use super::admission::Handler;
+use super::router::Router;
+use local_client::{Action, LocalClient};
+
+pub(super) use election::{campaign, leader, observe, proclaim, resign};
+pub(super) use lock::{lock, unlock};
+
+/// What a call does, to its end.
+type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
+
+/// How a call with such a request begins.
+pub(super) type Begin<M> = fn(Rc<LocalClient>, M) -> Steps;
+
+/// One call that takes several steps.
+pub(super) struct MultiStepCall<M> {
+    begin: Begin<M>,
+    context: CallContext,
+    client: Rc<LocalClient>,
+    steps: Option<Steps>,
+    /// A request of its own that has no answer yet: when it is given up, and with what.
+    pending: Option<(Instant, Status)>,
+    watch: Option<Inner>,
+}
+
+/// Whoever called, as the member's own services see them.
+struct CallContext {
+    router: Router,
+    id: CallId,
+    metadata: Metadata,
+    common_name: Option<String>,
+    waker: StreamWaker,
+}
+
+impl CallContext {
+    fn call<'c>(
+        &'c self,
+        method: Method,
+        now: Instant,
+        laps: &'c Laps,
+        buffer: &'c mut BytesMut,
+    ) -> Call<'c> {
+        let common_name = self.common_name.as_deref();
+        let (id, metadata) = (self.id, &self.metadata);
+        // Nobody logs in from here.
+        let address = None;
+        Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer }
+    }
+}
+
+impl<M> MultiStepCall<M> {
+    pub(super) fn new(
+        router: &Router,
+        call: &Call<'_>,
+        waker: StreamWaker,
+        begin: Begin<M>,
+    ) -> MultiStepCall<M> {
+        let context = CallContext {
+            router: router.clone(),
+            id: call.id,
+            metadata: call.metadata.clone(),
+            common_name: call.common_name.map(str::to_owned),
+            waker,
+        };
+        MultiStepCall { begin, context, client: Rc::default(), steps: None, pending: None, watch: None }
+    }
+
+    /// Goes on until there is something to wait for.
+    fn advance(&mut self, out: &mut StreamOut<'_>) {
+        while let Some(steps) = &mut self.steps {
+            // Nobody has to wake it: whatever it waits for comes through here.
+            let state = steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            self.client.take_responses().into_iter().for_each(|frame| out.send(frame));
+            if let Poll::Ready(outcome) = state {
+                self.steps = None;
+                self.watch = None;
+                self.run_cleanup();
+                return out.finish(outcome.err().unwrap_or(Status::OK));
+            }
+            match self.client.take_action() {
+                Some(Action::Call(method, request)) => self.call_service(method, request, out),
+                Some(Action::Watch(requests)) => self.open_watch(requests, out),
+                Some(Action::StopWatching) => self.watch = None,
+                None => break,
+            }
+            if self.pending.is_some() {
+                break;
+            }
+        }
+        let watch = self.watch.as_ref().and_then(Inner::wake_at);
+        let due = self.pending.as_ref().map(|(due, _)| *due);
+        if let Some(at) = [watch, due].into_iter().flatten().min() {
+            out.wake_at(at);
+        }
+    }
+
+    fn call_service(&mut self, method: Method, request: Bytes, out: &mut StreamOut<'_>) {
+        let (now, laps) = (out.now(), Laps::default());
+        let call = self.context.call(method, now, &laps, out.buffer());
+        match self.context.router.unary(call, request) {
+            Outcome::Ready(reply) => self.client.put_response(reply),
+            Outcome::Pending(timeout) => self.pending = Some((now + timeout.limit, timeout.late)),
+        }
+    }
+
+    fn open_watch(&mut self, requests: Vec<Bytes>, out: &mut StreamOut<'_>) {
+        let (now, laps) = (out.now(), Laps::default());
+        let call = self.context.call(Method::Watch, now, &laps, out.buffer());
+        match self.context.router.open_stream(call, self.context.waker.clone()) {
+            Ok(stream) => {
+                let mut watch = Inner::new(stream);
+                for request in requests {
+                    watch.enter(out, |stream, out| stream.message(request, out));
+                }
+                self.watch = Some(watch);
+                self.take_events();
+            }
+            Err(status) => self.client.put_event(Err(status)),
+        }
+    }
+
+    fn take_events(&mut self) {
+        let Some(watch) = &mut self.watch else { return };
+        watch.take_sent().into_iter().for_each(|frame| self.client.put_event(Ok(frame)));
+        if let Some(status) = watch.ended() {
+            self.client.put_event(Err(status.clone()));
+            self.watch = None;
+        }
+    }
+}
+
+impl<M> MultiStepCall<M> {
+    /// Takes back what nobody waits for any more.
+    fn run_cleanup(&self) {
+        if let Some((method, request)) = self.client.take_cleanup() {
+            let (laps, mut buffer) = (Laps::default(), BytesMut::new());
+            let call = self.context.call(method, Instant::now(), &laps, &mut buffer);
+            // There is nobody to tell: if it fails, the lease will do it.
+            let _ = self.context.router.unary(Call { id: CallId::nobody(), ..call }, request);
+        }
+    }
+}
+
+impl<M> Drop for MultiStepCall<M> {
+    fn drop(&mut self) {
+        self.run_cleanup();
+    }
+}
+
+impl<M> Handler<M> for MultiStepCall<M> {
+    fn request(&mut self, request: M, out: &mut StreamOut<'_>) {
+        self.steps = Some((self.begin)(Rc::clone(&self.client), request));
+        self.advance(out);
+    }
+
+    fn half_closed(&mut self, _out: &mut StreamOut<'_>) {
+        // There is one request, and it is there.
+    }
+
+    fn answered(&mut self, reply: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        if self.pending.take().is_some() {
+            self.client.put_response(reply);
+            self.advance(out);
+        }
+    }
+
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        if let Some((_, late)) = self.pending.take_if(|(due, _)| *due <= out.now()) {
+            self.client.put_response(Err(late));
+        }
+        if let Some(watch) = &mut self.watch {
+            watch.enter(out, |stream, out| stream.wake(out));
+            self.take_events();
+        }
+        self.advance(out);
+    }
+}
+
+/// What a client of etcd's own makes of an error of the server's: the text stays, the code does not.
+fn as_client_error(status: Status) -> Status {
+    let is_known = status.message.starts_with("etcdserver: ");
+    if is_known { Status { code: Code::Unknown, ..status } } else { status }
+}

@@ -1,0 +1,163 @@
+//! Keys below a name, the oldest first: who is whose turn.
+
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::response_op::Response;
+use api::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, PutRequest, RangeRequest, RequestOp,
+    ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest,
+};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use bytes::Bytes;
+use front::grpc::{Method, Status};
+
+use super::local_client::LocalClient;
+
+/// Seconds that a lease lives which a caller did not bring.
+const DEFAULT_TTL: i64 = 60;
+
+/// The caller's lease, or a new one.
+pub(super) async fn lease(client: &LocalClient, given: i64) -> Result<i64, Status> {
+    if given != 0 {
+        return Ok(given);
+    }
+    let granted: LeaseGrantResponse =
+        client.call(Method::LeaseGrant, &LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?;
+    Ok(granted.id)
+}
+
+/// The beginning of all keys of a name.
+pub(super) fn prefix(name: &[u8]) -> Bytes {
+    [name, b"/"].concat().into()
+}
+
+/// The key of a lease below a prefix.
+pub(super) fn waiter_key(prefix: &[u8], lease: i64) -> Bytes {
+    let sign = if lease < 0 { "-" } else { "" };
+    [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
+}
+
+/// A prefix ends in a slash, so that there is a key after all of it.
+fn after(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end.into()
+}
+
+/// The oldest key.
+pub(super) fn oldest(prefix: &Bytes) -> RangeRequest {
+    RangeRequest {
+        key: prefix.clone(),
+        range_end: after(prefix),
+        limit: 1,
+        sort_order: SortOrder::Ascend as i32,
+        sort_target: SortTarget::Create as i32,
+        ..RangeRequest::default()
+    }
+}
+
+/// One key.
+pub(super) fn single_key(key: &Bytes) -> RangeRequest {
+    RangeRequest { key: key.clone(), ..RangeRequest::default() }
+}
+
+/// What becomes of a key, or of all below a prefix, from a revision on.
+pub(super) fn from(revision: i64, key: &Bytes) -> WatchCreateRequest {
+    WatchCreateRequest { key: key.clone(), start_revision: revision, ..WatchCreateRequest::default() }
+}
+
+/// The same for all below a prefix.
+pub(super) fn below(revision: i64, prefix: &Bytes) -> WatchCreateRequest {
+    WatchCreateRequest { range_end: after(prefix), ..from(revision, prefix) }
+}
+
+/// Does `success` if the key was created at this revision; 0 is a key that is not there.
+pub(super) fn if_created(
+    key: &Bytes,
+    revision: i64,
+    success: Vec<Request>,
+    failure: Vec<Request>,
+) -> TxnRequest {
+    let compare = Compare {
+        target: CompareTarget::Create as i32,
+        key: key.clone(),
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+        ..Compare::default()
+    };
+    let ops =
+        |list: Vec<Request>| list.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
+    TxnRequest { compare: vec![compare], success: ops(success), failure: ops(failure) }
+}
+
+pub(super) fn put(key: &Bytes, value: &Bytes, lease: i64) -> Request {
+    Request::RequestPut(PutRequest { key: key.clone(), value: value.clone(), lease, ..PutRequest::default() })
+}
+
+/// Leaves the queue.
+pub(super) fn dequeue(key: &Bytes, revision: i64) -> TxnRequest {
+    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+    if_created(key, revision, vec![Request::RequestDeleteRange(delete)], Vec::new())
+}
+
+/// The first key that the operation `at` of a transaction found.
+pub(super) fn found(reply: &TxnResponse, at: usize) -> Option<&KeyValue> {
+    match reply.responses.get(at)?.response.as_ref()? {
+        Response::ResponseRange(range) => range.kvs.first(),
+        _ => None,
+    }
+}
+
+pub(super) fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+pub(super) fn is_deletion(event: &Event) -> bool {
+    event.r#type == EventType::Delete as i32
+}
+
+/// Waits until no key below the prefix is older than the one created at `own_revision`, and returns the header of that moment; `None` if
+/// the own key is gone.
+pub(super) async fn wait_for_predecessors(
+    client: &LocalClient,
+    prefix: &Bytes,
+    own: &Bytes,
+    own_revision: i64,
+) -> Result<Option<ResponseHeader>, Status> {
+    let before = RangeRequest {
+        sort_order: SortOrder::Descend as i32,
+        max_create_revision: own_revision - 1,
+        ..oldest(prefix)
+    };
+    loop {
+        let read = vec![Request::RequestRange(before.clone()), Request::RequestRange(single_key(own))];
+        let read = TxnRequest { compare: Vec::new(), ..if_created(own, 0, read, Vec::new()) };
+        let reply: TxnResponse = client.call(Method::Txn, &read).await?;
+        if found(&reply, 1).is_none_or(|key| key.create_revision != own_revision) {
+            return Ok(None);
+        }
+        let Some(next) = found(&reply, 0) else { return Ok(reply.header) };
+        let now = revision(reply.header.as_ref());
+        client.watch([from(now + 1, &next.key), from(now + 1, own)]);
+        while !client.next_watch_response().await?.events.iter().any(is_deletion) {}
+        client.stop_watching();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiter_keys_end_in_the_lease_id() {
+        let cases: [(i64, &str); 4] =
+            [(0x694d_71dd, "a/694d71dd"), (1, "a/1"), (-1, "a/-1"), (i64::MIN, "a/-8000000000000000")];
+        for (lease, expected) in cases {
+            assert_eq!(waiter_key(&prefix(b"a"), lease), expected);
+        }
+        assert_eq!(after(b"a/"), "a0");
+    }
+}

@@ -1,0 +1,39 @@
+//! Which refusal a caller hears who has no right to a write that an alarm forbids as well.
+//!
+//! etcd asks for the rights to keys at apply only, after the alarms. Here such a request never becomes an entry, but the
+//! caller is told the same.
+
+use api::etcdserverpb::AlarmType;
+use bytes::Bytes;
+use front::grpc::{self, Method, Status};
+
+use crate::kv::{QuotaCost, Txn};
+use crate::member::Member;
+
+impl Member {
+    /// What a standing alarm says to this request, where that comes before `rejection`; else `rejection`.
+    pub(super) fn alarm_error_or(&self, method: Method, request: Bytes, rejection: Status) -> Status {
+        let active = self.alarms.get();
+        let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];
+        if active.all().is_empty() || !permission_errors.contains(&rejection) {
+            return rejection;
+        }
+        let adds = match method {
+            Method::Put => true,
+            Method::DeleteRange => false,
+            Method::LeaseRevoke if rejection != grpc::USER_EMPTY => false,
+            Method::Txn => match Txn::decode_request(request) {
+                Ok(txn) if !txn.is_read_only() => txn.cost() > 0,
+                _ => return rejection,
+            },
+            _ => return rejection,
+        };
+        if active.any(AlarmType::Corrupt) {
+            grpc::CORRUPT
+        } else if adds && active.any(AlarmType::Nospace) {
+            grpc::NO_SPACE
+        } else {
+            rejection
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! What peers ask beside raft's messages. etcd's members tell answers apart by status and text, so both are etcd's.
+
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use front::grpc::{self, CallId, Metadata, Status};
+use front::http::{HttpAnswer, HttpRequest};
+use prost::Message;
+
+use super::http::plain_error;
+use crate::auth::{Access, Credentials};
+use crate::cluster::members_to_json;
+use crate::member::{EXPIRING, Member, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
+use crate::tasks::{GRAVEN_HEADER, RevisionBody};
+
+const PROMOTE: &str = "/members/promote/";
+
+/// A refusal is an answer too.
+type Page = Result<HttpAnswer, HttpAnswer>;
+
+/// The pages of a listener for peers.
+pub struct PeerHttpHandler(Weak<Member>);
+
+impl PeerHttpHandler {
+    /// Does not keep the member alive, which holds the transport that holds this.
+    pub fn new(member: &Arc<Member>) -> PeerHttpHandler {
+        PeerHttpHandler(Arc::downgrade(member))
+    }
+}
+
+impl peers::Pages for PeerHttpHandler {
+    fn page(&self, request: HttpRequest) -> peers::Page {
+        let member = self.0.upgrade();
+        Box::pin(async move {
+            let Some(member) = member else { return unavailable(grpc::STOPPED) };
+            let response = member.peering.run(response(Arc::clone(&member), request), || {});
+            response.await.unwrap_or_else(|_| unavailable(grpc::STOPPED))
+        })
+    }
+}
+
+async fn response(member: Arc<Member>, request: HttpRequest) -> HttpAnswer {
+    let cluster = format!("{:x}", member.cluster_id);
+    let (Ok(mut response) | Err(mut response)) = route(&member, &request).await;
+    response.headers.push(("X-Etcd-Cluster-ID", cluster));
+    response
+}
+
+async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
+    let path = if request.path.starts_with(PROMOTE) { PROMOTE } else { &request.path };
+    match (request.method.as_str(), path) {
+        ("GET", "/version") => {
+            let mut response = member.http_version();
+            response.headers.push((GRAVEN_HEADER, env!("CARGO_PKG_VERSION").to_owned()));
+            Ok(response)
+        }
+        ("GET", "/members") => Ok(HttpAnswer::json(members_to_json(&member.members.get().members))),
+        ("GET", "/members/hashkv") => hash(member, request).await,
+        ("GET", "/downgrade/enabled") => {
+            member.catch_up().await.map_err(unavailable)?;
+            Ok(HttpAnswer::text(200, member.members.get().downgrade.is_some().to_string()))
+        }
+        ("POST", "/leases") => renew(member, request).await,
+        ("POST", "/leases/internal") => time_to_live(member, request).await,
+        ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {
+            let known = PROMOTION_ERRORS.into_iter().find(|(known, ..)| *known == status);
+            known.map_or_else(|| unavailable(status), |(_, code, text)| plain_error(code, text))
+        }),
+        (_, "/version" | "/members" | "/members/hashkv" | "/downgrade/enabled") => {
+            Err(HttpAnswer::method_not_allowed())
+        }
+        (_, "/leases" | "/leases/internal" | PROMOTE) => {
+            let mut response = plain_error(405, "Method Not Allowed");
+            response.headers.push(("Allow", "POST".to_owned()));
+            Err(response)
+        }
+        _ => Err(HttpAnswer::not_found()),
+    }
+}
+
+async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
+    let RevisionBody { revision } = serde_json::from_slice(&request.body).map_err(|_| bad_request())?;
+    let rejected = |status: Status| plain_error(400, status.message.trim_start_matches("etcdserver: "));
+    let page = member.local_hash(revision).await.map_err(rejected)?;
+    Ok(HttpAnswer::json(serde_json::to_string(&page).expect("numbers have a JSON form")))
+}
+
+async fn renew(member: &Member, request: &HttpRequest) -> Page {
+    let LeaseKeepAliveRequest { id } = Message::decode(&request.body[..]).map_err(|_| bad_request())?;
+    let renewal = async {
+        loop {
+            let term = member.status.term();
+            match member.renew_as_leader(id).await {
+                Some(RenewResult::Expiring) if request.header(WAITS_HEADER).is_none() => {
+                    member.wait_for_revocation(id, term).await
+                }
+                life => return life.ok_or(grpc::NOT_LEADER),
+            }
+        }
+    };
+    match member.with_timeout(renewal).await.map_err(unavailable)? {
+        RenewResult::Expiring => Err(plain_error(503, EXPIRING)),
+        RenewResult::Seconds(0) => Err(no_such_lease()),
+        RenewResult::Seconds(ttl) => Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl })),
+    }
+}
+
+async fn time_to_live(member: &Member, request: &HttpRequest) -> Page {
+    let request = LeaseInternalRequest::decode(&request.body[..]).map_err(|_| bad_request())?;
+    let found =
+        member.time_to_live_as_leader(request.lease_time_to_live_request.ok_or_else(bad_request)?).await;
+    let found = found.unwrap_or(Err(grpc::NOT_LEADER)).map_err(unavailable)?.ok_or_else(no_such_lease)?;
+    Ok(protobuf(&LeaseInternalResponse { lease_time_to_live_response: Some(found) }))
+}
+
+async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpAnswer, Status> {
+    let id = request.path[PROMOTE.len()..].parse().map_err(|_| grpc::MEMBER_NOT_FOUND)?;
+    let metadata = Metadata::of_http(request)?;
+    // The follower may have applied the caller's login first.
+    member.catch_up().await?;
+    let credentials = Credentials::new(&metadata, None, CallId::nobody().loop_id(), Instant::now());
+    member
+        .rights
+        .admit(credentials, Access::Admin, &member.reader)
+        .map_err(|failure| member.status_of(failure))?;
+    let members = member.promote_as_leader(id).await.unwrap_or(Err(grpc::NOT_LEADER))?;
+    Ok(HttpAnswer::json(members_to_json(&members)))
+}
+
+fn protobuf(message: &impl Message) -> HttpAnswer {
+    HttpAnswer {
+        content_type: "application/protobuf".into(),
+        body: message.encode_to_vec().into(),
+        ..HttpAnswer::text(200, "")
+    }
+}
+
+fn bad_request() -> HttpAnswer {
+    plain_error(400, "error unmarshalling request")
+}
+
+/// Clients give up their lease on this, so only a confirmed leader says it.
+fn no_such_lease() -> HttpAnswer {
+    plain_error(404, "lease not found")
+}
+
+/// Whoever asked tries again.
+fn unavailable(status: Status) -> HttpAnswer {
+    plain_error(503, &status.message)
+}

@@ -1,0 +1,305 @@
+//! Snapshot: the store as a file in etcd's format, cut into messages.
+//!
+//! ```text
+//!   thread of its own                                            loop
+//!   view -> lengths -> file -> pieces, SHA-256 -> [a few] -> StreamOut -> client
+//! ```
+//!
+//! The file is never anywhere as a whole: the thread goes through one view, which nobody waits for, as fast as the client
+//! takes what comes. Until it has, the view holds its pages. So a client that takes nothing for a minute is given up; a slow
+//! one never is.
+
+use std::io::{self, Write};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Instant;
+
+use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use bytes::BytesMut;
+use engine::View;
+use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
+use sha2::{Digest as _, Sha256};
+use snapshot::Saving;
+
+use super::admission::Handler;
+use crate::kv::Failure;
+use crate::limits::{MAX_SNAPSHOTS, SNAPSHOT_IDLE_TIMEOUT};
+use crate::maintenance::priority;
+use crate::member::Member;
+
+/// Bytes of the file in each message, as in etcd.
+const CHUNK_BYTES: usize = 32 << 10;
+/// Pieces that may wait for the loop.
+const MAX_QUEUED_CHUNKS: usize = 16;
+/// How often it is asked whether the client takes anything.
+const IDLE_CHECKS: u32 = 6;
+
+/// One call of Snapshot.
+pub(crate) struct SnapshotStream {
+    member: Arc<Member>,
+    waker: StreamWaker,
+    sending: Option<Sending>,
+}
+
+struct Sending {
+    chunks: Receiver<Chunk>,
+    /// Tells the thread, while that has nothing to send yet, that somebody still waits.
+    _waiting: Arc<()>,
+    /// Bytes given to the client's connection, and how many of them it had taken when that last changed.
+    sent: usize,
+    consumed: usize,
+    changed: Instant,
+}
+
+enum Chunk {
+    Message(Frame),
+    End(Status),
+}
+
+impl SnapshotStream {
+    pub(crate) fn new(member: Arc<Member>, waker: StreamWaker) -> SnapshotStream {
+        SnapshotStream { member, waker, sending: None }
+    }
+
+    fn begin(&self, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
+        let busy =
+            |why| Status::new(Code::ResourceExhausted, format!("etcdserver: no further snapshot: {why}"));
+        let running = self.member.snapshots.begin();
+        let running = running.ok_or_else(|| busy(format!("{MAX_SNAPSHOTS} are being sent")))?;
+        let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
+        let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
+        let work = move || {
+            let (_running, started) = (running, Instant::now());
+            let chunks = ChunkSender { out, waker, waiting };
+            priority::lower(priority::SNAPSHOT);
+            let end = match send(member.reader.view(), &chunks) {
+                Ok(()) => Status::OK,
+                Err(snapshot::Error::Store(error)) => member.status_of(Failure::Storage(error)),
+                Err(error) => Status::new(Code::Internal, format!("etcdserver: {error}")),
+            };
+            member.metrics.disk_backend_snapshot_duration_seconds.observe(started.elapsed().as_secs_f64());
+            // Whoever has left needs no end.
+            let _ = chunks.send_chunk(Chunk::End(end));
+        };
+        let spawned = thread::Builder::new().name("graven-snapshot".into()).spawn(work);
+        spawned.map(|_| chunks).map_err(|error| busy(format!("no thread for it: {error}")))
+    }
+}
+
+impl Handler<SnapshotRequest> for SnapshotStream {
+    fn request(&mut self, _: SnapshotRequest, out: &mut StreamOut<'_>) {
+        let waiting = Arc::new(());
+        match self.begin(Arc::downgrade(&waiting)) {
+            Ok(chunks) => {
+                self.sending =
+                    Some(Sending { chunks, _waiting: waiting, sent: 0, consumed: 0, changed: out.now() })
+            }
+            Err(status) => return out.finish(status),
+        }
+        self.wake(out);
+    }
+
+    fn half_closed(&mut self, _: &mut StreamOut<'_>) {}
+
+    fn wake(&mut self, out: &mut StreamOut<'_>) {
+        let Some(sending) = &mut self.sending else { return };
+        if let Some(end) = sending.advance(out) {
+            // The thread ends when it finds that nobody listens.
+            self.sending = None;
+            out.finish(end);
+        }
+    }
+}
+
+impl Sending {
+    fn advance(&mut self, out: &mut StreamOut<'_>) -> Option<Status> {
+        let waiting = out.waiting();
+        let consumed = self.sent - waiting.min(self.sent);
+        if waiting == 0 || consumed != self.consumed {
+            (self.consumed, self.changed) = (consumed, out.now());
+        }
+        if out.now() - self.changed >= SNAPSHOT_IDLE_TIMEOUT {
+            let message = format!(
+                "etcdserver: snapshot given up: nothing of it was taken for {SNAPSHOT_IDLE_TIMEOUT:?}"
+            );
+            return Some(Status::new(Code::DeadlineExceeded, message));
+        }
+        out.wake_at(out.now() + SNAPSHOT_IDLE_TIMEOUT / IDLE_CHECKS);
+        while out.ready() {
+            match self.chunks.try_recv() {
+                Ok(Chunk::Message(frame)) => {
+                    self.sent += frame.len();
+                    out.send(frame);
+                }
+                Ok(Chunk::End(status)) => return Some(status),
+                Err(TryRecvError::Empty) => return None,
+                Err(TryRecvError::Disconnected) => {
+                    return Some(Status::fixed(
+                        Code::Internal,
+                        "etcdserver: the snapshot's thread has failed",
+                    ));
+                }
+            }
+        }
+        None
+    }
+}
+
+/// The thread's way to the loop.
+struct ChunkSender {
+    out: SyncSender<Chunk>,
+    waker: StreamWaker,
+    waiting: Weak<()>,
+}
+
+impl ChunkSender {
+    /// Waits as long as the client does not take what came before.
+    fn send_chunk(&self, chunk: Chunk) -> io::Result<()> {
+        self.out.send(chunk).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        self.waker.wake();
+        Ok(())
+    }
+}
+
+fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
+    let started = Instant::now();
+    let saving = Saving::for_client(view, || chunks.waiting.strong_count() > 0)?;
+    let (total_bytes, revision, storage_version) = (saving.file_bytes(), saving.revision(), saving.version());
+    tracing::info!(total_bytes, revision, storage_version, "sending database snapshot to client");
+    let file = ChunkWriter {
+        chunks,
+        version: storage_version,
+        left: total_bytes,
+        chunk: Vec::with_capacity(CHUNK_BYTES),
+        hash: Sha256::new(),
+    };
+    let sent = saving.write(file).and_then(|file| Ok(file.end()?));
+    let took = started.elapsed();
+    match &sent {
+        Ok(()) => {
+            tracing::info!(total_bytes, revision, ?took, "successfully sent database snapshot to client")
+        }
+        Err(error) => tracing::warn!(total_bytes, revision, ?took, %error, "database snapshot was not sent"),
+    }
+    sent
+}
+
+/// Cuts the file into messages.
+struct ChunkWriter<'s> {
+    chunks: &'s ChunkSender,
+    version: &'s str,
+    /// Bytes that no message had yet.
+    left: u64,
+    chunk: Vec<u8>,
+    hash: Sha256,
+}
+
+impl ChunkWriter<'_> {
+    fn send_chunk(&mut self, blob: Vec<u8>) -> io::Result<()> {
+        let (remaining_bytes, version) = (self.left, self.version.to_owned());
+        let response = SnapshotResponse { header: None, remaining_bytes, blob: blob.into(), version };
+        self.chunks.send_chunk(Chunk::Message(Frame::encode(&response, &mut BytesMut::new())))
+    }
+
+    /// Whoever receives it compares what came with this.
+    fn end(mut self) -> io::Result<()> {
+        let hash = std::mem::take(&mut self.hash).finalize();
+        self.send_chunk(hash.to_vec())
+    }
+}
+
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let consumed = bytes.len().min(CHUNK_BYTES - self.chunk.len());
+        self.chunk.extend_from_slice(&bytes[..consumed]);
+        if self.chunk.len() == CHUNK_BYTES {
+            self.flush()?;
+        }
+        Ok(consumed)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.chunk.is_empty() {
+            return Ok(());
+        }
+        let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
+        self.hash.update(&chunk);
+        self.left -= chunk.len() as u64;
+        self.send_chunk(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use front::testing::StreamEnd;
+
+    use super::*;
+
+    /// A client that has room for one message, and what it is sent.
+    struct Rig {
+        out: SyncSender<Chunk>,
+        sending: Sending,
+        client: StreamEnd,
+        now: Instant,
+    }
+
+    impl Rig {
+        fn new() -> Rig {
+            let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
+            let now = Instant::now();
+            let sending = Sending { chunks, _waiting: Arc::default(), sent: 0, consumed: 0, changed: now };
+            Rig { out, sending, client: StreamEnd::new(1), now }
+        }
+
+        fn make(&self) {
+            let response = SnapshotResponse { blob: vec![1; 100].into(), ..SnapshotResponse::default() };
+            self.out.send(Chunk::Message(Frame::encode(&response, &mut BytesMut::new()))).unwrap();
+        }
+
+        fn after(&mut self, time: Duration) -> Option<Status> {
+            self.now += time;
+            let mut end = None;
+            self.client.enter(self.now, |out| end = self.sending.advance(out));
+            end
+        }
+    }
+
+    #[test]
+    fn s28_a_slow_client_is_served_while_it_reads() {
+        let mut rig = Rig::new();
+        for _ in 0..10 {
+            rig.make();
+            assert_eq!(rig.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_secs(1)), None);
+            assert_eq!(rig.client.take_sent().len(), 1);
+            rig.client.drain();
+        }
+        rig.out.send(Chunk::End(Status::OK)).unwrap();
+        assert_eq!(rig.after(Duration::ZERO), Some(Status::OK));
+    }
+
+    #[test]
+    fn s28_an_idle_client_times_out_after_a_minute() {
+        let mut rig = Rig::new();
+        rig.make();
+        rig.make();
+        assert_eq!(rig.after(Duration::ZERO), None);
+        assert_eq!(rig.after(SNAPSHOT_IDLE_TIMEOUT - Duration::from_millis(1)), None);
+        let end = rig.after(Duration::from_millis(1)).unwrap();
+        assert_eq!(end.code, Code::DeadlineExceeded);
+        assert_eq!(end.message, "etcdserver: snapshot given up: nothing of it was taken for 60s");
+    }
+
+    #[test]
+    fn a_slow_first_pass_does_not_count_as_idle() {
+        let mut rig = Rig::new();
+        assert_eq!(rig.after(10 * SNAPSHOT_IDLE_TIMEOUT), None);
+        drop(rig.out);
+        let client = &mut rig.client;
+        let mut end = None;
+        client.enter(rig.now, |out| end = rig.sending.advance(out));
+        assert_eq!(end.unwrap().message, "etcdserver: the snapshot's thread has failed");
+    }
+}

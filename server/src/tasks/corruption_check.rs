@@ -1,0 +1,210 @@
+//! etcd's three corruption checks: members compare hashes of their histories at a start, periodically, and after
+//! compactions. `crate::cluster` says whom a difference accuses.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::{AlarmRequest, AlarmType};
+use front::grpc::{self, Status};
+use peers::Request;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
+use crate::kv::{Operation, hash_kv};
+use crate::member::Member;
+
+/// Why a member that has started must not serve clients.
+#[derive(Debug, thiserror::Error)]
+pub enum StartupCheckError {
+    /// Its history differs from a peer's.
+    #[error("{0:x} found data inconsistency with peers")]
+    Inconsistent(u64),
+    /// It could not hash its own.
+    #[error("{0:x} failed to fetch hash ({1})")]
+    NoHash(u64, Status),
+    /// It reports an older version than its cluster has.
+    #[error(
+        "invalid downgrade; server version is lower than determined cluster version (--reported-version is {server}, the cluster has {cluster})"
+    )]
+    Version {
+        /// What it reports.
+        server: String,
+        /// The cluster version.
+        cluster: String,
+    },
+}
+
+/// The request for `/members/hashkv`, and the header of its answer.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RevisionBody {
+    pub(crate) revision: i64,
+}
+
+/// The answer of `/members/hashkv`. etcd leaves out what is zero.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HashKvBody {
+    header: RevisionBody,
+    #[serde(default)]
+    hash: u32,
+    #[serde(default)]
+    compact_revision: i64,
+    #[serde(default)]
+    hash_revision: i64,
+}
+
+impl HashKvBody {
+    fn of(&self, member: u64) -> MemberHash {
+        MemberHash {
+            member,
+            hash: self.hash,
+            compact_revision: self.compact_revision,
+            revision: self.header.revision,
+        }
+    }
+}
+
+impl Member {
+    /// Hashes the history up to a revision (0: the newest), on another thread.
+    pub(crate) async fn local_hash(self: &Arc<Self>, revision: i64) -> Result<HashKvBody, Status> {
+        let member = Arc::clone(self);
+        let hashing = tokio::task::spawn_blocking(move || {
+            let current = member.reader.view().revision();
+            let made = hash_kv(&member.reader, &member.hashes, revision)
+                .map_err(|failure| member.status_of(failure))?;
+            let header = RevisionBody { revision: current.max(made.hash_revision) };
+            Ok(HashKvBody {
+                header,
+                hash: made.hash,
+                compact_revision: made.compact_revision,
+                hash_revision: made.hash_revision,
+            })
+        });
+        hashing.await.unwrap_or(Err(grpc::STOPPED))
+    }
+
+    async fn hashes_of_peers(&self, revision: i64, limit: Duration) -> Vec<Option<MemberHash>> {
+        let body = serde_json::to_vec(&RevisionBody { revision }).expect("a number has a JSON form");
+        let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
+        let responses = self.request_all_peers(&request, limit).await;
+        let hashes = responses.into_iter().map(|(id, response)| {
+            let body = response.map_or("no response".into(), |response| response.body);
+            let body = serde_json::from_slice::<HashKvBody>(&body).inspect_err(|_| {
+                let error = String::from_utf8_lossy(body[..body.len().min(200)].trim_ascii());
+                tracing::warn!("remote-peer-id" = format!("{id:x}"), revision, %error, "failed hash kv request");
+            });
+            Some(body.ok()?.of(id))
+        });
+        hashes.collect()
+    }
+
+    /// Its own hash at its newest revision, and the peers' at that one. They may take `timeout` longer than it did.
+    async fn newest_hashes(
+        self: &Arc<Self>,
+        timeout: Duration,
+    ) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
+        let started = Instant::now();
+        let own = self.local_hash(0).await?;
+        Ok((
+            own.of(self.member_id),
+            self.hashes_of_peers(own.hash_revision, started.elapsed() + timeout).await,
+        ))
+    }
+
+    /// The feature gate `InitialCorruptCheck`. Blocks until all peers have answered or their time is up, and returns whether any
+    /// had a hash to compare with.
+    pub fn check_initial_hashes(self: &Arc<Self>, timeout: Duration) -> Result<bool, StartupCheckError> {
+        tracing::info!("starting initial corruption check");
+        let member = Arc::clone(self);
+        let hashes = self.peering.wait_for(async move { member.newest_hashes(timeout).await });
+        let (own, peers) = hashes
+            .unwrap_or(Err(grpc::STOPPED))
+            .map_err(|status| StartupCheckError::NoHash(self.member_id, status))?;
+        let agrees =
+            |peer: &&MemberHash| (peer.hash, peer.compact_revision) == (own.hash, own.compact_revision);
+        let agreeing = peers.iter().flatten().filter(agrees).count();
+        if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
+            tracing::warn!(?own, ?peer, "found different hash values from remote peer");
+            // With a majority on this side, the peer is the odd one.
+            let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
+            return if has_majority {
+                Ok(true)
+            } else {
+                Err(StartupCheckError::Inconsistent(self.member_id))
+            };
+        }
+        tracing::info!(
+            "number-of-peers-checked" = agreeing,
+            "initial corruption checking passed; no corruption"
+        );
+        Ok(agreeing > 0)
+    }
+
+    /// `--corrupt-check-time`
+    pub(super) async fn monitor_hashes(self: &Arc<Self>) {
+        loop {
+            self.next_leader_tick(self.members.options().corrupt_check).await;
+            if let Err(status) = self.check_hashes().await {
+                tracing::warn!(error = %status.message, "failed to check hash KV");
+            }
+        }
+    }
+
+    async fn check_hashes(self: &Arc<Self>) -> Result<(), Status> {
+        let (before, peers) = self.newest_hashes(self.limits.request_timeout).await?;
+        self.catch_up().await?;
+        let after = self.local_hash(0).await?.of(self.member_id);
+        if let Some(offender) = first_offender(&before, &peers, &after) {
+            tracing::error!(?before, ?peers, ?after, "found hash mismatch");
+            self.raise_corrupt(offender).await;
+        }
+        tracing::info!(
+            "number-of-peers-checked" = peers.iter().flatten().count(),
+            "finished peer corruption check"
+        );
+        Ok(())
+    }
+
+    /// The feature gate `CompactHashCheck`. A compaction that all agree on vouches for those before it.
+    pub(super) async fn monitor_compaction_hashes(&self) {
+        let mut verified_revision = 0;
+        loop {
+            self.next_leader_tick(self.members.options().compact_hash_check).await;
+            let mut checked = 0;
+            for engine::HashKv { hash, revision, compact_revision } in self.hashes.after(verified_revision) {
+                checked += 1;
+                let own = MemberHash { member: self.member_id, hash, compact_revision, revision };
+                let peers = self.hashes_of_peers(revision, self.limits.request_timeout).await;
+                match compare_compaction(&own, &peers) {
+                    Comparison::Incomplete => continue,
+                    Comparison::Equal => {
+                        tracing::info!(revision, "successfully checked hash on whole cluster");
+                        verified_revision = revision;
+                    }
+                    Comparison::Corrupt(offenders) => {
+                        tracing::error!(?own, ?peers, "Detected compaction hash mismatch");
+                        for offender in offenders {
+                            self.raise_corrupt(offender).await;
+                        }
+                    }
+                }
+                break;
+            }
+            tracing::info!("number-of-hashes-checked" = checked, "finished compaction hash check");
+        }
+    }
+
+    /// If it fails, the next round finds the difference again.
+    async fn raise_corrupt(&self, member_id: u64) {
+        let request = AlarmRequest {
+            action: AlarmAction::Activate as i32,
+            member_id,
+            alarm: AlarmType::Corrupt as i32,
+        };
+        if let Err(status) = self.with_timeout(self.propose_and_wait(Operation::Alarm, &request, None)).await
+        {
+            tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
+        }
+    }
+}

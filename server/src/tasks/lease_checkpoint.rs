@@ -1,0 +1,54 @@
+//! The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
+
+use super::versions::PeerKinds;
+use crate::lease::{CheckpointMode, checkpoint_interval};
+use crate::member::Member;
+
+/// Most checkpoints in one entry, as in etcd.
+const MAX_CHECKPOINTS: usize = 1000;
+/// More than one of them takes there.
+const CHECKPOINT_BYTES: usize = 32;
+
+impl Member {
+    /// While it leads, records what is left of leases.
+    pub(super) async fn checkpoint_leases(&self, peer_kinds: &PeerKinds) {
+        let batch_size = (self.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS);
+        let (mut last, mut before) = (self.lessor.now(), None);
+        loop {
+            self.next_leader_tick(checkpoint_interval(0)).await;
+            let (Some(term), Some(wanted)) = (self.lessor.term(), self.checkpoints_wanted(peer_kinds)) else {
+                continue;
+            };
+            let now = self.lessor.now();
+            if before == Some(wanted) && now < last + checkpoint_interval(self.lessor.count()) {
+                continue;
+            }
+            (last, before) = (now, Some(wanted));
+            for ids in self.lessor.outdated(wanted).chunks(batch_size) {
+                // Renewals clear checkpoints on this thread, so theirs come behind these in the log.
+                let outcome = self.checkpoint(self.lessor.begin_checkpoints(ids, wanted), term).await;
+                self.lessor.end_checkpoints(ids);
+                if let Err(status) = outcome {
+                    tracing::debug!(error = %status.message, "failed to checkpoint leases");
+                    break;
+                }
+            }
+        }
+    }
+
+    /// `None` while it is not known what a peer is. One that has never started may turn out to be etcd's.
+    fn checkpoints_wanted(&self, peer_kinds: &PeerKinds) -> Option<CheckpointMode> {
+        if self.members.options().lease_checkpoint_gate {
+            return Some(CheckpointMode::Kept);
+        }
+        let mut wanted = Some(CheckpointMode::Kept);
+        for peer in self.members.get().others(self.member_id) {
+            match peer_kinds.is_graven(peer.id) {
+                Some(true) => {}
+                None if !peer.name.is_empty() => wanted = None,
+                Some(false) | None => return Some(CheckpointMode::Cleared),
+            }
+        }
+        wanted
+    }
+}

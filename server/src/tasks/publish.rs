@@ -1,0 +1,57 @@
+//! After startup a member publishes its name and client URLs, and a learner may promote itself.
+
+use api::graven::MemberRecord;
+use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
+use tokio::time::sleep;
+
+use crate::kv::Operation;
+use crate::member::Member;
+
+impl Member {
+    /// Tells the cluster its name and client URLs, unless they are known.
+    pub(super) async fn publish(&self, attributes: Attributes) {
+        let request = ClusterMemberAttrSetRequest {
+            member_id: self.member_id,
+            member_attributes: Some(attributes.clone()),
+        };
+        let is_it = |known: &MemberRecord| {
+            known.name == attributes.name && known.client_urls == attributes.client_urls
+        };
+        let is_known = || self.members.get().member(self.member_id).is_some_and(is_it);
+        let mut leadership = self.peering.notices.leadership();
+        loop {
+            _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
+            let attempt = async {
+                // The rest of the log may have others, from an earlier start.
+                self.catch_up().await?;
+                if is_known() {
+                    Ok(())
+                } else {
+                    self.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None).await
+                }
+            };
+            match self.with_timeout(attempt).await {
+                Ok(()) => return,
+                Err(status) => {
+                    tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
+                }
+            }
+            sleep(self.members.options().election / 2).await;
+        }
+    }
+
+    /// `--learner-auto-promote`. A learner that can serve a linearizable read within an election timeout has caught up,
+    /// so it needs nobody's word for that, and no user's token.
+    pub(super) async fn promote_itself(&self) {
+        let options = self.members.options();
+        let is_learner = || self.members.get().member(self.member_id).is_some_and(|own| own.is_learner);
+        while options.auto_promote && is_learner() {
+            if let Ok(Ok(())) = tokio::time::timeout(options.election, self.catch_up()).await
+                && let Err(status) = self.propose_promotion(self.member_id).await
+            {
+                tracing::warn!(error = %status.message, "failed to promote the local member");
+            }
+            sleep(options.election).await;
+        }
+    }
+}

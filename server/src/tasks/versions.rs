@@ -1,0 +1,129 @@
+//! The leader asks all members for their versions, settles the cluster's, and ends a downgrade that is complete.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
+use front::grpc::Status;
+use peers::Request;
+use tokio::time::timeout;
+
+use super::StartupCheckError;
+use crate::cluster::Version;
+use crate::kv::Operation;
+use crate::member::Member;
+
+/// The header by which `/version` tells peers that a member is Graven's.
+pub(crate) const GRAVEN_HEADER: &str = "X-Graven-Version";
+
+/// How often the members are asked, as in etcd.
+const INTERVAL: Duration = Duration::from_secs(4);
+
+/// The same while the cluster has no version of its members' yet.
+const UNDECIDED_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Which peers were Graven's when they last answered.
+#[derive(Default)]
+pub(super) struct PeerKinds(RefCell<BTreeMap<u64, bool>>);
+
+impl PeerKinds {
+    pub(super) fn is_graven(&self, id: u64) -> Option<bool> {
+        self.0.borrow().get(&id).copied()
+    }
+}
+
+impl Member {
+    /// Refuses a member that reports an older version than its cluster has.
+    pub fn check_version(&self) -> Result<(), StartupCheckError> {
+        let server = self.members.options().version.clone();
+        match self.members.get().version() {
+            Some(cluster) if Version::parse(&server) < Some(cluster) => {
+                Err(StartupCheckError::Version { server, cluster: cluster.to_string() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Followers ask as well: when one of them comes to lead, its predecessor may not answer any more.
+    pub(super) async fn monitor_versions(&self, peer_kinds: &PeerKinds) {
+        let mut leadership = self.peering.notices.leadership();
+        loop {
+            if !leadership.borrow_and_update().is_leader {
+                self.reported_versions(peer_kinds).await;
+                self.learn_version().await;
+            } else if let Err(status) = self.decide_version(peer_kinds).await {
+                tracing::warn!(error = %status.message, "failed to update cluster version");
+            }
+            let is_decided = self.members.get().version() > Some(Version::PROVISIONAL);
+            _ = timeout(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
+        }
+    }
+
+    /// etcdutl's restore keeps the cluster version and gravenutl's does not, so an etcd may lead with one that is in no entry.
+    async fn learn_version(&self) -> Option<()> {
+        let is_missing = || self.members.get().version().is_none().then_some(());
+        is_missing()?;
+        let response = self.ask(self.status.leader(), Request::get("/version"), INTERVAL).await?;
+        let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+        let ver = Version::parse(body["etcdcluster"].as_str()?)?.with_patch();
+        self.with_timeout(self.catch_up()).await.ok()?;
+        is_missing()?;
+        self.propose_and_wait(Operation::ClusterVersionSet, &ClusterVersionSetRequest { ver }, None)
+            .await
+            .ok()
+    }
+
+    async fn decide_version(&self, peer_kinds: &PeerKinds) -> Result<(), Status> {
+        self.catch_up().await?;
+        let ids = || self.members.get().members.iter().map(|member| member.id).collect::<Vec<_>>();
+        let (asked, term) = (ids(), self.lessor.term());
+        let reported = self.reported_versions(peer_kinds).await;
+        // Whoever was added meanwhile may be older.
+        let next = self.members.get().next_version(&reported).filter(|_| term.is_some() && asked == ids());
+        let Some(next) = next else { return Ok(()) };
+        self.propose_and_wait(
+            Operation::ClusterVersionSet,
+            &ClusterVersionSetRequest { ver: next.with_patch() },
+            term,
+        )
+        .await
+    }
+
+    pub(super) async fn monitor_downgrade(&self, peer_kinds: &PeerKinds) {
+        loop {
+            self.next_leader_tick(self.members.options().downgrade_check).await;
+            let Some(target) = self.members.get().downgrade.clone() else { continue };
+            let reported = self.reported_versions(peer_kinds).await;
+            if self.members.get().is_downgraded(&reported) {
+                match self.set_downgrade(None).await {
+                    Ok(()) => tracing::info!("cluster-version" = target, "the cluster has been downgraded"),
+                    Err(status) => tracing::warn!(error = %status.message, "failed to cancel downgrade"),
+                }
+            }
+        }
+    }
+
+    /// Begins a downgrade, or ends it.
+    pub(crate) async fn set_downgrade(&self, target: Option<Version>) -> Result<(), Status> {
+        let ver = target.map(Version::with_patch).unwrap_or_default();
+        let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
+        self.with_timeout(self.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
+    }
+
+    /// Of all members; `None` for one that does not tell.
+    async fn reported_versions(&self, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
+        let options = self.members.options();
+        let responses = self
+            .request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election)
+            .await;
+        let of_peers = responses.into_iter().map(|(id, response)| {
+            let response = response?;
+            let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
+            let version = Version::parse(body["etcdserver"].as_str()?)?;
+            peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
+            Some(version)
+        });
+        of_peers.chain([Version::parse(&options.version)]).collect()
+    }
+}

@@ -1,0 +1,81 @@
+//! A leader's snapshot becomes a store. Whatever is wrong with it is found here, where it costs nothing but itself.
+
+use std::io::Read;
+use std::sync::atomic::Ordering;
+
+use api::graven::MemberRecord;
+use engine::{Applied, Reader};
+use peers::SnapshotHead;
+use replication::Snapshot;
+use snapshot::{Error, Membership, take_arriving};
+
+use super::snapshot_staging::StagingDir;
+use crate::apply::Received;
+use crate::cluster;
+
+/// `own` is the state that it is going to replace.
+pub(super) fn receive(
+    staging: &StagingDir,
+    head: &SnapshotHead,
+    database: &mut dyn Read,
+    own: &Reader,
+) -> Result<Snapshot<Received>, Error> {
+    let mut state = staging.empty_state()?;
+    // A sender gives up on a receiver that pauses for long, as one with a slow disk does for a checkpoint.
+    let history = if staging.was_interrupted.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
+    let stored = take_arriving(database, history.clone(), staging.unlinked_file()?, &mut state.store);
+    let has_ended = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
+    staging.was_interrupted.store(has_ended && !history.is_empty(), Ordering::Relaxed);
+    complete(state, stored?, head, own)
+}
+
+/// Gives a store that has taken the snapshot its members and its place in the log, and makes it durable.
+pub(crate) fn complete(
+    mut state: Received,
+    stored: Membership,
+    head: &SnapshotHead,
+    own: &Reader,
+) -> Result<Snapshot<Received>, Error> {
+    let (membership, at, conf_state) = (resolve_members(stored, head)?, head.at, head.membership.encode());
+    let (own, revision) = (own.view(), state.store.revision());
+    if at.index > own.applied().index && revision < own.revision() {
+        return Err(Error::Foreign(format!(
+            "it ends at revision {revision}, before this member's {}",
+            own.revision()
+        )));
+    }
+    membership.put_into(&mut state.store)?;
+    cluster::store_conf_state(&mut state.store, &conf_state)?;
+    state.store.set_applied(Applied { index: at.index, term: at.term });
+    state.store.store_all()?;
+    Ok(Snapshot { at, conf_state, state })
+}
+
+/// raft says who belongs and who learns. What they are called, and where they are, etcd 3.5 keeps right only in its v2 store.
+fn resolve_members(mut stored: Membership, head: &SnapshotHead) -> Result<Membership, Error> {
+    // From an etcd that leads while it still replays its log. Entries would be applied twice; its next one will do.
+    if stored.index > head.at.index {
+        return Err(Error::Foreign(format!(
+            "it was sent for index {}, and has applied {}",
+            head.at.index, stored.index
+        )));
+    }
+    let (described, removed) = etcd::membership_in(&head.data).unwrap_or_default();
+    let as_record = |etcd::Member { id, name, peer_urls, client_urls, is_learner }| MemberRecord {
+        id,
+        name,
+        peer_urls,
+        client_urls,
+        is_learner,
+    };
+    let known: Vec<_> = described.into_iter().map(as_record).chain(stored.members.drain(..)).collect();
+    stored.removed.extend(removed);
+    for id in head.membership.members() {
+        let member = known.iter().find(|member| member.id == id && !stored.removed.contains(&id));
+        let member = member.ok_or_else(|| Error::Foreign(format!("it does not describe member {id:x}")))?;
+        stored
+            .members
+            .push(MemberRecord { is_learner: head.membership.learners.contains(&id), ..member.clone() });
+    }
+    Ok(stored)
+}

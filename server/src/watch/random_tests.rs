@@ -1,0 +1,215 @@
+//! Watchers against a plain list of all events, under random stalls, compactions and requests for progress.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use api::mvccpb::event::EventType;
+use bytes::Bytes;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::harness::Harness;
+use super::tests::{progress, request};
+
+/// Revision, key, whether it is a deletion.
+type Event = (i64, Bytes, bool);
+
+/// What a watcher must have seen, from a plain list of all events.
+struct Expected {
+    create: WatchCreateRequest,
+    start: i64,
+    seen: Vec<Event>,
+    compacted: Option<i64>,
+}
+
+impl Expected {
+    /// The watcher's share of `history`.
+    fn share<'h>(&self, history: &'h [Event]) -> impl Iterator<Item = &'h Event> {
+        let range = engine::KeyRange::from_etcd(self.create.key.clone(), self.create.range_end.clone());
+        let (start, no_put) = (self.start, self.create.filters.contains(&0));
+        history.iter().filter(move |(revision, key, delete)| {
+            *revision >= start && range.contains(key) && (*delete || !no_put)
+        })
+    }
+}
+
+/// What one client has heard, on all its streams.
+#[derive(Default)]
+struct Client {
+    history: Vec<Event>,
+    watchers: BTreeMap<(usize, i64), Expected>,
+    /// By stream: the newest revision that a response has named.
+    named: BTreeMap<usize, i64>,
+    requested: usize,
+    periodic: usize,
+}
+
+impl Client {
+    fn receive(&mut self, stream: usize, response: &WatchResponse) {
+        let revision = response.header.as_ref().expect("every response has a header").revision;
+        let silent = response.events.is_empty() && !response.created && !response.canceled;
+        if silent {
+            self.note_progress(stream, response.watch_id, revision);
+        }
+        let named = self.named.entry(stream).or_default();
+        *named = revision.max(*named);
+        if silent {
+            return;
+        }
+        let watcher = self.watchers.get_mut(&(stream, response.watch_id)).expect("a watcher of ours");
+        if response.canceled {
+            assert!(watcher.compacted.is_none());
+            watcher.compacted = Some(response.compact_revision);
+        }
+        for event in &response.events {
+            assert!(watcher.compacted.is_none(), "events after the end");
+            let kv = event.kv.as_ref().expect("an event has a key");
+            assert!(kv.mod_revision <= revision, "the header is older than the event");
+            watcher.seen.push((kv.mod_revision, kv.key.clone(), event.r#type() == EventType::Delete));
+        }
+    }
+
+    /// Whoever resumes after `revision` must miss nothing and see nothing twice.
+    fn note_progress(&mut self, stream: usize, id: i64, revision: i64) {
+        let named = self.named.get(&stream).copied().unwrap_or_default();
+        assert!(revision >= named, "progress at {revision} after a response at {named}");
+        let of_all = id == -1;
+        if of_all {
+            self.requested += 1
+        } else {
+            self.periodic += 1
+        }
+        for ((_, number), watcher) in self.watchers.range((stream, i64::MIN)..=(stream, i64::MAX)) {
+            if (of_all || *number == id) && watcher.compacted.is_none() {
+                let due = watcher.share(&self.history).take_while(|(at, ..)| *at <= revision);
+                assert!(due.eq(&watcher.seen), "watcher {number} at progress {revision}: {:?}", watcher.seen);
+            }
+        }
+    }
+
+    /// Every watcher has seen all it had to see.
+    fn check(&self) {
+        for ((_, id), watcher) in &self.watchers {
+            let mut expected: Vec<_> = watcher.share(&self.history).cloned().collect();
+            if let Some(compacted) = watcher.compacted {
+                // Cut off by a compaction: what was seen is a whole beginning, and what is missing lies below or after it.
+                assert!(expected.starts_with(&watcher.seen), "watcher {id}: {:?}", watcher.seen);
+                let missing = expected.get(watcher.seen.len()).map_or(i64::MAX, |(revision, ..)| *revision);
+                let cursor_reached = watcher.seen.last().map_or(watcher.start, |(revision, ..)| revision + 1);
+                assert!(
+                    cursor_reached < compacted || missing < compacted,
+                    "watcher {id} was canceled without need"
+                );
+                expected.truncate(watcher.seen.len());
+            }
+            assert_eq!(watcher.seen, expected, "watcher {id} {:?}", watcher.create);
+        }
+    }
+}
+
+#[test]
+fn events_arrive_once_in_order_and_before_progress() {
+    let (mut requested, mut periodic) = (0, 0);
+    for seed in 0..60 {
+        // Shown when the test fails.
+        println!("seed {seed}");
+        let client = run(seed);
+        requested += client.requested;
+        periodic += client.periodic;
+    }
+    assert!(requested > 200 && periodic > 200, "{requested} and {periodic} notifications");
+}
+
+fn run(seed: u64) -> Client {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut h = Harness::new(if seed.is_multiple_of(2) { usize::MAX } else { 200 });
+    let streams: Vec<_> = (0..3).map(|_| h.open()).collect();
+    let mut client = Client::default();
+    for step in 0..600 {
+        let stream = streams[rng.random_range(0..streams.len())];
+        match rng.random_range(0..15) {
+            0 if client.watchers.len() < 40 => watch(&mut rng, &mut h, stream, step + 1, &mut client),
+            1 => h.stall(stream, rng.random_bool(0.5)),
+            2 if rng.random_bool(0.2) && h.store.revision() > h.store.compact_revision().max(1) => {
+                let at = rng.random_range(h.store.compact_revision().max(1) + 1..=h.store.revision());
+                h.compact(at);
+            }
+            3 | 4 => h.publish(),
+            5 | 6 => h.turn(),
+            7 => h.delete(&some_keys(&mut rng, 0.5)),
+            8 | 9 => h.request(stream, &progress()),
+            10 => {
+                h.now += Duration::from_secs(661);
+                h.wake(stream);
+            }
+            _ => h.put_all(&some_keys(&mut rng, 0.4), &vec![b'x'; rng.random_range(0..60)]),
+        }
+        receive(&mut h, &streams, &mut client);
+    }
+    for stream in &streams {
+        h.stall(*stream, false);
+    }
+    h.publish();
+    h.turn();
+    receive(&mut h, &streams, &mut client);
+    client.check();
+    let current = h.hub_revision();
+    for stream in &streams {
+        // As in etcd nobody is told who has a watcher that was cut off, or one that waits for the future.
+        let mut watchers = client.watchers.range((*stream, i64::MIN)..=(*stream, i64::MAX)).peekable();
+        let sent_revision = watchers.peek().is_some()
+            && watchers.all(|(_, w)| w.compacted.is_none() && w.create.start_revision <= current);
+        h.request(*stream, &progress());
+        let responses: Vec<_> = h.responses(*stream).iter().map(|r| (r.watch_id, r.clone())).collect();
+        assert_eq!(responses.len(), usize::from(sent_revision), "{responses:?}");
+        for (id, reply) in responses {
+            assert_eq!((id, reply.header.map(|header| header.revision)), (-1, Some(current)));
+        }
+    }
+    client
+}
+
+fn receive(h: &mut Harness, streams: &[usize], client: &mut Client) {
+    client.history.extend(h.take_log());
+    for stream in streams {
+        for response in h.responses(*stream) {
+            client.receive(*stream, &response);
+        }
+    }
+}
+
+fn some_keys(rng: &mut ChaCha8Rng, share: f64) -> Vec<&'static [u8]> {
+    [&b"a"[..], b"b", b"c", b"d"].into_iter().filter(|_| rng.random_bool(share)).collect()
+}
+
+fn watch(rng: &mut ChaCha8Rng, h: &mut Harness, stream: usize, watch_id: i64, client: &mut Client) {
+    let current = h.store.revision();
+    let lowest = h.store.compact_revision().max(1);
+    let start_revision = match rng.random_range(0..4) {
+        0 => rng.random_range(lowest..=current.max(lowest)),
+        1 => current + rng.random_range(1..5),
+        _ => 0,
+    };
+    let key = [b"abcd"[rng.random_range(0..4)]];
+    let range_end = match rng.random_range(0..3) {
+        0 => Bytes::new(),
+        1 => Bytes::from_static(b"\0"),
+        _ => Bytes::copy_from_slice(&[key[0] + 2]),
+    };
+    let create = WatchCreateRequest {
+        key: Bytes::copy_from_slice(&key),
+        range_end,
+        start_revision,
+        watch_id,
+        progress_notify: rng.random_bool(0.5),
+        prev_kv: rng.random_bool(0.3),
+        fragment: rng.random_bool(0.3),
+        filters: if rng.random_bool(0.2) { vec![0] } else { vec![] },
+    };
+    // The view is what was published, not what the store holds by now.
+    let published = h.hub_revision();
+    let start = if start_revision == 0 { published + 1 } else { start_revision };
+    h.request(stream, &request(create.clone()));
+    client.watchers.insert((stream, watch_id), Expected { create, start, seen: Vec::new(), compacted: None });
+}

@@ -1,0 +1,225 @@
+//! What those see who watch a member: probes, metrics, and callers that wait for maintenance.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use api::etcdserverpb::*;
+
+use crate::failing::FailingFile;
+use crate::hooked::{Hooked, Operation};
+use crate::http_get;
+use crate::member::{Running, Setup, get, metric, put, run};
+
+/// Nobody waits so long.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A durable write that does not come back while minutes pass.
+#[test]
+fn probes_report_a_hung_wal_disk() {
+    run(|dir| async move {
+        let held: Arc<Mutex<Option<Receiver<()>>>> = Arc::default();
+        let (hold, minutes) = (Arc::clone(&held), Arc::new(AtomicU64::new(0)));
+        let io = Arc::new(Hooked::new(move |operation| {
+            if operation != Operation::WriteDurable {
+                return Ok(());
+            }
+            let held = hold.lock().unwrap().take();
+            held.map_or(Ok(()), |release| release.recv_timeout(TIMEOUT).map_err(std::io::Error::other))
+        }));
+        let passed = Arc::clone(&minutes);
+        let clock =
+            Arc::new(move || Instant::now() + Duration::from_secs(60 * passed.load(Ordering::SeqCst)));
+        let member = Running::start_with(dir.path(), Setup { io, clock, ..Setup::default() });
+        let mut kv = KvClient::new(member.channel().await);
+        kv.put(put("a", "1")).await.unwrap();
+        assert_eq!(http_get(member.address, "/readyz").await.0, 200);
+        assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
+
+        let (release, wait) = channel();
+        *held.lock().unwrap() = Some(wait);
+        let writing = tokio::spawn(async move { kv.put(put("a", "2")).await });
+        while held.lock().unwrap().is_some() {
+            tokio::task::yield_now().await;
+        }
+        for minute in 1..=2 {
+            minutes.store(minute, Ordering::SeqCst);
+            // The seconds are as many as this test is kept waiting, too.
+            let reason = "the disk does not answer: a durable write of the log has hung for ";
+            let (status, body) = http_get(member.address, "/health").await;
+            assert!(
+                status == 503 && body.starts_with(&format!("{{\"health\":\"false\",\"reason\":\"{reason}"))
+            );
+            let (status, body) = http_get(member.address, "/readyz").await;
+            assert!(
+                status == 503 && body.contains(&format!("[-]linearizable_read failed: {reason}")),
+                "{body}"
+            );
+            let waits = metric(&member, "graven_disk_stall_seconds");
+            assert!((60.0..120.0).contains(&(waits / minute as f64)), "{waits}");
+        }
+        // Reads go on, and no restart helps a disk.
+        for path in ["/livez", "/health?serializable=true", "/readyz/serializable_read"] {
+            assert_eq!(http_get(member.address, path).await.0, 200, "{path}");
+        }
+        release.send(()).unwrap();
+        writing.await.unwrap().unwrap();
+        assert_eq!(http_get(member.address, "/health").await.0, 200);
+        assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
+        member.stop();
+    });
+}
+
+/// The database has a disk of its own, and that one hangs: clients notice nothing yet, whoever looks does.
+#[test]
+fn metrics_report_a_hung_database_disk() {
+    run(|dir| async move {
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let minutes = Arc::new(AtomicU64::new(0));
+        let passed = Arc::clone(&minutes);
+        let clock =
+            Arc::new(move || Instant::now() + Duration::from_secs(60 * passed.load(Ordering::SeqCst)));
+        let setup = Setup { file: Some(file.clone()), clock, ..Setup::default() };
+        let member = Running::start_with(dir.path(), setup);
+        let mut kv = KvClient::new(member.channel().await);
+        let (release, wait) = channel();
+        *file.held.lock().unwrap() = Some(wait);
+        while file.held.lock().unwrap().is_some() {
+            kv.put(put("a", "1")).await.unwrap();
+        }
+        for minute in 1..=2 {
+            minutes.store(minute, Ordering::SeqCst);
+            let waits = metric(&member, "graven_database_stall_seconds");
+            assert!((60.0..120.0).contains(&(waits / minute as f64)), "{waits}");
+        }
+        kv.put(put("a", "2")).await.unwrap();
+        assert_eq!(http_get(member.address, "/readyz").await.0, 200);
+        assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
+        release.send(()).unwrap();
+        while metric(&member, "graven_database_stall_seconds") > 0.0 {
+            tokio::task::yield_now().await;
+        }
+        member.stop();
+    });
+}
+
+/// Quota alerts read it, and the next checkpoint may be a minute away.
+#[test]
+fn the_size_of_the_database_follows_the_data() {
+    run(|dir| async move {
+        let checkpoints = server::maintenance::CheckpointPolicy::default();
+        let member = Running::start_with(dir.path(), Setup { checkpoints, ..Setup::default() });
+        let channel = member.channel().await;
+        let (mut kv, mut maintenance) = (KvClient::new(channel.clone()), MaintenanceClient::new(channel));
+        let value = "v".repeat(1000);
+        for key in 0..200 {
+            kv.put(put(&format!("k{key}"), &value)).await.unwrap();
+        }
+        let on_disk = std::fs::metadata(dir.path().join("db")).unwrap().len();
+        assert!(on_disk < 100_000, "a checkpoint came between: {on_disk}");
+        // The driver tells it when it has nothing else to do.
+        let started = Instant::now();
+        let status = loop {
+            let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+            if status.db_size_in_use >= 200_000 || started.elapsed() > TIMEOUT {
+                break status;
+            }
+            tokio::task::yield_now().await;
+        };
+        assert!((200_000..400_000).contains(&status.db_size_in_use), "{status:?}");
+        assert!((status.db_size_in_use..1_000_000).contains(&status.db_size), "{status:?}");
+        assert_eq!(metric(&member, "etcd_mvcc_db_total_size_in_bytes"), status.db_size as f64);
+        assert_eq!(metric(&member, "etcd_mvcc_db_total_size_in_use_in_bytes"), status.db_size_in_use as f64);
+        member.stop();
+    });
+}
+
+/// Whoever asks for the physical end of a compaction has the patience; other requests do not.
+#[test]
+fn a_physical_compaction_outlasts_the_request_timeout() {
+    run(|dir| async move {
+        let request_timeout = Some(Duration::from_nanos(1));
+        let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
+        let mut kv = KvClient::new(member.channel().await);
+        for value in ["1", "2", "3"] {
+            // Carried out, whatever the caller is told.
+            let _ = kv.put(put("a", value)).await;
+        }
+        let stored = || member.reader.view().revision() == 4;
+        while !stored() {
+            tokio::task::yield_now().await;
+        }
+        let compacted = kv.compact(CompactionRequest { revision: 4, physical: true }).await.unwrap();
+        assert_eq!(compacted.into_inner().header.unwrap().revision, 4);
+        assert_eq!(metric(&member, "etcd_debugging_mvcc_db_compaction_keys_total"), 2.0);
+        let left = RangeRequest { serializable: true, ..get("a", "") };
+        assert_eq!(kv.range(left).await.unwrap().into_inner().kvs[0].value, "3");
+        member.stop();
+    });
+}
+
+/// Series whose name ends in `_count` and that have counted anything.
+fn counted(member: &Running, family: &str) -> Vec<String> {
+    let (text, prefix) = (member.metrics.render(), format!("{family}_count"));
+    let counts = text.lines().filter_map(|line| line.strip_prefix(&prefix));
+    let mut counts: Vec<_> = counts.filter(|line| !line.ends_with(" 0")).map(str::to_owned).collect();
+    counts.sort_unstable();
+    counts
+}
+
+/// What etcd 3.7.1 shows after the same requests.
+#[test]
+fn requests_are_timed_as_etcd_does() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let channel = member.channel().await;
+        let (mut kv, mut maintenance) = (KvClient::new(channel.clone()), MaintenanceClient::new(channel));
+        kv.put(put("a", "b")).await.unwrap();
+        kv.put(PutRequest { lease: 0x77, ..put("a", "b") }).await.unwrap_err();
+        kv.range(get("a", "")).await.unwrap();
+        kv.range(RangeRequest { revision: 99, ..get("a", "") }).await.unwrap_err();
+        let read = RequestOp { request: Some(request_op::Request::RequestRange(get("a", ""))) };
+        kv.txn(TxnRequest { success: vec![read], ..TxnRequest::default() }).await.unwrap();
+        maintenance.hash_kv(HashKvRequest::default()).await.unwrap();
+        maintenance.hash_kv(HashKvRequest { revision: 99 }).await.unwrap_err();
+        maintenance.hash(HashRequest::default()).await.unwrap();
+        kv.compact(CompactionRequest { revision: 2, physical: false }).await.unwrap();
+        kv.compact(CompactionRequest { revision: 2, physical: false }).await.unwrap_err();
+        maintenance.alarm(AlarmRequest::default()).await.unwrap();
+        assert_eq!(http_get(member.address, "/health").await.0, 200);
+        assert_eq!(
+            counted(&member, "etcd_server_apply_duration_seconds"),
+            [
+                "{op=\"Alarm\",success=\"true\",version=\"v3\"} 1",
+                "{op=\"ClusterMemberAttrSet\",success=\"true\",version=\"v3\"} 1",
+                "{op=\"ClusterVersionSet\",success=\"true\",version=\"v3\"} 1",
+                "{op=\"Compaction\",success=\"true\",version=\"v3\"} 2",
+                "{op=\"Put\",success=\"false\",version=\"v3\"} 1",
+                "{op=\"Put\",success=\"true\",version=\"v3\"} 1",
+            ]
+        );
+        assert_eq!(
+            counted(&member, "etcd_server_range_duration_seconds"),
+            ["{success=\"false\"} 1", "{success=\"true\"} 2"]
+        );
+        assert_eq!(
+            counted(&member, "etcd_server_request_duration_seconds"),
+            [
+                "{success=\"false\",type=\"Range\"} 1",
+                "{success=\"true\",type=\"Alarm\"} 1",
+                "{success=\"true\",type=\"ClusterMemberAttrSet\"} 1",
+                "{success=\"true\",type=\"ClusterVersionSet\"} 1",
+                "{success=\"true\",type=\"Compaction\"} 2",
+                "{success=\"true\",type=\"Put\"} 2",
+                "{success=\"true\",type=\"Range\"} 2",
+                "{success=\"true\",type=\"ReadonlyTxn\"} 1",
+            ]
+        );
+        assert_eq!(counted(&member, "etcd_mvcc_hash_duration_seconds"), [" 1"]);
+        assert_eq!(counted(&member, "etcd_mvcc_hash_rev_duration_seconds"), [" 1"]);
+        member.stop();
+    });
+}

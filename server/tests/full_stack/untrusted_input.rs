@@ -1,0 +1,144 @@
+//! What strangers may learn, and what users may send.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use api::etcdserverpb::MemberAddRequest;
+use api::etcdserverpb::kv_client::KvClient;
+use front::grpc::{Metadata, Method};
+use http::HeaderValue;
+use prost::Message as _;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::member::{Running, put, run};
+use crate::permissions::{request, response};
+use crate::users::{Users, by};
+
+/// How often each method is called.
+const CALLS: usize = 300;
+
+/// In root's name: whoever may do everything still sends bytes that nobody should trust.
+#[test]
+fn s17_malformed_requests_do_not_crash_the_member() {
+    run(|dir| async move {
+        let seed = 17;
+        println!("seed {seed}");
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let member = Running::start(dir.path());
+        let users = Users::begin(&member).await;
+        let root = Metadata::with_token(HeaderValue::from_str(&users.root).unwrap());
+        let mut understood = BTreeSet::new();
+        // Whatever ends authentication comes last.
+        let (last, others): (Vec<_>, Vec<_>) =
+            Method::ALL.iter().partition(|method| **method == Method::AuthDisable);
+        for &method in others.into_iter().chain(last) {
+            for _ in 0..CALLS {
+                let mut bytes = request(method);
+                for _ in 0..rng.random_range(1..8) {
+                    let at = rng.random_range(0..=bytes.len());
+                    match rng.random_range(0..4) {
+                        0 if at < bytes.len() => bytes[at] = rng.random(),
+                        1 if at < bytes.len() => {
+                            bytes.remove(at);
+                        }
+                        2 => bytes.truncate(at),
+                        _ => bytes.insert(at, rng.random()),
+                    }
+                }
+                // Root may well add a voter that never starts, and then there is no quorum.
+                if method == Method::MemberAdd
+                    && MemberAddRequest::decode(&bytes[..]).is_ok_and(|add| !add.is_learner)
+                {
+                    continue;
+                }
+                let (messages, ended) = response(&member.services, method, &bytes, &root, Instant::now());
+                if !messages.is_empty() || ended.is_none() {
+                    understood.insert(format!("{method:?}"));
+                }
+            }
+        }
+        assert!(understood.len() > 30, "hardly anything was understood: {understood:?}");
+        let mut kv = KvClient::new(member.channel().await);
+        kv.put(by(&users.root, put("still", "here"))).await.unwrap();
+        member.stop();
+    });
+}
+
+/// Everything up to the first line of a body, or the whole answer.
+pub(crate) async fn send(
+    member: &Running,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, String) {
+    let mut socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
+    let length = body.len();
+    let head =
+        format!("{method} {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {length}\r\n");
+    socket.write_all(format!("{head}{headers}\r\n{body}").as_bytes()).await.unwrap();
+    let mut response = String::new();
+    let mut piece = [0; 4096];
+    loop {
+        let read = socket.read(&mut piece).await.unwrap();
+        response.push_str(std::str::from_utf8(&piece[..read]).unwrap());
+        let error_of = response.split_once("\r\n\r\n").map(|(_, error_of)| error_of);
+        if read == 0 || error_of.is_some_and(|error_of| error_of.contains("}\n")) {
+            let status = response.split(' ').nth(1).unwrap().parse().unwrap();
+            return (status, error_of.unwrap_or_default().to_owned());
+        }
+    }
+}
+
+#[test]
+fn s32_anonymous_calls_return_no_data() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut users = Users::begin(&member).await;
+        users.lease(7, &["secret"]).await;
+        let nobody = Metadata::default();
+        let open = [
+            Method::AuthStatus,
+            Method::Authenticate,
+            Method::HealthCheck,
+            Method::HealthList,
+            Method::HealthWatch,
+        ];
+        for &method in Method::ALL.iter().filter(|method| !open.contains(method)) {
+            let (messages, _) = response(&member.services, method, &request(method), &nobody, Instant::now());
+            let error_of: Vec<u8> = messages.concat();
+            // A watcher is refused in a message.
+            let is_rejection = error_of.windows(18).any(|words| words == b"user name is empty");
+            assert!(
+                error_of.is_empty() || method == Method::Watch && is_rejection,
+                "{method:?}: {error_of:?}"
+            );
+        }
+        member.stop();
+    });
+}
+
+/// As a bare token and as others send one.
+#[test]
+fn s29_the_gateway_accepts_bare_and_bearer_tokens() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let users = Users::begin(&member).await;
+        let root = &users.root;
+        for (header, expected) in [
+            (format!("Authorization: {root}\r\n"), 200),
+            (format!("Authorization: Bearer {root}\r\n"), 200),
+            (format!("Grpc-Metadata-Token: {root}\r\n"), 200),
+            (format!("Authorization: Bearer x{root}\r\n"), 401),
+            (format!("Authorization: Basic {root}\r\n"), 401),
+            (String::new(), 400),
+        ] {
+            let (status, error_of) =
+                send(&member, "POST", "/v3/kv/range", &header, r#"{"key":"YQ=="}"#).await;
+            assert_eq!(status, expected, "{header:?}: {error_of}");
+        }
+        member.stop();
+    });
+}
