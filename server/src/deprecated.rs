@@ -1,5 +1,4 @@
 //! Former names of public items. Each module is re-exported at its old path.
-#![expect(missing_docs, reason = "aliases")]
 #![allow(deprecated, reason = "aliases")]
 
 pub(crate) mod root {
@@ -16,6 +15,40 @@ pub(crate) mod alarm {
     #[deprecated(note = "use `ActiveAlarms`")] pub type Raised = crate::alarm::ActiveAlarms;
 }
 pub(crate) mod apply {
+    use bytes::Bytes;
+    use engine::{Store, View};
+    use replication::*;
+    use crate::apply::{Applier, Parts, Received, Waiter};
+
+    /// Implements the former trait, which a type cannot implement together with the new ones.
+    #[deprecated(note = "use `Applier`")] pub struct Machine(Applier);
+    impl Machine {
+        pub fn new(store: Store, parts: Parts) -> Result<Machine, engine::Error> { Applier::new(store, parts).map(Machine) }
+        pub fn store(&self) -> &Store { self.0.store() }
+    }
+    impl StateMachine for Machine {
+        type Ticket = Waiter; type View = View; type Received = Received;
+        fn applied(&self) -> Position { self.0.last_applied() }
+        fn conf_state(&self) -> Vec<u8> { self.0.stored_conf_state() }
+        fn identify(&self, proposal: &[u8]) -> Option<u64> { self.0.request_id(proposal) }
+        fn room(&self, proposal: &[u8]) -> SpaceEffect { self.0.space_effect(proposal) }
+        fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Waiter>) { self.0.apply_proposal(at, proposal, ticket) }
+        fn may_go_ahead(&self, proposal: &Bytes) -> bool { self.0.can_apply_early(proposal) }
+        fn admits(&self, change: &MembershipChange) -> bool { self.0.is_valid_conf_change(change) }
+        fn apply_membership(&mut self, at: Position, change: MembershipChange, state: Vec<u8>, ticket: Option<Waiter>) { self.0.apply_conf_change(at, change, state, ticket) }
+        fn applied_empty(&mut self, at: Position) { self.0.apply_empty(at) }
+        fn refused(&mut self, ticket: Waiter, why: RejectReason) { self.0.reject(ticket, why) }
+        fn leadership(&mut self, leadership: Leadership) { self.0.leadership_changed(leadership) }
+        fn log_begins(&mut self) { self.0.log_write_started() }
+        fn log_written(&mut self) { self.0.log_write_finished() }
+        fn end_batch(&mut self, progress: Progress) { self.0.publish_batch(progress) }
+        fn save(&self) -> Snapshot<View> { self.0.take_snapshot() }
+        fn install(&mut self, snapshot: Snapshot<Received>) { self.0.install_snapshot(snapshot) }
+        fn maintain(&mut self) -> Maintenance { self.0.run_maintenance() }
+        fn is_full(&self) -> bool { self.0.is_memory_full() }
+        fn log_renewed(&mut self) { self.0.log_restarted() }
+        fn failed(&mut self, error: &replication::Error) { self.0.storage_failed(error) }
+    }
     #[deprecated(note = "use `InternalProposal`")] pub type Errand = crate::apply::InternalProposal;
     #[deprecated(note = "use `TaskNotifier`")] pub type Notices = crate::apply::TaskNotifier;
 }

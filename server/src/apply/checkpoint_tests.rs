@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::*;
+use fake_disk::FailingFile;
 use prost::Message;
-use replication::StateMachine;
+use replication::Maintain;
 
-use super::failing::FailingFile;
 use super::rig::Rig;
 use super::tests::{put, read};
 use crate::kv::Operation;
@@ -32,7 +32,7 @@ fn an_idle_member_checkpoints_once() {
     rig.maintain_until(|rig| !rig.machine.store().compaction_pending() && stored(rig));
     for _ in 0..10 {
         rig.pass(minute);
-        rig.machine.maintain();
+        rig.machine.run_maintenance();
         assert!(rig.machine.store().is_stored(), "nothing has changed, and a checkpoint has begun");
     }
 }
@@ -45,14 +45,14 @@ fn a_checkpoint_reports_a_full_disk() {
     let policy =
         CheckpointPolicy { dirty_bytes: 1 << 20, spacing: Duration::ZERO, ..CheckpointPolicy::default() };
     let mut rig = Rig::over(file.clone(), dir, policy);
-    file.most_bytes.store(0, Ordering::Relaxed);
+    file.max_bytes.store(0, Ordering::Relaxed);
     let value = "v".repeat(1 << 20);
     for key in ["a", "b", "c"] {
         rig.done::<PutResponse>(Operation::Put, &put(key, &value));
     }
     let started = Instant::now();
     loop {
-        let maintenance = rig.machine.maintain();
+        let maintenance = rig.machine.run_maintenance();
         assert_eq!(maintenance.release_before, None, "nothing was stored");
         if maintenance.short_of_space {
             break;
@@ -60,7 +60,7 @@ fn a_checkpoint_reports_a_full_disk() {
         std::thread::yield_now();
         assert!(started.elapsed() < Duration::from_secs(60), "it is never told");
     }
-    file.most_bytes.store(u64::MAX, Ordering::Relaxed);
+    file.max_bytes.store(u64::MAX, Ordering::Relaxed);
     // When it is tried again.
     rig.pass(Duration::from_secs(1));
     rig.maintain_until(|rig| rig.machine.store().durable_applied().index == rig.at.index);
@@ -79,7 +79,7 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
         rig.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
         if key % 256 == 255 {
             rig.end_batch();
-            rig.machine.maintain();
+            rig.machine.run_maintenance();
         }
     }
     // Of each extent a quarter is left: 32 MiB of 128.
@@ -94,7 +94,7 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
     };
     rig.maintain_until(stored);
     let revision = rig.view().revision();
-    file.most_bytes.store(rig.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
+    file.max_bytes.store(rig.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
     let response = rig.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
     response.expect("an answer").expect("success");
     rig.maintain_until(|rig| {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use front::grpc::{self, Code, Status};
 use prost::Message;
-use replication::Refused;
+use replication::RejectReason;
 
 use crate::kv::{Failure, ProposalDecodeError};
 
@@ -39,17 +39,17 @@ pub(super) enum InstallError {
 }
 
 /// What a client is told about a proposal or a read that was not carried out.
-pub(crate) fn rejection(why: Refused) -> Status {
+pub(crate) fn rejection(why: RejectReason) -> Status {
     match why {
-        Refused::NoLeader | Refused::NotLeader => grpc::NO_LEADER,
-        Refused::Unknown => {
+        RejectReason::NoLeader | RejectReason::NotLeader => grpc::NO_LEADER,
+        RejectReason::Unknown => {
             Status::fixed(Code::Internal, "etcdserver: the request is not known to every member")
         }
-        Refused::TooLarge => grpc::REQUEST_TOO_LARGE,
-        Refused::TooMany => grpc::REQUEST_TOO_MANY_REQUESTS,
-        Refused::NoSpace => grpc::NO_SPACE,
-        Refused::LogDamaged => grpc::LOG_DAMAGED,
-        Refused::Overwritten | Refused::LeaderChanged => grpc::TIMEOUT_DUE_TO_LEADER_FAIL,
-        Refused::Stopped => grpc::STOPPED,
+        RejectReason::TooLarge => grpc::REQUEST_TOO_LARGE,
+        RejectReason::TooMany => grpc::REQUEST_TOO_MANY_REQUESTS,
+        RejectReason::NoSpace => grpc::NO_SPACE,
+        RejectReason::LogDamaged => grpc::LOG_DAMAGED,
+        RejectReason::Overwritten | RejectReason::LeaderChanged => grpc::TIMEOUT_DUE_TO_LEADER_FAIL,
+        RejectReason::Stopped => grpc::STOPPED,
     }
 }

@@ -12,7 +12,8 @@ use front::grpc::{self, Code, Frame, Status};
 use front::loops::{CompletionBatch, Completions};
 use mutants::fault;
 use replication::{
-    Leadership, Maintenance, MembershipChange, Position, Progress, Refused, Room, Snapshot, StateMachine,
+    Apply, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress, RejectReason,
+    Snapshot, Snapshots, SpaceEffect,
 };
 
 use super::alarm::AlarmApplier;
@@ -80,7 +81,7 @@ pub struct Parts {
 }
 
 /// A member's replicated state.
-pub struct Machine {
+pub struct Applier {
     store: Store,
     header: ResponseHeader,
     events: Box<dyn EventSink>,
@@ -117,9 +118,9 @@ pub struct Machine {
     failed: bool,
 }
 
-impl Machine {
+impl Applier {
     /// Takes over a store. Reads leases and members, but no keys.
-    pub fn new(store: Store, parts: Parts) -> Result<Machine, engine::Error> {
+    pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         parts.lessor.replace(lease::stored(&store)?);
         let membership = MembershipApplier::new(&store, parts.members)?;
         parts.sizes.set(&store);
@@ -131,7 +132,7 @@ impl Machine {
             revision: 0,
             raft_term: store.applied().term,
         };
-        Ok(Machine {
+        Ok(Applier {
             upkeep: parts.upkeep,
             store,
             header,
@@ -378,36 +379,25 @@ impl Machine {
     }
 }
 
-impl StateMachine for Machine {
+impl Apply for Applier {
     type Ticket = Waiter;
-    type View = View;
-    type Received = Received;
 
-    fn applied(&self) -> Position {
+    fn last_applied(&self) -> Position {
         let Applied { index, term } = self.store.applied();
         Position { index, term }
     }
 
-    fn conf_state(&self) -> Vec<u8> {
+    fn stored_conf_state(&self) -> Vec<u8> {
         self.conf_state_in(self.store.contents())
     }
 
-    fn identify(&self, proposal: &[u8]) -> Option<u64> {
-        Proposal::identify(proposal)
-            .filter(|_| !Proposal::is_v2(proposal) || self.membership.allows_v2_requests())
-    }
-
-    fn room(&self, proposal: &[u8]) -> Room {
-        Proposal::decode(Bytes::copy_from_slice(proposal)).map_or(Room::Needs, |proposal| proposal.room())
-    }
-
-    fn apply(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
         if self.failed {
             return;
         }
         let started = self.stopwatch.begin();
         let applied = at;
-        fault!(Mutant::RefusalKeepsIndex, let applied = self.applied());
+        fault!(Mutant::RefusalKeepsIndex, let applied = self.last_applied());
         self.advance(applied);
         fault!(Mutant::IndexStoredEarly, _ = self.store.store_all());
         let ticket = waiter.map(|waiter| waiter.ticket);
@@ -447,28 +437,7 @@ impl StateMachine for Machine {
         }
     }
 
-    /// These change the store and what is kept for the end of the batch. A compaction publishes the store, leases are counted
-    /// elsewhere, and what looks at a range may take so long that the write would be taken for a stall.
-    fn may_go_ahead(&self, proposal: &Bytes) -> bool {
-        if Proposal::is_put(proposal) {
-            return true;
-        }
-        let found = Proposal::decode(proposal.clone()).ok();
-        let txn = found.filter(|found| found.operation == Operation::Txn);
-        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.has_only_single_keys())
-    }
-
-    fn admits(&self, change: &MembershipChange) -> bool {
-        match self.membership.admits(&self.store, change) {
-            Ok(admitted) => admitted,
-            Err(error) => {
-                (self.fail_stop)(&error);
-                false
-            }
-        }
-    }
-
-    fn apply_membership(
+    fn apply_conf_change(
         &mut self,
         at: Position,
         change: MembershipChange,
@@ -489,12 +458,13 @@ impl StateMachine for Machine {
         }
     }
 
-    fn applied_empty(&mut self, at: Position) {
+    fn apply_empty(&mut self, at: Position) {
         self.advance(at);
     }
 
-    fn refused(&mut self, waiter: Waiter, why: Refused) {
-        let agreed = matches!(why, Refused::Overwritten | Refused::LeaderChanged | Refused::Stopped);
+    fn reject(&mut self, waiter: Waiter, why: RejectReason) {
+        let agreed =
+            matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
         self.stopwatch.rejected(&waiter, agreed);
         match waiter.ticket {
             // At once, and past the batch: a refusal may come alone, and what the batch holds isn't published yet.
@@ -507,7 +477,7 @@ impl StateMachine for Machine {
         }
     }
 
-    fn leadership(&mut self, leadership: Leadership) {
+    fn leadership_changed(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
             // Also from one term of its own to the next: somebody else may have renewed leases in between.
@@ -519,7 +489,7 @@ impl StateMachine for Machine {
         self.notices.set_leadership(leadership);
     }
 
-    fn end_batch(&mut self, _progress: Progress) {
+    fn publish_batch(&mut self, _progress: Progress) {
         if self.failed {
             return;
         }
@@ -544,23 +514,53 @@ impl StateMachine for Machine {
         self.results.drain(..).for_each(|(id, result)| self.notices.complete(id, result));
         self.stopwatch.responded();
     }
+}
 
-    fn log_begins(&mut self) {
-        self.stopwatch.log_begins();
+impl Inspect for Applier {
+    fn request_id(&self, proposal: &[u8]) -> Option<u64> {
+        Proposal::identify(proposal)
+            .filter(|_| !Proposal::is_v2(proposal) || self.membership.allows_v2_requests())
     }
 
-    fn log_written(&mut self) {
-        self.stopwatch.log_written();
+    fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
+        Proposal::decode(Bytes::copy_from_slice(proposal))
+            .map_or(SpaceEffect::Needs, |proposal| proposal.space_effect())
     }
 
-    fn save(&self) -> Snapshot<View> {
+    /// These change the store and what is kept for the end of the batch. A compaction publishes the store, leases are counted
+    /// elsewhere, and what looks at a range may take so long that the write would be taken for a stall.
+    fn can_apply_early(&self, proposal: &Bytes) -> bool {
+        if Proposal::is_put(proposal) {
+            return true;
+        }
+        let found = Proposal::decode(proposal.clone()).ok();
+        let txn = found.filter(|found| found.operation == Operation::Txn);
+        txn.and_then(|txn| Txn::decode_committed(txn.body).ok()).is_some_and(|txn| txn.has_only_single_keys())
+    }
+
+    fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
+        match self.membership.admits(&self.store, change) {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                (self.fail_stop)(&error);
+                false
+            }
+        }
+    }
+}
+
+impl Snapshots for Applier {
+    type View = View;
+    type Received = Received;
+
+    fn take_snapshot(&self) -> Snapshot<View> {
         let view = self.store.reader().view();
         let Applied { index, term } = view.applied();
         let conf_state = self.conf_state_in(view.contents());
         Snapshot { at: Position { index, term }, conf_state, state: view }
     }
 
-    fn install(&mut self, snapshot: Snapshot<Received>) {
+    fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
         if self.failed {
             return;
         }
@@ -574,8 +574,10 @@ impl StateMachine for Machine {
             Err(error) => self.fail(&error),
         }
     }
+}
 
-    fn maintain(&mut self) -> Maintenance {
+impl Maintain for Applier {
+    fn run_maintenance(&mut self) -> Maintenance {
         if self.failed {
             return Maintenance::default();
         }
@@ -597,15 +599,23 @@ impl StateMachine for Machine {
         maintenance
     }
 
-    fn is_full(&self) -> bool {
+    fn is_memory_full(&self) -> bool {
         self.upkeep.is_full(&self.store)
     }
 
-    fn log_renewed(&mut self) {
-        self.upkeep.log_renewed();
+    fn log_write_started(&mut self) {
+        self.stopwatch.log_write_started();
     }
 
-    fn failed(&mut self, error: &replication::Error) {
+    fn log_write_finished(&mut self) {
+        self.stopwatch.log_write_finished();
+    }
+
+    fn log_restarted(&mut self) {
+        self.upkeep.log_restarted();
+    }
+
+    fn storage_failed(&mut self, error: &replication::Error) {
         self.failed = true;
         tracing::error!(%error, "the log failed, stopping");
     }

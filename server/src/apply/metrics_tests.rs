@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
-use replication::StateMachine;
+use replication::Maintain;
 
 use super::rig::Rig;
 use super::{InternalProposal, Ticket};
@@ -163,13 +163,16 @@ fn a_checkpoint_is_timed_and_frees_memory() {
         rig.apply(Operation::Put, &put(&format!("k{key}"), &value).encode_to_vec(), None);
     }
     rig.end_batch();
-    assert!(!rig.machine.maintain().again_soon && !rig.machine.maintain().again_soon, "nothing to give yet");
+    assert!(
+        !rig.machine.run_maintenance().again_soon && !rig.machine.run_maintenance().again_soon,
+        "nothing to give yet"
+    );
     rig.pass(Duration::from_secs(61));
     let last = rig.at.index;
     let started = Instant::now();
     let mut slices = 0;
     loop {
-        let more = rig.machine.maintain().again_soon;
+        let more = rig.machine.run_maintenance().again_soon;
         slices += usize::from(more);
         if !more && rig.machine.store().durable_applied().index == last {
             break;

@@ -45,9 +45,6 @@ mod txn_responses;
 #[cfg(test)]
 mod checkpoint_tests;
 #[cfg(test)]
-#[path = "../../../engine/tests/support/failing.rs"]
-mod failing;
-#[cfg(test)]
 mod metrics_tests;
 #[cfg(test)]
 mod nested_txn_tests;
@@ -62,7 +59,7 @@ pub use crate::deprecated::apply::*;
 use engine::Change;
 
 pub(crate) use errors::rejection;
-pub use machine::{FailStop, Machine, Parts};
+pub use machine::{Applier, FailStop, Parts};
 pub use notifier::TaskNotifier;
 pub use received_snapshot::Received;
 pub(crate) use response_writer::corruption_status;

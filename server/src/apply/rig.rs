@@ -8,9 +8,9 @@ use engine::{Change, OsFile, Store, View};
 use front::grpc::{CallId, Status};
 use front::loops::{Loops, Prepared};
 use prost::Message;
-use replication::{Leadership, Position, Progress, StateMachine};
+use replication::{Apply, Leadership, Maintain, Position, Progress};
 
-use super::{EventSink, Machine, Parts, Ticket, Waiter};
+use super::{Applier, EventSink, Parts, Ticket, Waiter};
 use crate::alarm::Alarms;
 use crate::auth::Authorizer;
 use crate::cluster::Members;
@@ -33,7 +33,7 @@ impl EventSink for Events {
 }
 
 pub(crate) struct Rig {
-    pub(crate) machine: Machine,
+    pub(crate) machine: Applier,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) members: Members,
     pub(crate) alarms: Alarms,
@@ -130,12 +130,12 @@ impl Rig {
             upkeep: upkeep.unwrap(),
             fail_stop: Arc::new(|error| panic!("storage failed: {error}")),
         };
-        let mut machine = Machine::new(store, parts).unwrap();
-        let at = machine.applied();
-        machine.leadership(Leadership { leader: 0x3e, term: at.term + 1, is_leader: true });
+        let mut machine = Applier::new(store, parts).unwrap();
+        let at = machine.last_applied();
+        machine.leadership_changed(Leadership { leader: 0x3e, term: at.term + 1, is_leader: true });
         let at = Position { index: at.index + 1, term: at.term + 1 };
-        machine.applied_empty(at);
-        machine.end_batch(Progress::default());
+        machine.apply_empty(at);
+        machine.publish_batch(Progress::default());
         Rig {
             machine,
             lessor,
@@ -189,7 +189,7 @@ impl Rig {
         let mut wrapped = Proposal::wrap(Header { id: self.at.index, ..who }, operation, request);
         let proposal = wrapped.copy_to_bytes(wrapped.remaining());
         let waiter = ticket.map(|ticket| self.waiter(ticket, operation));
-        self.machine.apply(self.at, proposal, waiter);
+        self.machine.apply_proposal(self.at, proposal, waiter);
     }
 
     /// Somebody who has asked for it just now.
@@ -199,7 +199,7 @@ impl Rig {
 
     pub(crate) fn end_batch(&mut self) -> Vec<(CallId, ProposalResult)> {
         let Position { index, term } = self.at;
-        self.machine.end_batch(Progress { commit: index, applied: index, term });
+        self.machine.publish_batch(Progress { commit: index, applied: index, term });
         self.answers()
     }
 
@@ -242,7 +242,7 @@ impl Rig {
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Rig) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
         while started.elapsed() < Duration::from_secs(60) {
-            released.extend(self.machine.maintain().release_before);
+            released.extend(self.machine.run_maintenance().release_before);
             if done(self) {
                 return released;
             }

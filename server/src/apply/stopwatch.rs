@@ -74,12 +74,12 @@ impl Stopwatch {
         })
     }
 
-    pub(super) fn log_begins(&mut self) {
+    pub(super) fn log_write_started(&mut self) {
         self.ended = None;
         self.log = LogTimes { started: Some((self.clock)()), ..LogTimes::default() };
     }
 
-    pub(super) fn log_written(&mut self) {
+    pub(super) fn log_write_finished(&mut self) {
         self.ended = None;
         self.log.is_written = true;
         if !self.unwritten.is_empty() {

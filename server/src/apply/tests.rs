@@ -14,7 +14,9 @@ use front::grpc;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use replication::{Leadership, MembershipChange, MembershipKind, Position, Refused, StateMachine};
+use replication::{
+    Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,
+};
 
 use super::rig::Rig;
 use super::{InternalProposal, Ticket};
@@ -164,12 +166,16 @@ fn rejections_change_only_the_applied_index() {
         rig.apply(operation, &request, Some(Ticket::Call(call)));
         let answers = rig.end_batch();
         assert_eq!(answers, [(call, Err(expected))], "{operation:?}");
-        assert_eq!(rig.machine.applied(), rig.at, "R-02: the applied index moves also when an entry fails");
+        assert_eq!(
+            rig.machine.last_applied(),
+            rig.at,
+            "R-02: the applied index moves also when an entry fails"
+        );
         assert_eq!((rig.view().revision(), rig.view().applied().index), (1, rig.at.index));
     }
     // Neither do empty entries hold it up.
     rig.at.index += 1;
-    rig.machine.applied_empty(rig.at);
+    rig.machine.apply_empty(rig.at);
     rig.end_batch();
     assert_eq!(rig.view().applied().index, rig.at.index);
     assert!(rig.events().is_empty() && keys(&rig).is_empty());
@@ -306,11 +312,11 @@ fn only_the_leader_of_the_term_expires_leases() {
     rig.end_batch();
     assert!(rig.lessor.remaining(7).is_some());
     // The leader of term 3 counts from the full time on.
-    rig.machine.leadership(Leadership { leader: 1, term: 2, is_leader: false });
-    rig.machine.leadership(Leadership { leader: 0x3e, term: 3, is_leader: true });
+    rig.machine.leadership_changed(Leadership { leader: 1, term: 2, is_leader: false });
+    rig.machine.leadership_changed(Leadership { leader: 0x3e, term: 3, is_leader: true });
     assert!(!rig.lessor.is_primary(), "not before it has applied an entry of its term");
     rig.at.index += 1;
-    rig.machine.applied_empty(rig.at);
+    rig.machine.apply_empty(rig.at);
     assert!(rig.lessor.is_primary());
     assert!(rig.lessor.scan().is_empty());
     rig.pass(Duration::from_secs(11));
@@ -357,10 +363,10 @@ fn an_undecodable_entry_stops_the_member() {
     ];
     for (entry, why) in cases {
         let mut rig = Rig::new();
-        assert_eq!(rig.machine.identify(entry), None, "it is not let into the log");
+        assert_eq!(rig.machine.request_id(entry), None, "it is not let into the log");
         rig.at.index += 1;
         let stopped = catch_unwind(AssertUnwindSafe(|| {
-            rig.machine.apply(rig.at, Bytes::from_static(entry), None);
+            rig.machine.apply_proposal(rig.at, Bytes::from_static(entry), None);
         }));
         let message = *stopped.expect_err("it stops").downcast::<String>().expect("a message");
         let place = format!("entry {} of the log can't be applied", rig.at.index);
@@ -378,15 +384,15 @@ fn memory_is_full_until_a_checkpoint() {
     });
     let value = "v".repeat(1 << 20);
     let mut puts = 0;
-    while !rig.machine.is_full() {
+    while !rig.machine.is_memory_full() {
         rig.done::<PutResponse>(Operation::Put, &put(&format!("key {puts}"), &value));
         puts += 1;
         assert!(puts < 64, "never full");
     }
     assert!(puts >= 16, "full after {puts}");
     let started = Instant::now();
-    while rig.machine.is_full() {
-        rig.machine.maintain();
+    while rig.machine.is_memory_full() {
+        rig.machine.run_maintenance();
         std::thread::yield_now();
         assert!(started.elapsed() < Duration::from_secs(60), "full for ever");
     }
@@ -407,9 +413,9 @@ fn leases_and_members_survive_a_restart() {
         member_id: 0x3e,
         context: context_of(&member),
     };
-    assert!(rig.machine.admits(&change));
-    rig.machine.apply_membership(rig.at, change.clone(), b"voters".to_vec(), None);
-    assert!(!rig.machine.admits(&change), "nobody joins twice");
+    assert!(rig.machine.is_valid_conf_change(&change));
+    rig.machine.apply_conf_change(rig.at, change.clone(), b"voters".to_vec(), None);
+    assert!(!rig.machine.is_valid_conf_change(&change), "nobody joins twice");
     let attributes = Some(Attributes { name: "n".into(), client_urls: vec!["http://c".into()] });
     let announce = ClusterMemberAttrSetRequest { member_id: 0x3e, member_attributes: attributes };
     rig.apply(
@@ -431,7 +437,7 @@ fn leases_and_members_survive_a_restart() {
     let hash = rig.view().hash_all().unwrap();
     let mut rig = rig.reopen();
     assert_eq!(rig.at, Position { index: last.index + 1, term: last.term + 1 });
-    assert_eq!((rig.view().hash_all().unwrap(), rig.machine.conf_state()), (hash, b"voters".to_vec()));
+    assert_eq!((rig.view().hash_all().unwrap(), rig.machine.stored_conf_state()), (hash, b"voters".to_vec()));
     assert_eq!(*rig.members.get(), *membership);
     assert_eq!(rig.lessor.remaining(7).unwrap().ttl, 60);
     rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
@@ -483,7 +489,7 @@ fn responses_are_sent_after_the_state_is_published() {
     // A refusal has nothing to wait for, and takes no answer along.
     let refused = rig.call();
     let waiter = rig.waiter(Ticket::Call(refused), Operation::Put);
-    rig.machine.refused(waiter, Refused::NoLeader);
+    rig.machine.reject(waiter, RejectReason::NoLeader);
     assert_eq!(rig.answers(), [(refused, Err(grpc::NO_LEADER))]);
     assert_eq!(rig.end_batch().len(), 2);
     assert_eq!((rig.view().revision(), rig.events().len()), (3, 2));
@@ -520,7 +526,7 @@ fn applies_early_only_what_stays_invisible_until_published() {
         rig.events();
         let mut wrapped = Proposal::wrap(1, operation, &request);
         let proposal = wrapped.copy_to_bytes(wrapped.remaining());
-        assert_eq!(rig.machine.may_go_ahead(&proposal), goes_ahead, "{operation:?}");
+        assert_eq!(rig.machine.can_apply_early(&proposal), goes_ahead, "{operation:?}");
         if goes_ahead {
             let before = (keys(&rig), rig.view().revision(), rig.lessor.list());
             let call = rig.call();
@@ -530,7 +536,7 @@ fn applies_early_only_what_stays_invisible_until_published() {
             assert_eq!(rig.end_batch().len(), 1);
         }
     }
-    assert!(!Rig::new().machine.may_go_ahead(&Bytes::from_static(b"\xff\xff")), "what is not understood");
+    assert!(!Rig::new().machine.can_apply_early(&Bytes::from_static(b"\xff\xff")), "what is not understood");
 }
 
 /// A random request of any kind, valid or not.
@@ -640,7 +646,7 @@ fn same_entries_give_same_state_and_responses() {
                 silent.end_batch();
             }
             if random.random_bool(0.3) {
-                a.machine.maintain();
+                a.machine.run_maintenance();
             }
         }
         from_b.extend(b.end_batch());

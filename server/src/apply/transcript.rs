@@ -19,7 +19,7 @@ use bytes::{Bytes, BytesMut};
 use engine::ChangeKind;
 use front::grpc::Status;
 use prost::Message;
-use replication::{Leadership, StateMachine};
+use replication::{Apply, Leadership};
 
 use super::rig::{ProposalResult, Rig};
 use super::{InternalProposal, Ticket};
@@ -324,21 +324,21 @@ impl Player {
                     false => self
                         .rig
                         .machine
-                        .refused(self.rig.waiter(ticket, operation), replication::Refused::NotLeader),
+                        .reject(self.rig.waiter(ticket, operation), replication::RejectReason::NotLeader),
                 }
                 self.rig.end_batch();
             }
             "lead" => {
                 let term = words.number();
-                self.rig.machine.leadership(Leadership { leader: 0x3e, term, is_leader: true });
+                self.rig.machine.leadership_changed(Leadership { leader: 0x3e, term, is_leader: true });
                 self.rig.at.term = term;
                 self.rig.at.index += 1;
-                self.rig.machine.applied_empty(self.rig.at);
+                self.rig.machine.apply_empty(self.rig.at);
                 self.rig.end_batch();
             }
             "follow" => {
                 let term = words.number();
-                self.rig.machine.leadership(Leadership { leader: 1, term, is_leader: false });
+                self.rig.machine.leadership_changed(Leadership { leader: 1, term, is_leader: false });
             }
             "events" => {
                 for change in self.rig.events() {

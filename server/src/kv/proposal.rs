@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut as _, Bytes};
 use prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
 };
-use replication::Room;
+use replication::SpaceEffect;
 
 use super::Txn;
 use super::v2::V2Request;
@@ -44,7 +44,7 @@ macro_rules! operations {
             }
 
             /// Whether it waits while the disk has no space. A transaction without puts need not.
-            pub(crate) fn room(self) -> Room {
+            pub(crate) fn space_effect(self) -> SpaceEffect {
                 match self {
                     Operation::Put
                     | Operation::Txn
@@ -52,9 +52,9 @@ macro_rules! operations {
                     | Operation::AuthUserAdd
                     | Operation::AuthUserGrantRole
                     | Operation::AuthRoleAdd
-                    | Operation::AuthRoleGrantPermission => Room::Needs,
+                    | Operation::AuthRoleGrantPermission => SpaceEffect::Needs,
                     // Whoever is to free space has to log in first.
-                    _ => Room::Frees,
+                    _ => SpaceEffect::Frees,
                 }
             }
         }
@@ -250,10 +250,12 @@ impl Proposal {
     }
 
     /// Whether it waits while the disk has no space.
-    pub(crate) fn room(self) -> Room {
+    pub(crate) fn space_effect(self) -> SpaceEffect {
         match self.operation {
-            Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => Room::Frees,
-            operation => operation.room(),
+            Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {
+                SpaceEffect::Frees
+            }
+            operation => operation.space_effect(),
         }
     }
 

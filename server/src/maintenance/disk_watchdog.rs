@@ -144,8 +144,9 @@ mod tests {
     use std::sync::{Mutex, PoisonError};
     use std::time::Instant;
 
+    use fake_disk::{Hooked, Operation};
+
     use super::*;
-    use crate::maintenance::hooked::{Hooked, Operation};
 
     /// Nobody waits so long.
     const TIMEOUT: Duration = Duration::from_secs(60);
@@ -174,6 +175,7 @@ mod tests {
         }));
         let (metadata, start) = (wal::Metadata::default(), wal::Start::default());
         let mut log = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
+        log_watch.take_slowest();
         let (go, wait): (Sender<()>, _) = channel();
         let (sender, told) = channel();
         *release.lock().unwrap() = Some(wait);

@@ -231,7 +231,7 @@ impl Maintainer {
     }
 
     /// None of the log's damaged bytes are needed any more.
-    pub(crate) fn log_renewed(&mut self) {
+    pub(crate) fn log_restarted(&mut self) {
         if let Some(mut scrubber) = self.log_corruption.take() {
             tracing::warn!(
                 "the state is stored and the log begun anew, nothing is lost; the disk should be looked at"

@@ -24,9 +24,6 @@ mod disk_watchdog;
 mod error;
 mod events;
 #[cfg(test)]
-#[path = "../../../wal/tests/support/hooked.rs"]
-mod hooked;
-#[cfg(test)]
 mod inline;
 mod long_views;
 mod maintainer;

@@ -188,8 +188,9 @@ mod tests {
     use std::path::Path;
     use std::sync::Mutex;
 
+    use fake_disk::Hooked;
+
     use super::*;
-    use crate::maintenance::hooked::Hooked;
 
     /// A log of a few megabytes in a segment of 64 MiB, an empty store, and a clock that stands still: what is waited for is
     /// what the scrubber asks for.

@@ -11,7 +11,9 @@ use engine::{OsFile, Store};
 use front::loops::{LoopId, Loops, Prepared};
 use front::testing::{StreamEnd, posts};
 use prost::Message;
-use replication::{Leadership, MembershipChange, MembershipKind, Position, Progress, Snapshot, StateMachine};
+use replication::{
+    Apply, Leadership, Maintain, MembershipChange, MembershipKind, Position, Progress, Snapshot, Snapshots,
+};
 
 use super::HubSink;
 use crate::apply::Received;
@@ -120,9 +122,9 @@ fn ahead() -> (Rig, Snapshot<engine::View>) {
     let (kind, context) = (MembershipKind::AddVoter, context_of(&member));
     rig.at.index += 1;
     let change = MembershipChange { id: 0, kind, member_id: 0x3e, context };
-    rig.machine.apply_membership(rig.at, change, b"voters".to_vec(), None);
+    rig.machine.apply_conf_change(rig.at, change, b"voters".to_vec(), None);
     rig.end_batch();
-    let saved = rig.machine.save();
+    let saved = rig.machine.take_snapshot();
     (rig, saved)
 }
 
@@ -143,12 +145,12 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     client.watch(b"many", b"");
     rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
     let leadership = Leadership { leader: 0x99, term: rig.at.term, is_leader: false };
-    rig.machine.leadership(leadership);
+    rig.machine.leadership_changed(leadership);
     let before = rig.view();
     let (old_revision, old_hash) = (before.revision(), before.hash_all().unwrap());
     // A checkpoint is under way, or has ended and nobody knows.
     rig.pass(CheckpointPolicy::default().interval);
-    rig.machine.maintain();
+    rig.machine.run_maintenance();
 
     let (reader, installed) = (rig.machine.store().reader(), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -168,12 +170,12 @@ fn readers_watchers_and_leases_continue_after_an_install() {
         let readers = [scope.spawn(read), scope.spawn(read)];
         std::thread::yield_now();
         let Snapshot { at, conf_state, .. } = saved.clone();
-        rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
+        rig.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
         installed.store(true, Ordering::SeqCst);
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
     assert_eq!((before.revision(), before.hash_all().unwrap()), (old_revision, old_hash));
-    assert_eq!((rig.machine.applied(), rig.machine.conf_state()), (saved.at, saved.conf_state));
+    assert_eq!((rig.machine.last_applied(), rig.machine.stored_conf_state()), (saved.at, saved.conf_state));
     assert_eq!(*rig.members.get(), *members);
     assert_eq!(rig.hashes.at(3), None);
     let leases = |rig: &Rig| [7, 8, 9].map(|id| rig.lessor.remaining(id).map(|left| left.ttl));
@@ -189,9 +191,9 @@ fn readers_watchers_and_leases_continue_after_an_install() {
 
     // It leads, and what the old store had written is not taken for this one's.
     rig.at = Position { index: saved.at.index + 1, term: saved.at.term + 1 };
-    rig.machine.leadership(Leadership { leader: 0x3e, term: rig.at.term, is_leader: true });
-    rig.machine.applied_empty(rig.at);
-    rig.machine.end_batch(Progress::default());
+    rig.machine.leadership_changed(Leadership { leader: 0x3e, term: rig.at.term, is_leader: true });
+    rig.machine.apply_empty(rig.at);
+    rig.machine.publish_batch(Progress::default());
     assert!(rig.lessor.is_primary());
     let response = rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 9, ..put("c", "1") });
     assert_eq!(response.header.unwrap().revision, revision + 1);
@@ -208,10 +210,10 @@ fn readers_watchers_and_leases_continue_after_an_install() {
 #[should_panic(expected = "the snapshot of index")]
 fn rejects_a_stale_snapshot() {
     let mut rig = Rig::new();
-    let Snapshot { at, conf_state, .. } = rig.machine.save();
+    let Snapshot { at, conf_state, .. } = rig.machine.take_snapshot();
     begin(&mut rig);
     let dir = tempfile::tempdir().unwrap();
     let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
     let state = Store::open(file, engine::Options::default()).unwrap();
-    rig.machine.install(Snapshot { at, conf_state, state: in_place(state) });
+    rig.machine.install_snapshot(Snapshot { at, conf_state, state: in_place(state) });
 }

@@ -155,11 +155,12 @@ impl Member {
     ) -> Result<(), Status> {
         // Only clearing may use what a full disk has in reserve.
         let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
-        let room = if clears { replication::Room::Frees } else { replication::Room::Needs };
+        let space_effect =
+            if clears { replication::SpaceEffect::Frees } else { replication::SpaceEffect::Needs };
         let (operation, request) =
             (Operation::LeaseCheckpoint, LeaseCheckpointRequest { checkpoints }.encode_to_vec());
         let propose = |id: u64, waiter| {
-            self.proposer.propose_in_term(Proposal::wrap(id, operation, &request), waiter, room, term)
+            self.proposer.propose_in_term(Proposal::wrap(id, operation, &request), waiter, space_effect, term)
         };
         self.wait_for_proposal(operation.kind(), propose).await
     }

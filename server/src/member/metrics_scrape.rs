@@ -41,7 +41,7 @@ impl Member {
             advance_counter(&families.server_proposals_failed_total, status.proposals_failed());
             advance_counter(&families.server_leader_changes_seen_total, status.leader_changes());
             advance_counter(&families.server_heartbeat_send_failures_total, status.late_heartbeats());
-            advance_counter(&families.loop_turns_total, status.turns_by_callers());
+            advance_counter(&families.loop_turns_total, status.inline_iterations());
             families.mvcc_db_total_size_in_bytes.set(signed(sizes.file_bytes()));
             families.mvcc_db_total_size_in_use_in_bytes.set(signed(sizes.in_use_bytes()));
             families.disk_stall_seconds.set(log_disk.stall_duration().as_secs_f64());

@@ -13,7 +13,7 @@ use std::time::Instant;
 use bytes::Buf;
 use front::grpc::{self, Call, Outcome, Status};
 use prost::Message;
-use replication::{Rejected, Room};
+use replication::{Rejected, SpaceEffect};
 use spans::Span;
 
 use super::Member;
@@ -35,7 +35,7 @@ impl Member {
         operation: Operation,
         request: &[u8],
     ) -> Outcome {
-        self.propose_with_space_effect(call, caller, operation, request, operation.room())
+        self.propose_with_space_effect(call, caller, operation, request, operation.space_effect())
     }
 
     /// As `propose`, where the operation alone doesn't say what room it needs.
@@ -45,16 +45,16 @@ impl Member {
         caller: &Caller,
         operation: Operation,
         request: &[u8],
-        room: Room,
+        space_effect: SpaceEffect,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
         // What frees space is followed by upkeep, which is the driver's.
-        let alone = call.alone && room == Room::Needs;
+        let alone = call.alone && space_effect == SpaceEffect::Needs;
         match self.submit(
             waiter,
             alone,
             caller,
-            ProposalRequest { operation, request, room, span: call.metadata.span() },
+            ProposalRequest { operation, request, space_effect, span: call.metadata.span() },
         ) {
             Ok(()) => Outcome::Pending(self.request_timeout()),
             Err(status) => status.into(),
@@ -69,7 +69,8 @@ impl Member {
         operation: Operation,
         request: &[u8],
     ) {
-        let proposal_request = ProposalRequest { operation, request, room: operation.room(), span: None };
+        let proposal_request =
+            ProposalRequest { operation, request, space_effect: operation.space_effect(), span: None };
         if let (Err(status), Some(id)) =
             (self.submit(waiter, false, caller, proposal_request), waiter.ticket.caller())
         {
@@ -85,13 +86,13 @@ impl Member {
         caller: &Caller,
         proposal_request: ProposalRequest<'_>,
     ) -> Result<(), Status> {
-        let ProposalRequest { operation, request, room, span } = proposal_request;
+        let ProposalRequest { operation, request, space_effect, span } = proposal_request;
         if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
         // What was applied waits in memory to be written to the engine's file. etcd says the same when its members apply
         // slower than they agree, and clients know to slow down.
-        if self.memory.rejects(memory_effect(room)) {
+        if self.memory.rejects(memory_effect(space_effect)) {
             self.metrics.refused_for_memory_total.inc();
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
@@ -111,8 +112,8 @@ impl Member {
             self.metrics.traced.add(id, work.clone());
         }
         let proposed = match alone {
-            true => self.proposer.propose_alone(proposal, waiter, room),
-            false => self.proposer.propose(proposal, waiter, room),
+            true => self.proposer.propose_without_wake(proposal, waiter, space_effect),
+            false => self.proposer.propose(proposal, waiter, space_effect),
         };
         proposed.map_err(|rejected| {
             self.metrics.traced.take(id);
@@ -129,12 +130,13 @@ impl Member {
         request: &impl Message,
         term: Option<u64>,
     ) -> Result<(), Status> {
-        let (request, own, room) = (request.encode_to_vec(), self.rights.own(), operation.room());
+        let (request, own, space_effect) =
+            (request.encode_to_vec(), self.rights.own(), operation.space_effect());
         let propose = |id, waiter| {
             let proposal = Proposal::wrap(own.header(id), operation, &request);
             match term {
-                Some(term) => self.proposer.propose_in_term(proposal, waiter, room, term),
-                None => self.proposer.propose(proposal, waiter, room),
+                Some(term) => self.proposer.propose_in_term(proposal, waiter, space_effect, term),
+                None => self.proposer.propose(proposal, waiter, space_effect),
             }
         };
         self.wait_for_proposal(operation.kind(), propose).await
@@ -167,16 +169,16 @@ impl Member {
 struct ProposalRequest<'r> {
     operation: Operation,
     request: &'r [u8],
-    room: Room,
+    space_effect: SpaceEffect,
     /// Of the call, if its trace is followed.
     span: Option<&'r Span>,
 }
 
 /// What needs room in the log takes memory too.
-fn memory_effect(room: Room) -> MemoryEffect {
-    match room {
-        Room::Needs => MemoryEffect::Grows,
-        Room::Frees => MemoryEffect::Frees,
+fn memory_effect(space_effect: SpaceEffect) -> MemoryEffect {
+    match space_effect {
+        SpaceEffect::Needs => MemoryEffect::Grows,
+        SpaceEffect::Frees => MemoryEffect::Frees,
     }
 }
 

@@ -4,7 +4,7 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use front::grpc::{self, CallId, Outcome, Patience};
 use prost::Message;
-use replication::Room;
+use replication::SpaceEffect;
 
 use super::Member;
 use crate::apply::{InternalProposal, Ticket};
@@ -41,6 +41,6 @@ impl Member {
         let request = AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm }.encode_to_vec();
         let own = self.rights.own();
         let proposal = Proposal::wrap(own.header(self.ids.next()), Operation::Alarm, &request);
-        self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), Room::Frees).is_ok()
+        self.proposer.propose(proposal, self.waiter(ticket, Operation::Alarm), SpaceEffect::Frees).is_ok()
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use front::grpc::{self, Call, CallId, Frame, Laps, Outcome, Patience, Status};
-use replication::{ReadGate, ReadWaiter, Refused};
+use replication::{ReadGate, ReadWaiter, RejectReason};
 use tokio::sync::oneshot;
 
 use super::Member;
@@ -159,9 +159,9 @@ impl Member {
 }
 
 /// A read that failed for lack of a leader may be tried again anywhere.
-pub(crate) fn read_rejection(why: Refused) -> Status {
+pub(crate) fn read_rejection(why: RejectReason) -> Status {
     match why {
-        Refused::LeaderChanged | Refused::Overwritten => grpc::LEADER_CHANGED,
+        RejectReason::LeaderChanged | RejectReason::Overwritten => grpc::LEADER_CHANGED,
         why => rejection(why),
     }
 }

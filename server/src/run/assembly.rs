@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use api::etcdserverpb::ResponseHeader;
 use api::membershippb::Attributes;
 use front::loops::{Listener, Loops, Prepared};
-use replication::{Driver, Identity, Opening, StateMachine as _};
+use replication::{Apply as _, Driver, Identity, LogOpener};
 use tracing::info;
 
 use super::peer_links::PeerLinks;
@@ -15,7 +15,7 @@ use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, fail, since_epoch};
 use super::{quota, readiness};
 use crate::alarm::Alarms;
-use crate::apply::{FailStop, Machine, Parts, TaskNotifier};
+use crate::apply::{Applier, FailStop, Parts, TaskNotifier};
 use crate::auth::Authorizer;
 use crate::cluster::Members;
 use crate::compaction::AutoCompactionResult;
@@ -41,7 +41,7 @@ pub(super) struct Assembled {
     tasks: BackgroundTasks,
     pub(super) links: PeerLinks,
     transport: RaftTransport,
-    driver: Driver<Machine>,
+    driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
     data_dir: DataDir,
@@ -74,18 +74,18 @@ pub(super) fn assemble(
     rights: Arc<Authorizer>,
     metrics: Arc<Metrics>,
 ) -> Result<(Assembled, Prepared)> {
-    let Opened { data_dir, io, replication, store, opening, first } = opened;
+    let Opened { data_dir, io, replication, store, opener, first } = opened;
     let links = PeerLinks::new(config, first, client, &metrics);
     let log_watch = replication.wal.watch.clone();
     let sizes = Arc::<StoreSizes>::default();
     sizes.set(&store);
     let (quota, decision) = quota::initial_quota(&config.storage, data_dir.quota_file(), Arc::clone(&sizes));
-    let (identity, hooks) = (opening.identity(), Hooks::production(config));
+    let (identity, hooks) = (opener.identity(), Hooks::production(config));
     let components =
         Components::new(config, identity, store.reader(), (quota, sizes), (rights, metrics), hooks);
     let scrub = || wal::Scrub::new(data_dir.wal_dir(), io, log_watch.clone());
     let (mut machine, database_watch) = components.machine(config, store, scrub)?;
-    let log = replay(opening, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
+    let log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
     links.follow(&components.members);
     links.removal.check()?;
     // The driver writes to the log.
@@ -229,7 +229,7 @@ impl Components {
         config: &Config,
         store: engine::Store,
         log: impl FnOnce() -> wal::Scrub,
-    ) -> Result<(Machine, wal::Watch)> {
+    ) -> Result<(Applier, wal::Watch)> {
         let upkeep = self.start_maintainer(config, log)?;
         let database_watch = upkeep.writes();
         let parts = Parts {
@@ -251,7 +251,7 @@ impl Components {
             upkeep,
             fail_stop: Arc::clone(&self.hooks.fail_stop),
         };
-        Ok((Machine::new(store, parts)?, database_watch))
+        Ok((Applier::new(store, parts)?, database_watch))
     }
 
     fn transport(&self, config: &Config, links: &PeerLinks, data_dir: &DataDir) -> RaftTransport {
@@ -268,7 +268,7 @@ impl Components {
     pub fn into_member(
         self,
         config: &Config,
-        driver: &Driver<Machine>,
+        driver: &Driver<Applier>,
         log: wal::Watch,
     ) -> (Member, Prepared) {
         self.status.set(driver.status().clone()).expect("set once, here");
@@ -338,13 +338,13 @@ fn start_watchdog(
 }
 
 /// Applies what the log calls committed.
-fn replay(opening: Opening, machine: &mut Machine) -> Result<replication::Log, replication::Error> {
-    let (started, before) = (Instant::now(), machine.applied().index);
-    let log = opening.replay(machine)?;
+fn replay(opener: LogOpener, machine: &mut Applier) -> Result<replication::Log, replication::Error> {
+    let (started, before) = (Instant::now(), machine.last_applied().index);
+    let log = opener.replay(machine)?;
     info!(
-        entries = machine.applied().index - before,
+        entries = machine.last_applied().index - before,
         proposals = log.replayed(),
-        applied_index = machine.applied().index,
+        applied_index = machine.last_applied().index,
         took = ?started.elapsed(),
         "read the log and applied what it calls committed"
     );

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
-use replication::{Identity, Opening};
+use replication::{Identity, LogOpener};
 use tracing::{error, info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -24,7 +24,7 @@ pub(super) struct Opened {
     pub(super) io: Arc<dyn wal::Io>,
     pub(super) replication: replication::Config,
     pub(super) store: engine::Store,
-    pub(super) opening: Opening,
+    pub(super) opener: LogOpener,
     pub(super) first: InitialPeers,
 }
 
@@ -42,11 +42,11 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
         &*io,
         &metrics.wal_probe_median_seconds,
     );
-    let (store, opening) =
+    let (store, opener) =
         open_log_and_database(&replication, Arc::clone(&io), &data_dir, &stored, config.storage.lock_memory)?;
-    let Identity { cluster_id, member_id } = opening.identity();
-    let opening = reject_foreign_database(&store, opening, first.origin, &data_dir)?;
-    first.adopt(opening.identity());
+    let Identity { cluster_id, member_id } = opener.identity();
+    let opener = reject_foreign_database(&store, opener, first.origin, &data_dir)?;
+    first.adopt(opener.identity());
     if is_forced {
         first.confirm(&data_dir.first_peers_file())?;
         replication.force_new_cluster = Some(crate::cluster::promotion_context(member_id));
@@ -70,7 +70,7 @@ pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -
         revision = store.revision(),
         "opened data directory"
     );
-    Ok(Opened { data_dir, io, replication, store, opening, first })
+    Ok(Opened { data_dir, io, replication, store, opener, first })
 }
 
 fn has_log(config: &Config) -> bool {
@@ -163,13 +163,13 @@ fn open_log_and_database(
     data_dir: &DataDir,
     stored: &Stored,
     lock_memory: bool,
-) -> Result<(engine::Store, Opening)> {
+) -> Result<(engine::Store, LogOpener)> {
     let path = data_dir.engine_file();
     let cannot_open = || format!("cannot open {}", path.display());
-    let mut opening = Opening::begin(config, io, stored.applied)?;
-    repair::check_identity(data_dir, opening.identity())?;
+    let mut opener = LogOpener::begin(config, io, stored.applied)?;
+    repair::check_identity(data_dir, opener.identity())?;
     if stored.applied.index == 0 {
-        opening = opening.verify().map_err(|error| add_paths(error, data_dir))?;
+        opener = opener.verify().map_err(|error| add_paths(error, data_dir))?;
     }
     let mut file = engine::OsFile::open(&path).with_context(cannot_open)?;
     if lock_memory {
@@ -179,7 +179,7 @@ fn open_log_and_database(
     info!(path = %path.display(), direct_io = file.is_direct(), "opened the database's file");
     let store = engine::Store::open(Arc::new(file), engine::Options::default()).with_context(cannot_open)?;
     check_restored(&path, store.revision(), stored.restored)?;
-    Ok((store, opening))
+    Ok((store, opener))
 }
 
 /// Where log and state do not belong together, or one of them holds what is not understood, it is said which.
@@ -214,24 +214,24 @@ fn lists_member(store: &engine::Store, member_id: u64) -> Result<bool> {
 /// joined and is still reading what happened before.
 fn reject_foreign_database(
     store: &engine::Store,
-    opening: Opening,
+    opener: LogOpener,
     origin: Origin,
     data_dir: &DataDir,
-) -> Result<Opening> {
-    let member_id = opening.identity().member_id;
+) -> Result<LogOpener> {
+    let member_id = opener.identity().member_id;
     if store.applied().index > 0
         && !matches!(origin, Origin::Joiner | Origin::Recovering)
         && !lists_member(store, member_id)?
     {
         // A log with a strange segment among its own is damaged, and is told so.
-        opening.verify().map_err(|error| add_paths(error, data_dir))?;
+        opener.verify().map_err(|error| add_paths(error, data_dir))?;
         bail!(
             "{} does not know member {member_id:x}, whose log is in {}: they do not belong together",
             data_dir.engine_file().display(),
             data_dir.wal_dir().display()
         );
     }
-    Ok(opening)
+    Ok(opener)
 }
 
 /// Storage can't be trusted any more: nothing may be acknowledged from here on, so the process ends.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::BytesMut;
 use front::grpc::{self, Call, Frame, Outcome, Patience, Status};
-use replication::Room;
+use replication::SpaceEffect;
 
 use super::admission::Admitted;
 use super::tracing_spans;
@@ -72,8 +72,8 @@ impl Member {
         let Admitted { request, bytes, caller } = admitted;
         tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
         if !request.is_read_only() {
-            let room = if request.may_put() { Room::Needs } else { Room::Frees };
-            return self.propose_with_space_effect(call, &caller, Operation::Txn, &bytes, room);
+            let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
+            return self.propose_with_space_effect(call, &caller, Operation::Txn, &bytes, space_effect);
         }
         let kind = Some(Request::ReadonlyTxn);
         let is_local = request.is_serializable();

@@ -189,7 +189,7 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
 
 impl Services for Router {
     fn work_alone(&self, here: bool) -> bool {
-        self.member.proposer.settle(here)
+        self.member.proposer.run_inline_or_wake(here)
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
-use replication::{ReadGate, Refused};
+use replication::{ReadGate, RejectReason};
 
 use super::observed::{Applied, Seen};
 use super::plan::{ELECTION, FAULTS_END, Millis, TICK};
@@ -118,12 +118,12 @@ impl World {
             Waiter { ticket: Ticket::Call(call), kind: operation.kind(), since: process.shared.lessor.now() };
         let (proposer, ticket) = (&process.stepper.proposer, Some((id, waiter)));
         let queued = match term {
-            Some(term) => proposer.propose_in_term(proposal, ticket, operation.room(), term),
-            None => proposer.propose(proposal, ticket, operation.room()),
+            Some(term) => proposer.propose_in_term(proposal, ticket, operation.space_effect(), term),
+            None => proposer.propose(proposal, ticket, operation.space_effect()),
         };
         process.calls.insert(id, call);
         if let Err(rejected) = queued {
-            process.stepper.state().seen.push(Seen::Refused(id, rejected.why));
+            process.stepper.state().seen.push(Seen::Rejected(id, rejected.why));
             self.count(&format!("turned away: {:?}", rejected.why));
         }
         self.wake(member);
@@ -168,7 +168,7 @@ impl World {
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
             self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
-                Seen::Refused(id, _) => self.end_call(member, id),
+                Seen::Rejected(id, _) => self.end_call(member, id),
                 // It has no response.
                 Seen::Applied(_, Applied::Request(id))
                     if matches!(self.oracle.request(id), Request::Checkpoint { .. }) =>
@@ -196,7 +196,7 @@ impl World {
         for (read_index, result) in mem::take(&mut self.process(member).read_calls) {
             match result.try_recv() {
                 Ok(Ok(_)) => self.respond(member, &read_index),
-                Ok(Err(why)) => self.oracle.rejections += u64::from(why != Refused::TooMany),
+                Ok(Err(why)) => self.oracle.rejections += u64::from(why != RejectReason::TooMany),
                 Err(_) => self.process(member).read_calls.push((read_index, result)),
             }
         }

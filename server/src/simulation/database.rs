@@ -9,7 +9,7 @@ use peers::SnapshotHead;
 use replication::Snapshot;
 use wal::Io as _;
 
-use super::disk::{Disk, memory_file};
+use super::disk_faults::Disk;
 use crate::apply::Received;
 use crate::transport;
 
@@ -17,14 +17,16 @@ pub(super) const DATABASE: &str = "db";
 
 fn open_file(disk: &Disk, name: &str) -> Result<Store> {
     let options = engine::Options { reserve_bytes: 256 << 20, grow_bytes: 64 << 10 };
-    Ok(Store::open(Arc::new(disk.file(name)), options)?)
+    let (file, number) = (disk.fake.file(name), disk.fake.image().names[name]);
+    disk.faults().database_files.insert(number);
+    Ok(Store::open(Arc::new(file), options)?)
 }
 
 pub(super) fn open(disk: &Disk) -> Result<Store> {
-    disk.discard(|name| name.starts_with("received"));
+    disk.fake.remove_files(|name| name.starts_with("received"));
     let store = open_file(disk, DATABASE)?;
-    disk.sync_dir(Path::new("/"))?;
-    let findings = engine::check(&disk.file(DATABASE))?.findings;
+    disk.fake.sync_dir(Path::new("/"))?;
+    let findings = engine::check(&disk.fake.file(DATABASE))?.findings;
     ensure!(findings.is_empty(), "the database is damaged: {findings:?}");
     Ok(store)
 }
@@ -46,12 +48,16 @@ pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
 pub(super) fn receive(disk: &Disk, sent: &Sent, own: &Reader, number: u64) -> Result<Snapshot<Received>> {
     let name = format!("received-{number}");
     let mut store = open_file(disk, &name)?;
-    let members =
-        snapshot::take_arriving(&sent.database[..], sent.head.history.clone(), memory_file(), &mut store)?;
+    let members = snapshot::take_arriving(
+        &sent.database[..],
+        sent.head.history.clone(),
+        fake_disk::memory_file(),
+        &mut store,
+    )?;
     let disk = disk.clone();
     let keep = Box::new(move || {
-        disk.rename(Path::new(&name), Path::new(DATABASE))?;
-        disk.sync_dir(Path::new("/"))
+        disk.fake.rename(Path::new(&name), Path::new(DATABASE))?;
+        disk.fake.sync_dir(Path::new("/"))
     });
     Ok(transport::complete(Received { store, keep }, members, &sent.head, own)?)
 }

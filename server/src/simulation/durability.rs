@@ -56,7 +56,7 @@ impl World {
     }
 
     fn has_durably(&self, host: &Host, at: Position) -> bool {
-        let disk = Arc::new(host.disk.durable_copy(".wal"));
+        let disk = Arc::new(host.disk.durable_copy().fake);
         wal::Wal::open(Path::new("/"), disk, log_options(&self.settings)).is_ok_and(|(_, log)| {
             log.start.index >= at.index
                 || log.entries.iter().any(|entry| (entry.index, entry.term) == (at.index, at.term))

@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::database::DATABASE;
-use super::disk::Disk;
+use super::disk_faults::Disk;
 use super::durability::DurableState;
 use super::plan::{Fault, Kind};
 use super::world::{Event, World};
@@ -41,13 +41,17 @@ impl World {
             Kind::PowerCut => {
                 all.into_iter().for_each(|member| self.crash(member, rng.random_range(0..=lasts / 4)))
             }
-            Kind::FailingDisk => self.host(member).disk.medium().fuse = Some(rng.random_range(0..20)),
+            Kind::FailingDisk => {
+                self.host(member).disk.faults().syncs_until_failure = Some(rng.random_range(0..20))
+            }
             Kind::FailingLater => self.host(member).later_sync_failure = Some(rng.random_range(0..8)),
-            Kind::FailingIo => self.host(member).disk.medium().io_fuse = Some(rng.random_range(0..20)),
-            Kind::LostWrite if runs => self.host(member).disk.medium().loses_write = true,
+            Kind::FailingIo => {
+                self.host(member).disk.faults().ios_until_failure = Some(rng.random_range(0..20))
+            }
+            Kind::LostWrite if runs => self.host(member).disk.faults().loses_write = true,
             Kind::RollBack if can_spare => {
                 let (disk, term) = (
-                    self.host(random_member).disk.durable_copy(""),
+                    self.host(random_member).disk.durable_copy(),
                     self.process(random_member).stepper.status.applied_term(),
                 );
                 let past =
@@ -61,7 +65,7 @@ impl World {
             Kind::BitFlip if can_spare => {
                 let ending = if rng.random() { DATABASE } else { ".wal" };
                 self.crash(member, lasts / 4);
-                self.host(member).disk.damage(ending, &mut rng);
+                self.host(member).disk.flip_bit(ending, &mut rng);
                 self.host(member).corrupted = Some(ending);
                 self.host(member).durable = DurableState::default();
             }

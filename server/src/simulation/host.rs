@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use replication::{Bootstrap, Status};
 
 use super::database::DATABASE;
-use super::disk::Disk;
+use super::disk_faults::Disk;
 use super::durability::DurableState;
 use super::plan::{ELECTION, Kind, Millis, TICK};
 use super::process::Process;
@@ -56,8 +56,8 @@ impl Host {
 
     /// Whether the disk has given a reason to stop.
     pub(super) fn has_disk_fault(&self) -> bool {
-        let medium = self.disk.medium();
-        medium.has_failed || medium.has_lied || medium.is_full
+        let faults = self.disk.faults();
+        faults.has_failed || faults.has_lied || faults.is_full
     }
 
     pub(super) fn has_lost_data(&self) -> bool {
@@ -65,8 +65,8 @@ impl Host {
     }
 
     pub(super) fn arm_sync_failure(&mut self) {
-        if let Some(fuse) = self.later_sync_failure.take() {
-            self.disk.medium().fuse = Some(fuse);
+        if let Some(syncs_until_failure) = self.later_sync_failure.take() {
+            self.disk.faults().syncs_until_failure = Some(syncs_until_failure);
         }
     }
 }
@@ -74,8 +74,11 @@ impl Host {
 impl World {
     pub(super) fn add_host(&mut self, bootstrap: Bootstrap) -> u64 {
         self.last_member += 1;
-        let (id, disk, jumped) = (self.last_member, Disk::default(), Arc::<AtomicU64>::default());
-        disk.medium().overlaps = self.settings.overlaps;
+        let (id, disk, jumped) = (
+            self.last_member,
+            Disk::new(Default::default(), self.settings.overlaps),
+            Arc::<AtomicU64>::default(),
+        );
         let (epoch, parts) = (Instant::now(), [Arc::clone(&self.time), Arc::clone(&jumped)]);
         let millis = move || parts.iter().map(|part| part.load(Ordering::Relaxed)).sum();
         let host = Host {
@@ -106,7 +109,7 @@ impl World {
     pub(super) fn tick(&mut self, id: u64) {
         let is_full = self.has_fault(id, Kind::FullDisk);
         let Some(host) = self.hosts.get(&id) else { return };
-        host.disk.medium().is_full = is_full;
+        host.disk.set_full(is_full);
         match host.process {
             _ if host.busy_until > self.now => {}
             None => self.start(id),
@@ -131,7 +134,7 @@ impl World {
                 self.take_turn(id, false);
             }
             (Err(_), Some(ending)) if !host.has_disk_fault() => {
-                host.disk.discard(|name| name != DATABASE || ending == DATABASE);
+                host.disk.fake.remove_files(|name| name != DATABASE || ending == DATABASE);
                 host.bootstrap = Bootstrap::Recover;
                 self.count("repairs");
             }
@@ -165,8 +168,8 @@ impl World {
     fn take_turn(&mut self, id: u64, ticked: bool) {
         let (now, sync_time) = (self.now, if self.has_fault(id, Kind::SlowDisk) { 4 * TICK } else { 1 });
         let host = self.host(id);
-        let (syncs, process) = (host.disk.medium().syncs, host.process.as_mut().unwrap());
-        let more = if ticked { process.stepper.tick() } else { process.stepper.turn() };
+        let (syncs, process) = (host.disk.faults().syncs, host.process.as_mut().unwrap());
+        let more = if ticked { process.stepper.tick() } else { process.stepper.step() };
         let is_recovering = process.stepper.status.is_recovering();
         let outbox = mem::take(&mut *process.shared.port.outbox());
         outbox.messages.iter().for_each(|message| host.durable.sent(message));
@@ -175,7 +178,7 @@ impl World {
             process.check_limits();
             host.missing_index.take_if(|index| !is_recovering && process.stepper.status.applied() >= *index);
         }
-        host.busy_until = now + (host.disk.medium().syncs - syncs) * sync_time;
+        host.busy_until = now + (host.disk.faults().syncs - syncs) * sync_time;
         host.corrupted.take_if(|_| !is_recovering && more.is_ok());
         self.collect_outputs(id);
         for message in outbox.messages {
@@ -196,9 +199,9 @@ impl World {
     /// A member ends only for a reason that it was given. A full disk is none for one that runs.
     pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
         let host = self.host(id);
-        let has_lied = host.disk.medium().has_lied;
+        let has_lied = host.disk.faults().has_lied;
         let is_expected =
-            has_lied || host.disk.medium().has_failed || (host.process.is_none() && host.has_disk_fault());
+            has_lied || host.disk.faults().has_failed || (host.process.is_none() && host.has_disk_fault());
         match (&mut host.wiped_rejections, error.downcast_ref()) {
             (Some(count), Some(replication::Error::Wiped { .. })) => *count += 1,
             _ => assert!(is_expected, "member {id} stops: {error:#}"),
@@ -210,10 +213,10 @@ impl World {
 
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
         let host = self.hosts.get_mut(&id).unwrap();
+        host.disk.crash(&mut self.rng);
         if let Some(process) = host.process.take() {
             host.watched = process.shared.watcher.next;
         }
-        host.disk.crash(&mut self.rng);
         host.busy_until = self.now + down;
     }
 }

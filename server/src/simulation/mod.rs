@@ -18,7 +18,7 @@
 
 mod clients;
 mod database;
-mod disk;
+mod disk_faults;
 mod durability;
 mod faults;
 mod host;

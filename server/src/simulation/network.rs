@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::View;
 use rand::RngExt as _;
-use replication::{Delivery, Message, MessageKind, Snapshot};
+use replication::{Message, MessageKind, Snapshot, SnapshotDelivery};
 
 use super::database;
 use super::plan::{ELECTION, Kind, Millis};
@@ -69,7 +69,7 @@ impl World {
     }
 
     pub(super) fn deliver_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: &database::Sent) {
-        let (is_cut, mut delivery) = (self.is_cut(from, to), Delivery::Failed);
+        let (is_cut, mut delivery) = (self.is_cut(from, to), SnapshotDelivery::Failed);
         if let Some(host) = self.hosts.get_mut(&to).filter(|host| host.process.is_some() && !is_cut) {
             let own = host.process.as_mut().unwrap().stepper.state().machine.store().reader();
             match database::receive(&host.disk, snapshot, &own, self.rng.random()) {
@@ -77,9 +77,9 @@ impl World {
                     host.arm_sync_failure();
                     self.process(to).stepper.peers.snapshot_received(from, term, snapshot);
                     self.wake(to);
-                    delivery = Delivery::Arrived;
+                    delivery = SnapshotDelivery::Arrived;
                 }
-                Err(error) if host.disk.medium().has_failed => self.stopped(to, &error),
+                Err(error) if host.disk.faults().has_failed => self.stopped(to, &error),
                 Err(error) => assert!(host.has_disk_fault(), "member {to} takes no snapshot: {error:#}"),
             }
         }

@@ -7,14 +7,14 @@ use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
 use replication::{
-    Leadership, Maintenance, Membership, MembershipChange, Position, Progress, Refused, Room, Snapshot,
-    StateMachine,
+    Apply, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position, Progress,
+    RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 
-use super::disk::Disk;
+use super::disk_faults::Disk;
 use super::process::Port;
 use super::request::{GUEST, KEYS, Key, header};
-use crate::apply::{Machine, Received, Waiter};
+use crate::apply::{Applier, Received, Waiter};
 use crate::auth::{self, Access, Authorizer};
 use crate::cluster;
 
@@ -32,11 +32,11 @@ pub(super) enum Seen {
     Applied(Position, Applied),
     Installed,
     State { index: u64, revision: i64, digest: u64, readable: Vec<Key> },
-    Refused(u64, Refused),
+    Rejected(u64, RejectReason),
 }
 
 pub(super) struct Observed {
-    pub(super) machine: Machine,
+    pub(super) machine: Applier,
     pub(super) seen: Vec<Seen>,
     /// As if scrubbing had found damage.
     pub(super) reports_log_corruption: bool,
@@ -49,7 +49,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn new(machine: Machine, rights: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
+    pub(super) fn new(machine: Applier, rights: Arc<Authorizer>, port: Port, disk: Disk) -> Observed {
         let (seen, unpublished) = (Vec::new(), Vec::new());
         let mut observed = Observed {
             machine,
@@ -74,7 +74,7 @@ impl Observed {
         let (index, revision) = (view.applied().index, view.revision());
         (view.hash_kv(0).unwrap().hash, view.compact_revision(), policy.enabled, policy.revision)
             .hash(&mut hasher);
-        self.conf_state().hash(&mut hasher);
+        self.stored_conf_state().hash(&mut hasher);
         for bucket in [
             SystemBucket::Lease,
             SystemBucket::Members,
@@ -111,50 +111,32 @@ impl Observed {
         let ids = |learns| {
             listed.iter().filter(|member| member.is_learner == learns).map(|member| member.id).collect()
         };
-        let counted = Membership::decode(&self.conf_state()).unwrap();
+        let counted = Membership::decode(&self.stored_conf_state()).unwrap();
         assert_eq!(Membership { voters: ids(false), learners: ids(true) }, counted, "two memberships");
     }
 }
 
-impl StateMachine for Observed {
+impl Apply for Observed {
     /// With the id of the request; none for a change of the membership.
     type Ticket = Option<(u64, Waiter)>;
-    type View = View;
-    type Received = Received;
 
-    fn applied(&self) -> Position {
-        self.machine.applied()
+    fn last_applied(&self) -> Position {
+        self.machine.last_applied()
     }
 
-    fn conf_state(&self) -> Vec<u8> {
-        self.machine.conf_state()
+    fn stored_conf_state(&self) -> Vec<u8> {
+        self.machine.stored_conf_state()
     }
 
-    fn identify(&self, proposal: &[u8]) -> Option<u64> {
-        self.machine.identify(proposal)
-    }
-
-    fn room(&self, proposal: &[u8]) -> Room {
-        self.machine.room(proposal)
-    }
-
-    fn may_go_ahead(&self, proposal: &Bytes) -> bool {
-        self.machine.may_go_ahead(proposal)
-    }
-
-    fn apply(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
-        let id = self.identify(&proposal).unwrap();
+    fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
+        let id = self.request_id(&proposal).unwrap();
         let (caller, waiter) = ticket.flatten().unzip();
         assert_eq!(caller.unwrap_or(id), id, "a caller is told of another's entry");
         self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
-        self.machine.apply(at, proposal, waiter);
+        self.machine.apply_proposal(at, proposal, waiter);
     }
 
-    fn admits(&self, change: &MembershipChange) -> bool {
-        self.machine.admits(change)
-    }
-
-    fn apply_membership(
+    fn apply_conf_change(
         &mut self,
         at: Position,
         change: MembershipChange,
@@ -162,38 +144,38 @@ impl StateMachine for Observed {
         _: Option<Self::Ticket>,
     ) {
         self.unpublished.push(Seen::Applied(at, Applied::Members(Membership::decode(&conf_state).unwrap())));
-        self.machine.apply_membership(at, change, conf_state, None);
+        self.machine.apply_conf_change(at, change, conf_state, None);
         self.check_members();
     }
 
-    fn applied_empty(&mut self, at: Position) {
+    fn apply_empty(&mut self, at: Position) {
         self.unpublished.push(Seen::Applied(at, Applied::Nothing));
-        self.machine.applied_empty(at);
+        self.machine.apply_empty(at);
     }
 
-    fn refused(&mut self, ticket: Self::Ticket, why: Refused) {
+    fn reject(&mut self, ticket: Self::Ticket, why: RejectReason) {
         if let Some((id, waiter)) = ticket {
-            self.seen.push(Seen::Refused(id, why));
-            self.machine.refused(waiter, why);
+            self.seen.push(Seen::Rejected(id, why));
+            self.machine.reject(waiter, why);
         }
     }
 
-    fn leadership(&mut self, leadership: Leadership) {
+    fn leadership_changed(&mut self, leadership: Leadership) {
         self.leads = leadership.is_leader;
         if leadership.is_leader {
             self.unpublished.push(Seen::Leads(leadership.term));
         }
-        self.machine.leadership(leadership);
+        self.machine.leadership_changed(leadership);
     }
 
-    fn end_batch(&mut self, progress: Progress) {
-        self.machine.end_batch(progress);
+    fn publish_batch(&mut self, progress: Progress) {
+        self.machine.publish_batch(progress);
         if self.port.has_stopped() {
             return;
         }
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
-        if self.leads && self.disk.medium().is_writing {
-            let voters = Membership::decode(&self.conf_state()).unwrap().voters;
+        if self.leads && self.disk.fake.is_writing() {
+            let voters = Membership::decode(&self.stored_conf_state()).unwrap().voters;
             assert!(voters.len() > 1, "a sole voter answers while its log is being written");
         }
         if !self.unpublished.is_empty() {
@@ -201,20 +183,45 @@ impl StateMachine for Observed {
             self.show();
         }
     }
+}
 
-    fn save(&self) -> Snapshot<View> {
-        self.machine.save()
+impl Inspect for Observed {
+    fn request_id(&self, proposal: &[u8]) -> Option<u64> {
+        self.machine.request_id(proposal)
     }
 
-    fn install(&mut self, snapshot: Snapshot<Received>) {
-        self.machine.install(snapshot);
+    fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
+        self.machine.space_effect(proposal)
+    }
+
+    fn can_apply_early(&self, proposal: &Bytes) -> bool {
+        self.machine.can_apply_early(proposal)
+    }
+
+    fn is_valid_conf_change(&self, change: &MembershipChange) -> bool {
+        self.machine.is_valid_conf_change(change)
+    }
+}
+
+impl Snapshots for Observed {
+    type View = View;
+    type Received = Received;
+
+    fn take_snapshot(&self) -> Snapshot<View> {
+        self.machine.take_snapshot()
+    }
+
+    fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
+        self.machine.install_snapshot(snapshot);
         self.check_members();
         self.seen.push(Seen::Installed);
         self.show();
     }
+}
 
-    fn maintain(&mut self) -> Maintenance {
-        let maintenance = self.machine.maintain();
+impl Maintain for Observed {
+    fn run_maintenance(&mut self) -> Maintenance {
+        let maintenance = self.machine.run_maintenance();
         if !self.reports_log_corruption {
             return maintenance;
         }
@@ -222,15 +229,15 @@ impl StateMachine for Observed {
         Maintenance { log_damaged: true, release_before, ..maintenance }
     }
 
-    fn is_full(&self) -> bool {
-        self.machine.is_full()
+    fn is_memory_full(&self) -> bool {
+        self.machine.is_memory_full()
     }
 
-    fn log_renewed(&mut self) {
+    fn log_restarted(&mut self) {
         self.reports_log_corruption = false;
     }
 
-    fn failed(&mut self, error: &replication::Error) {
-        self.machine.failed(error);
+    fn storage_failed(&mut self, error: &replication::Error) {
+        self.machine.storage_failed(error);
     }
 }

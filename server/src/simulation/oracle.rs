@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::View;
-use replication::{Membership, Message, MessageKind, Position, Refused};
+use replication::{Membership, Message, MessageKind, Position, RejectReason};
 
 use super::model::Model;
 use super::observed::{Applied, Seen};
@@ -17,7 +17,7 @@ const LEASE_SLACK: i64 = 8;
 enum RequestState {
     Open,
     /// Its caller was told that it is not applied.
-    Refused(Refused),
+    Rejected(RejectReason),
     Applied {
         at: Position,
         succeeded: bool,
@@ -109,10 +109,10 @@ impl Oracle {
                     "state of member {member} at index {index}"
                 );
             }
-            Seen::Refused(id, why) => {
-                self.rejections += u64::from(why != Refused::TooMany);
-                if !matches!(why, Refused::LeaderChanged | Refused::Stopped) {
-                    self.resolve(id, RequestState::Refused(why));
+            Seen::Rejected(id, why) => {
+                self.rejections += u64::from(why != RejectReason::TooMany);
+                if !matches!(why, RejectReason::LeaderChanged | RejectReason::Stopped) {
+                    self.resolve(id, RequestState::Rejected(why));
                 }
             }
             Seen::Installed => {}

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rand::RngExt as _;
-use replication::{Bootstrap, Membership, StateMachine as _};
+use replication::{Apply as _, Bootstrap, Membership};
 
 use super::clients::ReadIndexCall;
 use super::durability::DurableState;
@@ -20,9 +20,13 @@ impl World {
         (0..self.settings.learners).for_each(|_| _ = self.join(Goal::Learner));
         self.run_until(FAULTS_END);
         for host in self.hosts.values_mut() {
-            let mut medium = host.disk.medium();
-            (host.later_sync_failure, medium.fuse, medium.io_fuse, medium.loses_write) =
-                (None, None, None, false);
+            let mut faults = host.disk.faults();
+            (
+                host.later_sync_failure,
+                faults.syncs_until_failure,
+                faults.ios_until_failure,
+                faults.loses_write,
+            ) = (None, None, None, false);
         }
         // Until no delayed message is left.
         self.run_until(FAULTS_END + 5 * ELECTION);
@@ -88,7 +92,7 @@ impl World {
         for member in self.running() {
             let state = self.process(member).stepper.state();
             assert_eq!(state.view().audit().unwrap(), [""; 0], "the store of member {member}");
-            assert_eq!(Membership::decode(&state.conf_state()).unwrap(), self.oracle.membership);
+            assert_eq!(Membership::decode(&state.stored_conf_state()).unwrap(), self.oracle.membership);
         }
     }
 
@@ -113,7 +117,7 @@ impl World {
         self.count("end: wiped");
         self.crash(member, 0);
         let host = self.host(member);
-        host.disk.discard(|_| true);
+        host.disk.fake.remove_files(|_| true);
         host.durable = DurableState::default();
         (host.bootstrap, host.wiped_rejections) = (Bootstrap::Join, Some(0));
         self.within(10 * ELECTION, "a refusal at each start", |world| {
@@ -124,7 +128,7 @@ impl World {
     /// A disk that has lied about its last syncs.
     fn roll_back(&mut self, member: u64) {
         self.count("end: rolled back");
-        let copy = self.host(member).disk.durable_copy("");
+        let copy = self.host(member).disk.durable_copy();
         self.converge();
         self.run_until(self.now + ELECTION);
         self.restore_disk(member, copy);

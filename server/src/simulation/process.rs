@@ -9,7 +9,7 @@ use anyhow::Result;
 use engine::{Store, View};
 use front::loops::{Loops, Prepared};
 use replication::{
-    Config, Identity, Message, Opening, Refused, Snapshot, StateMachine as _, Stepper, Transport,
+    Apply as _, Config, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
 };
 
 use super::clients::ReadIndexCall;
@@ -18,7 +18,7 @@ use super::host::Host;
 use super::observed::Observed;
 use super::plan::{ELECTION, Settings};
 use super::watcher::Watcher;
-use crate::apply::{Machine, Parts};
+use crate::apply::{Applier, Parts};
 use crate::auth::Authorizer;
 use crate::cluster::{self, Members};
 use crate::config::ClusterOptions;
@@ -73,7 +73,7 @@ pub(super) struct Process {
     /// Proposals that wait for their answers, by id.
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
     /// What waits for a read index.
-    pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, Refused>>)>,
+    pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, RejectReason>>)>,
 }
 
 /// What the state machine has in common with clients and errands.
@@ -97,8 +97,8 @@ impl Process {
             loops,
         };
         let mut state = shared.machine(host, settings, store)?;
-        let (config, io) = (config(host, settings, seed), Arc::new(host.disk.clone()));
-        let log = Opening::begin(&config, io, state.applied())?.replay(&mut state)?;
+        let (config, io) = (config(host, settings, seed), Arc::new(host.disk.fake.clone()));
+        let log = LogOpener::begin(&config, io, state.last_applied())?.replay(&mut state)?;
         let stepper = Stepper::new(&config, log, state, Box::new(shared.port.clone()))?;
         Ok(Process { stepper, shared, calls: BTreeMap::new(), read_calls: Vec::new() })
     }
@@ -175,6 +175,6 @@ impl Shared {
             upkeep: self.upkeep(host, settings)?,
             fail_stop: Arc::new(move |error| port.outbox().stopped = Some(error.to_string())),
         };
-        Ok(Observed::new(Machine::new(store, parts)?, rights, self.port.clone(), host.disk.clone()))
+        Ok(Observed::new(Applier::new(store, parts)?, rights, self.port.clone(), host.disk.clone()))
     }
 }

@@ -46,7 +46,7 @@ fn propose(member: &Member, revision: i64) {
     let own = member.rights.own();
     let proposal = Proposal::wrap(own.header(member.ids.next()), operation, &request);
     let ticket = member.waiter(Ticket::Errand(InternalProposal::Compact), operation);
-    if let Err(rejected) = member.proposer.propose(proposal, ticket, operation.room()) {
+    if let Err(rejected) = member.proposer.propose(proposal, ticket, operation.space_effect()) {
         member.compactions.set(Err(rejection(rejected.why)));
     }
 }

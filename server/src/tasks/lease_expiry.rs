@@ -41,9 +41,9 @@ fn revoke(member: &Member, expired: ExpiredLease) {
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
     let own = member.rights.own();
     let proposal = Proposal::wrap(own.header(member.ids.next()), operation, &request);
-    let (ticket, room) =
-        (member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation), operation.room());
-    if let Err(rejected) = member.proposer.propose_in_term(proposal, ticket, room, expired.term) {
+    let (ticket, space_effect) =
+        (member.waiter(Ticket::Errand(InternalProposal::ExpireLease), operation), operation.space_effect());
+    if let Err(rejected) = member.proposer.propose_in_term(proposal, ticket, space_effect, expired.term) {
         tracing::debug!(lease = expired.id, why = %rejected.why, "revocation of an expired lease refused");
         member.lessor.revocation_ended();
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use engine::{Reader, View};
 use peers::{Peers, SnapshotHead};
-use replication::{Delivery, Message, Snapshot, Transport};
+use replication::{Message, Snapshot, SnapshotDelivery, Transport};
 use tracing::{info, warn};
 
 use super::snapshot_receive::receive;
@@ -26,7 +26,7 @@ struct Inner {
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
     /// The driver is started with its transport, so this comes a moment later.
-    member: OnceLock<(replication::Peers<Received>, Reader)>,
+    member: OnceLock<(replication::PeerInbox<Received>, Reader)>,
 }
 
 impl RaftTransport {
@@ -43,26 +43,26 @@ impl RaftTransport {
     }
 
     /// As soon as the driver runs, and before peers are served.
-    pub(crate) fn connect(&self, driver: replication::Peers<Received>, state: Reader) {
+    pub(crate) fn connect(&self, driver: replication::PeerInbox<Received>, state: Reader) {
         assert!(self.0.member.set((driver, state)).is_ok(), "a carrier is connected once");
     }
 
-    fn driver(&self) -> &replication::Peers<Received> {
+    fn driver(&self) -> &replication::PeerInbox<Received> {
         &self.0.member.wait().0
     }
 
-    fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> Delivery {
+    fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
         let (remote_peer_id, snapshot_index, began) = (format!("{to:x}"), snapshot.at.index, Instant::now());
         info!(remote_peer_id, snapshot_index, "sending database snapshot");
         match send(&self.0.peers, to, term, snapshot) {
             Ok(bytes) => {
                 info!(remote_peer_id, snapshot_index, bytes, took = ?began.elapsed(), "sent database snapshot");
-                return Delivery::Arrived;
+                return SnapshotDelivery::Arrived;
             }
             Err(SendError::State(snapshot::Error::Store(corruption))) => (self.0.fail_stop)(&corruption),
             Err(error) => warn!(remote_peer_id, snapshot_index, %error, "failed to send database snapshot"),
         }
-        Delivery::Failed
+        SnapshotDelivery::Failed
     }
 }
 
@@ -78,7 +78,7 @@ impl Transport<View> for RaftTransport {
         };
         if let Err(error) = thread::Builder::new().name("graven-transfer".to_owned()).spawn(transfer) {
             warn!(%error, "no thread to send a database snapshot");
-            self.driver().snapshot_ended(to, term, Delivery::Failed);
+            self.driver().snapshot_ended(to, term, SnapshotDelivery::Failed);
         }
     }
 

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
+use fake_disk::{Hooked, Operation};
 use front::http::HttpRequest;
 use peers::Pages;
 use prost::Message;
 
-use crate::hooked::{Hooked, Operation};
 use crate::member::{Running, Setup, run};
 
 const OF_GRAVEN: &[&str] = &["x-graven-waits"];

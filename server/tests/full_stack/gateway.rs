@@ -45,7 +45,7 @@ fn bodies_have_the_limits_of_requests() {
             (1_600_000, 400, "etcdserver: request is too large"),
             (2_400_000, 429, "grpc: received message larger than max"),
         ] {
-            let (got, error_of) = send(&member, "POST", "/v3/kv/put", "", &put_of(bytes)).await;
+            let (got, error_of) = send(&member, "POST", "/v3/kv/put", "", &put_of(bytes));
             assert!(got == status && error_of.contains(text), "{bytes}: {got} {error_of}");
         }
         member.stop();

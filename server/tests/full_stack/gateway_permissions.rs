@@ -48,9 +48,9 @@ fn s04_every_path_is_open_without_authentication() {
     run(|dir| async move {
         let member = Running::start(dir.path());
         // Somebody has the office.
-        assert_eq!(send(&member, "POST", "/v3/kv/put", "", r#"{"key":"bC83"}"#).await.0, 200);
+        assert_eq!(send(&member, "POST", "/v3/kv/put", "", r#"{"key":"bC83"}"#).0, 200);
         for (path, method, _) in routes(&member) {
-            let (_, error_of) = send(&member, "POST", path, "", body(method)).await;
+            let (_, error_of) = send(&member, "POST", path, "", body(method));
             assert!(error_of.contains('{'), "{path}");
             assert_eq!(rejection_in(&error_of), None, "{path}");
         }
@@ -71,9 +71,9 @@ fn s04_every_path_with_every_identity() {
         *behind.lock().unwrap() = Duration::ZERO;
         users.root = users.log_in("root").await;
         for (identity, token) in identities(&mut users, expired).await {
-            let header = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
+            let header = token.map(|token| format!("Authorization: {token}")).unwrap_or_default();
             for (path, method, requirement) in routes(&member) {
-                let (_, error_of) = send(&member, "POST", path, &header, body(method)).await;
+                let (_, error_of) = send(&member, "POST", path, &header, body(method));
                 let expected = rejection(requirement, identity);
                 if method == Method::Observe {
                     assert_eq!(error_of.contains("\"kv\""), expected.is_none(), "{identity:?}: {error_of}");
@@ -92,12 +92,12 @@ fn s32_http_endpoints_reveal_no_data() {
         let member = Running::start(dir.path());
         Users::begin(&member).await.lease(7, &["secret"]).await;
         for path in ["/", "/members", "/debug/vars", "/debug/pprof/", "/config", "/v2/keys"] {
-            let (status, error_of) = send(&member, "GET", path, "", "").await;
+            let (status, error_of) = send(&member, "GET", path, "", "");
             assert_eq!(status, 404, "{path}: {error_of}");
         }
         // Probes and collectors of metrics have no token.
         for path in ["/health", "/livez", "/readyz", "/version", "/metrics"] {
-            let (status, error_of) = send(&member, "GET", path, "", "").await;
+            let (status, error_of) = send(&member, "GET", path, "", "");
             assert_eq!((status, error_of.contains("secret")), (200, false), "{path}");
         }
         member.stop();

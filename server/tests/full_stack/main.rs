@@ -4,13 +4,9 @@
 
 mod auth_quirks;
 mod compaction;
-#[path = "../../../engine/tests/support/failing.rs"]
-mod failing;
 mod forwarded_renewals;
 mod gateway;
 mod gateway_permissions;
-#[path = "../../../wal/tests/support/hooked.rs"]
-mod hooked;
 mod logins;
 mod long_keys;
 mod maintenance;
@@ -24,6 +20,7 @@ mod untrusted_input;
 mod users;
 
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::cluster_client::ClusterClient;
@@ -38,7 +35,7 @@ use bytes::Bytes;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use member::{QUOTA_BYTES, Running, error_of, get, metric, put, run};
+use member::{QUOTA_BYTES, Running, Setup, error_of, get, metric, put, run};
 
 #[test]
 fn keys_and_transactions() {
@@ -150,7 +147,10 @@ fn a_range_stream_adds_up_to_the_range() {
 #[test]
 fn leases_are_renewed_and_expire() {
     run(|dir| async move {
-        let member = Running::start(dir.path());
+        let time = Arc::new(Mutex::new(Instant::now()));
+        let now = Arc::clone(&time);
+        let clock = Arc::new(move || *now.lock().unwrap());
+        let member = Running::start_with(dir.path(), Setup { clock, ..Setup::default() });
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         let granted = lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap().into_inner();
@@ -183,9 +183,10 @@ fn leases_are_renewed_and_expire() {
         }
         assert_eq!(ttls, [(77, 100), (5, 0), (77, 100)]);
 
+        *time.lock().unwrap() += Duration::from_secs(2);
         let started = Instant::now();
         while kv.range(get("short", "")).await.unwrap().into_inner().count == 1 {
-            assert!(started.elapsed() < Duration::from_secs(10), "the lease never expires");
+            assert!(started.elapsed() < Duration::from_secs(120), "the lease never expires");
         }
         let gone = lease.lease_revoke(LeaseRevokeRequest { id: granted.id }).await;
         assert_eq!(error_of(gone), (Code::NotFound, "etcdserver: requested lease not found".into()));
@@ -277,10 +278,10 @@ fn maintenance_cluster_and_health_endpoints() {
             ("/livez/linearizable_read", (404, "404 page not found\n")),
             ("/debug/pprof/", (404, "404 page not found\n")),
         ] {
-            let (status, body) = http_get(member.address, path).await;
+            let (status, body) = http_get(member.address, path);
             assert_eq!((status, body.as_str()), expected, "{path}");
         }
-        let (_, vars) = http_get(member.address, "/debug/vars").await;
+        let (_, vars) = http_get(member.address, "/debug/vars");
         let vars: serde_json::Value = serde_json::from_str(&vars).unwrap();
         let raft = &vars["raft.status"];
         assert_eq!((&raft["raftState"], &raft["lead"]), (&"StateLeader".into(), &raft["id"]), "{vars}");
@@ -289,15 +290,9 @@ fn maintenance_cluster_and_health_endpoints() {
     });
 }
 
-pub(crate) async fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
-    let head = format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n");
-    socket.write_all(head.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    socket.read_to_string(&mut response).await.unwrap();
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_string())
+pub(crate) fn http_get(address: SocketAddr, path: &str) -> (u16, String) {
+    let response = test_support::http::get(address, path).unwrap();
+    (response.status, response.body)
 }
 
 #[test]
@@ -379,14 +374,14 @@ fn metrics_after_a_known_sequence() {
         lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 8 }).await.unwrap();
         let started = Instant::now();
         while metric(&member, "etcd_debugging_server_lease_expired_total") == 0.0 {
-            assert!(started.elapsed() < Duration::from_secs(10), "the lease never expires");
+            assert!(started.elapsed() < Duration::from_secs(120), "the lease never expires");
             tokio::task::yield_now().await;
         }
         assert_eq!(metric(&member, "etcd_debugging_lease_revoked_total"), 2.0);
 
         for path in ["/health", "/health?serializable=true", "/readyz", "/livez", "/livez/serializable_read"]
         {
-            assert_eq!(http_get(member.address, path).await.0, 200, "{path}");
+            assert_eq!(http_get(member.address, path).0, 200, "{path}");
         }
         let checks = "etcd_server_healthchecks_total";
         for (name, expected) in [

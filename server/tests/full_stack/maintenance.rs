@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
+use fake_disk::{FailingFile, Hooked, Operation};
 use server::maintenance::{CheckpointPolicy, Event, Events};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::failing::FailingFile;
-use crate::hooked::{Hooked, Operation};
 use crate::member::{Running, Setup, error_of, get, metric, put, run};
 
 const VALUE_BYTES: usize = 16 << 10;
@@ -427,7 +426,7 @@ fn a_full_wal_disk_still_accepts_deletes() {
 fn a_member_recovers_from_a_full_database_disk() {
     run(|dir| async move {
         let limited = Arc::new(FailingFile::open(&dir.path().join("db")));
-        limited.most_bytes.store(8 << 20, Ordering::SeqCst);
+        limited.max_bytes.store(8 << 20, Ordering::SeqCst);
         let (events, mut event_receiver) = event_channel();
         let setup = Setup { checkpoints: eager(), file: Some(limited.clone()), events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
@@ -436,7 +435,7 @@ fn a_member_recovers_from_a_full_database_disk() {
         let (written, refused) = put_until_rejected(&mut kv).await;
         assert_eq!(refused, (Code::Unknown, "etcdserver: too many requests".to_string()));
         assert!(written * VALUE_BYTES > 16 << 20, "{written}");
-        assert!(limited.refused.load(Ordering::SeqCst) > 0);
+        assert!(limited.rejected_growths.load(Ordering::SeqCst) > 0);
         assert!(metric(&member, "graven_checkpoint_no_space_total") > 0.0);
         assert!(metric(&member, "graven_refused_for_memory_total") > 0.0);
         // Reads and what makes room go on.
@@ -445,7 +444,7 @@ fn a_member_recovers_from_a_full_database_disk() {
         let delete = DeleteRangeRequest { key: "k00000".into(), ..DeleteRangeRequest::default() };
         assert_eq!(kv.delete_range(delete).await.unwrap().into_inner().deleted, 1);
         // Somebody makes space.
-        limited.most_bytes.store(u64::MAX, Ordering::SeqCst);
+        limited.max_bytes.store(u64::MAX, Ordering::SeqCst);
         while kv.put(put("z", "1")).await.is_err() {
             while event_receiver.recv().await.unwrap() != Event::MemoryLoad {}
         }

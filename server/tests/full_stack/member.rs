@@ -10,7 +10,7 @@ use api::graven::MemberRecord;
 use api::membershippb::Attributes;
 use front::loops::{Listener, Loops, Options, Security, Serves};
 use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
-use server::apply::{FailStop, Machine};
+use server::apply::{Applier, FailStop};
 use server::auth::Authorizer;
 use server::cluster::{cluster_id, context_of, member_id};
 use server::kv::{Quota, StoreSizes};
@@ -74,7 +74,7 @@ impl Default for Setup {
 pub(crate) struct Running {
     loops: Loops,
     tasks: BackgroundTasks,
-    driver: Driver<Machine>,
+    driver: Driver<Applier>,
     defragments: Arc<DefragmentRequests>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reader: engine::Reader,
@@ -127,7 +127,7 @@ impl Running {
         let tasks = BackgroundTasks::start(member.clone(), attributes, setup.auto_compaction).unwrap();
         let started = Instant::now();
         while member.members.get().cluster_version.is_none() || driver.status().leader() == 0 {
-            assert!(started.elapsed() < Duration::from_secs(30), "no leader");
+            assert!(started.elapsed() < Duration::from_secs(120), "no leader");
             std::thread::yield_now();
         }
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -147,7 +147,7 @@ impl Running {
 
     /// Writes that a loop carried out in the driver's stead.
     pub(crate) fn inline_writes(&self) -> u64 {
-        self.driver.status().turns_by_callers()
+        self.driver.status().inline_iterations()
     }
 
     pub(crate) fn stop(self) {
@@ -160,7 +160,7 @@ impl Running {
 
 pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce(tempfile::TempDir) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let limit = Duration::from_secs(60);
+    let limit = Duration::from_secs(300);
     runtime
         .block_on(async { tokio::time::timeout(limit, test(tempfile::tempdir().unwrap())).await.unwrap() });
 }

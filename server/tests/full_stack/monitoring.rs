@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
+use fake_disk::{FailingFile, Hooked, Operation};
 
-use crate::failing::FailingFile;
-use crate::hooked::{Hooked, Operation};
 use crate::http_get;
 use crate::member::{Running, Setup, get, metric, put, run};
 
@@ -36,7 +35,7 @@ fn probes_report_a_hung_wal_disk() {
         let member = Running::start_with(dir.path(), Setup { io, clock, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
         kv.put(put("a", "1")).await.unwrap();
-        assert_eq!(http_get(member.address, "/readyz").await.0, 200);
+        assert_eq!(http_get(member.address, "/readyz").0, 200);
         assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
 
         let (release, wait) = channel();
@@ -49,11 +48,11 @@ fn probes_report_a_hung_wal_disk() {
             minutes.store(minute, Ordering::SeqCst);
             // The seconds are as many as this test is kept waiting, too.
             let reason = "the disk does not answer: a durable write of the log has hung for ";
-            let (status, body) = http_get(member.address, "/health").await;
+            let (status, body) = http_get(member.address, "/health");
             assert!(
                 status == 503 && body.starts_with(&format!("{{\"health\":\"false\",\"reason\":\"{reason}"))
             );
-            let (status, body) = http_get(member.address, "/readyz").await;
+            let (status, body) = http_get(member.address, "/readyz");
             assert!(
                 status == 503 && body.contains(&format!("[-]linearizable_read failed: {reason}")),
                 "{body}"
@@ -63,11 +62,11 @@ fn probes_report_a_hung_wal_disk() {
         }
         // Reads go on, and no restart helps a disk.
         for path in ["/livez", "/health?serializable=true", "/readyz/serializable_read"] {
-            assert_eq!(http_get(member.address, path).await.0, 200, "{path}");
+            assert_eq!(http_get(member.address, path).0, 200, "{path}");
         }
         release.send(()).unwrap();
         writing.await.unwrap().unwrap();
-        assert_eq!(http_get(member.address, "/health").await.0, 200);
+        assert_eq!(http_get(member.address, "/health").0, 200);
         assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
         member.stop();
     });
@@ -86,8 +85,8 @@ fn metrics_report_a_hung_database_disk() {
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         let (release, wait) = channel();
-        *file.held.lock().unwrap() = Some(wait);
-        while file.held.lock().unwrap().is_some() {
+        *file.sync_gate.lock().unwrap() = Some(wait);
+        while file.sync_gate.lock().unwrap().is_some() {
             kv.put(put("a", "1")).await.unwrap();
         }
         for minute in 1..=2 {
@@ -96,7 +95,7 @@ fn metrics_report_a_hung_database_disk() {
             assert!((60.0..120.0).contains(&(waits / minute as f64)), "{waits}");
         }
         kv.put(put("a", "2")).await.unwrap();
-        assert_eq!(http_get(member.address, "/readyz").await.0, 200);
+        assert_eq!(http_get(member.address, "/readyz").0, 200);
         assert_eq!(metric(&member, "graven_disk_stall_seconds"), 0.0);
         release.send(()).unwrap();
         while metric(&member, "graven_database_stall_seconds") > 0.0 {
@@ -189,7 +188,7 @@ fn requests_are_timed_as_etcd_does() {
         kv.compact(CompactionRequest { revision: 2, physical: false }).await.unwrap();
         kv.compact(CompactionRequest { revision: 2, physical: false }).await.unwrap_err();
         maintenance.alarm(AlarmRequest::default()).await.unwrap();
-        assert_eq!(http_get(member.address, "/health").await.0, 200);
+        assert_eq!(http_get(member.address, "/health").0, 200);
         assert_eq!(
             counted(&member, "etcd_server_apply_duration_seconds"),
             [

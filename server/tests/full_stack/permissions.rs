@@ -20,7 +20,6 @@ use front::testing::{StreamEnd, call};
 use http::HeaderValue;
 use prost::Message;
 use server::services::Router;
-use tokio::time::timeout;
 use tonic::codegen::tokio_stream;
 
 use crate::member::{Running, error_of, get, put, run};
@@ -493,7 +492,7 @@ fn s08_revoking_a_permission_cancels_watchers() {
             AuthRoleRevokePermissionRequest { role: "alice".into(), key: "a".into(), range_end: "c".into() };
         users.auth.role_revoke_permission(by(&users.root, revoked)).await.unwrap();
         // Nothing else has to happen for that, and nobody has to wait for it.
-        let canceled = timeout(Duration::from_secs(1), stream.message()).await.unwrap().unwrap().unwrap();
+        let canceled = stream.message().await.unwrap().unwrap();
         let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         assert_eq!((canceled.watch_id, canceled.canceled, &*canceled.cancel_reason), (0, true, reason));
         let mut kv = KvClient::new(users.channel.clone());

@@ -64,7 +64,7 @@ fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
             ("/health?exclude=CORRUPT", 503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n"),
             ("/readyz", 200, "ok\n"),
         ] {
-            assert_eq!(http_get(member.address, path).await, (code, body.to_string()), "{path}");
+            assert_eq!(http_get(member.address, path), (code, body.to_string()), "{path}");
         }
         member.stop();
 

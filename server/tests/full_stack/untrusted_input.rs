@@ -10,7 +10,6 @@ use http::HeaderValue;
 use prost::Message as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::member::{Running, put, run};
 use crate::permissions::{request, response};
@@ -67,29 +66,17 @@ fn s17_malformed_requests_do_not_crash_the_member() {
 }
 
 /// Everything up to the first line of a body, or the whole answer.
-pub(crate) async fn send(
-    member: &Running,
-    method: &str,
-    path: &str,
-    headers: &str,
-    body: &str,
-) -> (u16, String) {
-    let mut socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
-    let length = body.len();
-    let head =
-        format!("{method} {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {length}\r\n");
-    socket.write_all(format!("{head}{headers}\r\n{body}").as_bytes()).await.unwrap();
-    let mut response = String::new();
-    let mut piece = [0; 4096];
-    loop {
-        let read = socket.read(&mut piece).await.unwrap();
-        response.push_str(std::str::from_utf8(&piece[..read]).unwrap());
-        let error_of = response.split_once("\r\n\r\n").map(|(_, error_of)| error_of);
-        if read == 0 || error_of.is_some_and(|error_of| error_of.contains("}\n")) {
-            let status = response.split(' ').nth(1).unwrap().parse().unwrap();
-            return (status, error_of.unwrap_or_default().to_owned());
-        }
-    }
+pub(crate) fn send(member: &Running, method: &str, path: &str, header: &str, body: &str) -> (u16, String) {
+    let mut connection = test_support::http::Connection::open(member.address).unwrap();
+    connection
+        .send(test_support::http::request(method, path, header.split_once(": ").as_slice(), body))
+        .unwrap();
+    let head = connection.read_head().unwrap();
+    let body = match head.header("transfer-encoding") {
+        Some(_) => connection.read_chunk().unwrap().unwrap_or_default(),
+        None => connection.read_body(&head).unwrap(),
+    };
+    (head.status, String::from_utf8(body).unwrap())
 }
 
 #[test]
@@ -128,15 +115,14 @@ fn s29_the_gateway_accepts_bare_and_bearer_tokens() {
         let users = Users::begin(&member).await;
         let root = &users.root;
         for (header, expected) in [
-            (format!("Authorization: {root}\r\n"), 200),
-            (format!("Authorization: Bearer {root}\r\n"), 200),
-            (format!("Grpc-Metadata-Token: {root}\r\n"), 200),
-            (format!("Authorization: Bearer x{root}\r\n"), 401),
-            (format!("Authorization: Basic {root}\r\n"), 401),
+            (format!("Authorization: {root}"), 200),
+            (format!("Authorization: Bearer {root}"), 200),
+            (format!("Grpc-Metadata-Token: {root}"), 200),
+            (format!("Authorization: Bearer x{root}"), 401),
+            (format!("Authorization: Basic {root}"), 401),
             (String::new(), 400),
         ] {
-            let (status, error_of) =
-                send(&member, "POST", "/v3/kv/range", &header, r#"{"key":"YQ=="}"#).await;
+            let (status, error_of) = send(&member, "POST", "/v3/kv/range", &header, r#"{"key":"YQ=="}"#);
             assert_eq!(status, expected, "{header:?}: {error_of}");
         }
         member.stop();

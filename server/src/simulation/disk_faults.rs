@@ -1,0 +1,100 @@
+//! The fake disk of one host, with the faults that the simulation injects into it.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use fake_disk::{Fault, Image, Op};
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+
+#[derive(Clone)]
+pub(super) struct Disk {
+    pub(super) fake: fake_disk::Disk,
+    faults: Arc<Mutex<DiskFaults>>,
+}
+
+#[derive(Default)]
+pub(super) struct DiskFaults {
+    /// This many syncs succeed, and all later ones fail.
+    pub(super) syncs_until_failure: Option<u32>,
+    /// This many reads and writes succeed, and all later ones fail.
+    pub(super) ios_until_failure: Option<u32>,
+    /// The next write to a database file reports success and changes nothing.
+    pub(super) loses_write: bool,
+    pub(super) database_files: BTreeSet<usize>,
+    pub(super) has_lied: bool,
+    pub(super) has_failed: bool,
+    pub(super) is_full: bool,
+    pub(super) syncs: u64,
+}
+
+impl DiskFaults {
+    fn inject(&mut self, op: &Op) -> Option<Fault> {
+        let count_down = |left: &mut Option<u32>| {
+            let fails = *left == Some(0);
+            *left = left.map(|left| left.saturating_sub(1));
+            fails
+        };
+        match op {
+            Op::Write { file, .. } if self.loses_write && self.database_files.contains(file) => {
+                (self.loses_write, self.has_lied) = (false, true);
+                Some(Fault::Ignored)
+            }
+            Op::Read | Op::Write { .. } => count_down(&mut self.ios_until_failure).then(|| {
+                self.has_failed = true;
+                Fault::Torn
+            }),
+            Op::Sync { .. } | Op::SyncDir => {
+                self.syncs += 1;
+                self.has_failed |= count_down(&mut self.syncs_until_failure);
+                self.has_failed.then_some(Fault::Eio)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Disk {
+    /// With `overlaps`, writes of the log are asynchronous, as with io_uring.
+    pub(super) fn new(image: Image, overlaps: bool) -> Disk {
+        let (fake, faults) = (fake_disk::Disk::new(image), Arc::<Mutex<DiskFaults>>::default());
+        fake.configure(|disk| {
+            (disk.write_then_sync, disk.blocking_writes, disk.polls_per_write) = (true, !overlaps, Some(4))
+        });
+        let injected = Arc::clone(&faults);
+        fake.set_hook(move |op| injected.lock().unwrap().inject(op));
+        Disk { fake, faults }
+    }
+
+    pub(super) fn faults(&self) -> MutexGuard<'_, DiskFaults> {
+        self.faults.lock().unwrap()
+    }
+
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.faults().is_full = is_full;
+        self.fake.configure(|disk| disk.full = is_full);
+    }
+
+    pub(super) fn crash(&self, rng: &mut ChaCha8Rng) {
+        self.fake.crash(rng);
+        let faults = &mut *self.faults();
+        (faults.syncs_until_failure, faults.ios_until_failure) = (None, None);
+        (faults.has_failed, faults.has_lied) = (false, false);
+    }
+
+    /// Flips a bit in a used part of each file whose name has this suffix.
+    pub(super) fn flip_bit(&self, suffix: &str, rng: &mut ChaCha8Rng) {
+        for name in self.fake.names().iter().filter(|name| name.ends_with(suffix)) {
+            let bytes = self.fake.bytes(name);
+            let mut offsets = (0..bytes.len().min(200)).map(|_| rng.random_range(0..bytes.len()));
+            if let Some(offset) = offsets.find(|offset| bytes[*offset] != 0) {
+                self.fake.flip_bits(name, offset, 4);
+            }
+        }
+    }
+
+    /// A new disk with what the worst power cut would leave.
+    pub(super) fn durable_copy(&self) -> Disk {
+        Disk::new(self.fake.durable_image(), false)
+    }
+}
