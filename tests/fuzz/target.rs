@@ -1,4 +1,4 @@
-//! The target for libFuzzer. `GRAVEN_PARSER` says which parser it feeds; `GRAVEN_CORPUS` names a folder for its examples.
+//! The libFuzzer target. `GRAVEN_PARSER` selects the parser, and `GRAVEN_CORPUS` names a directory for its examples.
 
 #![no_main]
 

@@ -15,7 +15,7 @@ pub async fn connect(endpoint: &str) -> anyhow::Result<Channel> {
         .with_context(|| format!("cannot connect to {endpoint}"))
 }
 
-/// A client of each service the tests use, over one connection, that take answers of any size.
+/// A client of each service that the tests use. They share one connection and accept responses of any size.
 #[derive(Clone, Debug)]
 pub struct Clients {
     /// Keys.
@@ -34,7 +34,7 @@ impl Clients {
         Ok(Self::over(connect(endpoint).await?))
     }
 
-    /// The clients over a connection that exists.
+    /// Creates the clients on an existing connection.
     #[must_use]
     pub fn over(channel: Channel) -> Self {
         Self {

@@ -3,18 +3,18 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// Makes the choices of a run.
+/// A seeded random number generator.
 #[derive(Debug)]
 pub struct Dice(ChaCha8Rng);
 
 impl Dice {
-    /// All choices follow from `seed`.
+    /// The seed determines all values.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
-    /// The seed in the environment variable `name`, or one taken from the clock. Whoever calls this prints it.
+    /// The seed in the environment variable `name`, or one taken from the clock. The caller should print it.
     #[must_use]
     pub fn seed(name: &str) -> u64 {
         match std::env::var(name) {
@@ -23,23 +23,23 @@ impl Dice {
         }
     }
 
-    /// Any number.
+    /// A uniformly distributed number.
     pub fn any(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// A number below `bound`, which is not 0.
+    /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.any() % bound as u64).expect("the remainder is below a usize")
     }
 
-    /// A number from `low` to `high`, both included.
+    /// A number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         let span = u64::try_from(high - low).expect("low is not above high") + 1;
         low + i64::try_from(self.any() % span).expect("the span is of i64s")
     }
 
-    /// True once in `n` times.
+    /// True with probability 1/`n`.
     pub fn once_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
@@ -49,7 +49,7 @@ impl Dice {
         &choices[self.below(choices.len())]
     }
 
-    /// The index of one of `weights`, each as often as its weight says.
+    /// An index into `weights`, with a probability proportional to its weight.
     pub fn weighted(&mut self, weights: &[usize]) -> usize {
         let mut at = self.below(weights.iter().sum());
         for (index, weight) in weights.iter().enumerate() {
@@ -61,7 +61,7 @@ impl Dice {
         unreachable!("the number is below the sum of the weights")
     }
 
-    /// `length` arbitrary bytes.
+    /// `length` random bytes.
     pub fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut out = vec![0; length];
         self.0.fill_bytes(&mut out);

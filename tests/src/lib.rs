@@ -1,9 +1,6 @@
-//! Whole-process tests, the twin run and the client tour.
+//! The twin run, and the clients that the whole-process tests in `tests/system` and the cluster trials share.
 //!
-//! Everything here sees a server as a client or an operator does: as a process with flags, a data directory, a port
-//! and a log. `GRAVEN_BIN` names the program under test; without it the one of this workspace is built. A real etcd
-//! has the same flags and the same answers, so each suite's expectations are checked by running it with `GRAVEN_BIN`
-//! set to one.
+//! All of it uses only etcd's public API, so it works against Graven and against etcd.
 
 mod clients;
 mod dice;

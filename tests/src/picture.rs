@@ -1,14 +1,14 @@
-//! What a directory holds, to tell whether anything changed.
+//! Records a directory tree, to detect changes.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Every file with its bytes and mode, every folder with its mode, every link with its target.
+/// The mode of every path, with the contents of each file and the target of each symlink.
 ///
 /// # Panics
-/// When something in it can't be read.
+/// If a path cannot be read.
 #[must_use]
 pub fn picture(path: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
     let mut out = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Calls of any method, with the bytes as they are on the wire.
+//! Calls any gRPC method with pre-encoded bytes.
 
 use bytes::{Buf, BufMut, Bytes};
 use test_support::TIMEOUT;
@@ -47,7 +47,7 @@ impl Decoder for AsItIs {
     }
 }
 
-/// Sends one request to a method of any kind, and returns the first message of the answer. `token` says who asks.
+/// Sends one request to a unary or streaming method, with an optional auth token. Returns the first response message.
 pub async fn ask(
     channel: &Channel,
     path: &'static str,

@@ -11,33 +11,33 @@ use tonic::transport::Channel;
 
 use crate::{connect, raw};
 
-/// The password of root, where users must say who they are.
+/// The name and the password of the root user.
 const ROOT: &str = "root";
 
-/// What two servers have in common that hold the same data: everything but who they are.
+/// The state that must be equal on two servers with the same data.
 #[derive(Debug, PartialEq)]
 pub struct Seen {
     /// The newest revision.
     pub revision: i64,
-    /// Up to where history was compacted.
+    /// The compact revision.
     pub compacted: i64,
-    /// All keys at each revision that is left, and their hash.
+    /// All keys at each uncompacted revision, and their hash.
     pub history: BTreeMap<i64, (Vec<api::mvccpb::KeyValue>, u32)>,
-    /// Time to live and keys of each lease.
+    /// The granted TTL and the keys of each lease.
     pub leases: BTreeMap<i64, (i64, Vec<Bytes>)>,
     /// Each user's roles.
     pub users: BTreeMap<String, Vec<String>>,
     /// Each role's permissions.
     pub roles: BTreeMap<String, Vec<api::authpb::Permission>>,
-    /// Whether users must say who they are.
+    /// Whether authentication is enabled.
     pub auth: bool,
-    /// What is raised for whom.
+    /// The active alarms.
     pub alarms: Vec<AlarmMember>,
     /// Id and peer URLs of each member.
     pub members: BTreeMap<u64, Vec<String>>,
 }
 
-/// One caller.
+/// A connection and its auth token.
 struct Caller {
     channel: Channel,
     token: Option<String>,
@@ -55,7 +55,7 @@ impl Caller {
     }
 }
 
-/// Looks at everything, as root if there are users.
+/// Reads the whole state, as root if authentication is enabled.
 pub async fn seen(endpoint: &str) -> anyhow::Result<Seen> {
     let mut caller = Caller { channel: connect(endpoint).await?, token: None };
     let login = AuthenticateRequest { name: ROOT.into(), password: ROOT.into() };
@@ -71,7 +71,7 @@ pub async fn seen(endpoint: &str) -> anyhow::Result<Seen> {
     for revision in compacted.max(1)..=revision {
         let at: RangeResponse =
             caller.ask("/etcdserverpb.KV/Range", &RangeRequest { revision, ..all.clone() }).await?;
-        // Of the revision that was compacted at, an etcd 3.5 tells no hash.
+        // etcd 3.5 returns no hash for the compact revision.
         let hash = match revision == compacted {
             true => 0,
             false => {
@@ -102,7 +102,7 @@ async fn leases(caller: &Caller) -> anyhow::Result<BTreeMap<i64, (i64, Vec<Bytes
     let list: LeaseLeasesResponse =
         caller.ask("/etcdserverpb.Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
     let mut leases = BTreeMap::new();
-    // An etcd 3.5 forgets the one with the highest id whenever it starts.
+    // etcd 3.5 loses the lease with the maximum id at every restart.
     for LeaseStatus { id } in list.leases.into_iter().filter(|lease| lease.id != i64::MAX) {
         let request = LeaseTimeToLiveRequest { id, keys: true };
         let mut lease: LeaseTimeToLiveResponse =
@@ -129,7 +129,7 @@ async fn roles(caller: &Caller) -> anyhow::Result<BTreeMap<String, Vec<api::auth
     let list: AuthRoleListResponse =
         caller.ask("/etcdserverpb.Auth/RoleList", &AuthRoleListRequest {}).await?;
     let mut roles = BTreeMap::new();
-    // Root may do everything; only some versions say so.
+    // Root has all permissions, but only some versions list them.
     for role in list.roles.into_iter().filter(|role| role != ROOT) {
         let request = AuthRoleGetRequest { role: role.clone() };
         let found: AuthRoleGetResponse = caller.ask("/etcdserverpb.Auth/RoleGet", &request).await?;
@@ -138,7 +138,7 @@ async fn roles(caller: &Caller) -> anyhow::Result<BTreeMap<String, Vec<api::auth
     Ok(roles)
 }
 
-/// Adds root and a user with few rights, and has everybody say who they are from then on.
+/// Adds root and a user with few permissions, and enables authentication.
 pub async fn enable_auth(endpoint: &str) -> anyhow::Result<()> {
     let caller = Caller { channel: connect(endpoint).await?, token: None };
     for name in [ROOT, "ann"] {

@@ -1,4 +1,4 @@
-//! Flags and calls that have a server bring its state to disk, forget history and move its file about all the time.
+//! Flags and calls that make a server checkpoint, compact and defragment continuously.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,18 +9,18 @@ use tonic::Code;
 
 use crate::Clients;
 
-/// Graven's own flags for it: segments of the least length for requests of the usual size, and a checkpoint as soon as
-/// some pages have changed.
+/// Graven's flags for the smallest WAL segments that fit the default request size, and a checkpoint after a few changed
+/// pages.
 pub const BUSY: [&str; 4] = ["--wal-segment-bytes", "3276800", "--checkpoint-bytes", "131072"];
 
-/// Runs until the server is gone or the value is dropped.
+/// Runs until the server exits or this value is dropped.
 #[derive(Debug)]
 pub struct Upkeep {
     task: JoinHandle<()>,
     done: Arc<Done>,
 }
 
-/// What was carried out.
+/// The successful calls.
 #[derive(Debug, Default)]
 struct Done {
     compactions: AtomicUsize,
@@ -28,7 +28,7 @@ struct Done {
 }
 
 impl Upkeep {
-    /// Defragments one time after the other. Between two of them history is compacted a step further, up to `until`.
+    /// Defragments in a loop. Before each call it compacts one step further, from `compacted` up to `until`.
     pub async fn start(endpoint: &str, compacted: i64, until: i64) -> anyhow::Result<Upkeep> {
         let mut clients = Clients::connect(endpoint).await?;
         let done = Arc::new(Done::default());
@@ -53,13 +53,13 @@ impl Upkeep {
         Ok(Upkeep { task, done })
     }
 
-    /// How many times the file was defragmented.
+    /// The number of successful defragmentations.
     #[must_use]
     pub fn defragmentations(&self) -> usize {
         self.done.defragmentations.load(Ordering::Relaxed)
     }
 
-    /// How many times history was compacted.
+    /// The number of successful compactions.
     #[must_use]
     pub fn compactions(&self) -> usize {
         self.done.compactions.load(Ordering::Relaxed)
@@ -72,7 +72,8 @@ impl Drop for Upkeep {
     }
 }
 
-/// Counts what was done; a refusal is none: the revision may be compacted already. Whether nobody answers any more.
+/// Counts a successful call. Returns whether the server is gone. Other errors are ignored: the revision may be
+/// compacted already.
 fn count<T>(answer: Result<T, tonic::Status>, done: &AtomicUsize) -> bool {
     match answer {
         Ok(_) => {

@@ -1,5 +1,4 @@
-//! Flags whose effect nobody asks for by a request: the program as it is put together does what they say, as its metrics and
-//! its log tell.
+//! Flags that control background work. The metrics and the log show whether the assembled server obeys them.
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use test_support::{Server, http, poll};
@@ -15,13 +14,13 @@ fn metrics(server: &Server) -> String {
     http::get(server.endpoint(), "/metrics").unwrap().body
 }
 
-/// Of a metric with its labels in the name; nothing when it is not shown.
+/// The value of a metric, whose name includes its labels. `None` if it is absent.
 fn value(metrics: &str, name: &str) -> Option<f64> {
     let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
 }
 
-/// Asks for the metrics until all of these are above 0.
+/// Polls until all these metrics are above 0.
 fn await_metrics(server: &Server, names: &[&str]) {
     for name in names {
         let is_positive = poll(|| value(&metrics(server), name).filter(|value| *value > 0.0)).is_some();
@@ -45,7 +44,7 @@ async fn the_disk_is_watched_and_read_again_as_the_flags_say() {
     let server = start(&flags);
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     clients.kv.put(put("a", b"1")).await.unwrap();
-    // So much history is written to the database at once.
+    // This much data triggers a checkpoint at once.
     for key in ["b", "c", "d", "e", "f"] {
         clients.kv.put(put(key, &[7; 1 << 20])).await.unwrap();
     }
@@ -99,7 +98,7 @@ async fn nothing_of_it_is_done_where_the_flags_say_no() {
     ] {
         assert_eq!(value(&text, name), Some(0.0), "{name}");
     }
-    // Which method is the fastest is the machine's.
+    // The fastest sync method depends on the machine.
     assert_eq!(text.lines().filter(|line| line.starts_with("graven_wal_sync_method{")).count(), 1, "{text}");
     server.terminate().unwrap();
 }

@@ -1,4 +1,4 @@
-//! What README and docs say of the product, held to the product: flags and metrics are taken from the program itself.
+//! Checks README and docs against the source tree, and against the flags and metrics of the server binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use test_support::{Server, http, server_binary};
 
-/// Of a line of prose: what an editor shows without scrolling.
+/// The maximum width of a line of prose.
 const WIDTH: usize = 120;
 
 /// The page that lists flags and metrics.
@@ -17,7 +17,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// README and docs, as paths below the root with their text.
+/// The relative path and the text of README and of each page in docs.
 fn pages() -> Vec<(String, String)> {
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().file_name());
     let docs = docs.map(|name| format!("docs/{}", name.to_str().unwrap()));
@@ -42,7 +42,7 @@ fn prose(text: &str) -> Vec<(usize, &str)> {
     lines.collect()
 }
 
-/// What stands between backticks outside of code blocks. It may go over the end of a line.
+/// The code spans outside code blocks. A span may cross a line break.
 fn code(text: &str) -> Vec<String> {
     let lines: Vec<&str> = prose(text).into_iter().map(|(_, line)| line).collect();
     lines.join(" ").split('`').skip(1).step_by(2).map(str::to_owned).collect()
@@ -66,7 +66,7 @@ fn flags(help: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     (etcds.into_iter().map(|(name, _)| name).chain(own.iter().cloned()).collect(), own)
 }
 
-/// The families that a member serves.
+/// The metric families in a `/metrics` response.
 fn families(metrics: &str) -> BTreeSet<String> {
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     types.map(str::to_owned).collect()
@@ -79,7 +79,7 @@ fn the_manual_has_the_flags_of_the_program() {
     assert!(!own.is_empty() && own.len() < all.len());
     let manual = manual();
     assert_eq!(rows(&manual, "### Flags that etcd does not have"), own, "left: {MANUAL}, right: the program");
-    // A span that begins with a flag is of the server; those of other programs begin with their names.
+    // A span that begins with a flag refers to the server. Spans for other binaries begin with the binary's name.
     let mut named = code(&manual);
     named.retain(|span| span.starts_with("--"));
     named.retain(|span| !all.contains(span.split([' ', '=']).next().unwrap()));
@@ -99,7 +99,7 @@ fn the_manual_has_the_metrics_of_a_member() {
     assert!(named.is_empty(), "{MANUAL} names {named:?}, which a member does not serve");
 }
 
-/// Where the links of a page lead, with the numbers of their lines.
+/// The link targets of a page, with their line numbers.
 fn links(text: &str) -> Vec<(usize, &str)> {
     let of_line = |(number, line)| {
         let targets = <str>::split(line, "](").skip(1).filter_map(|rest| rest.split(')').next());
@@ -121,7 +121,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// What is wrong with a link on the page `from`, if anything is.
+/// Why a link on the page `from` is broken, if it is.
 fn fault(root: &Path, from: &str, target: &str) -> Option<String> {
     if target.starts_with("https://") || target.starts_with("http://") {
         return None;
@@ -150,13 +150,13 @@ fn links_lead_to_files_and_headings() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Lines of prose that are too long. Tables can't be wrapped, nor can the address of a link.
+/// The lines of prose that are too long. Tables and link targets cannot be wrapped, so they do not count.
 fn too_long(text: &str) -> Vec<usize> {
     let width = |line: &str| {
         let mut parts = line.split("](");
         let first = parts.next().unwrap_or_default().chars().count();
         let after = |part: &str| part.split_once(')').map_or(0, |(_, rest)| rest.chars().count());
-        // The brackets stay: "]()".
+        // The three characters `]()` still count.
         first + parts.map(|part| 3 + after(part)).sum::<usize>()
     };
     let lines = prose(text).into_iter().filter(|(_, line)| !line.starts_with('|') && width(line) > WIDTH);
@@ -172,7 +172,7 @@ fn prose_is_wrapped() {
     assert!(long.is_empty(), "longer than {WIDTH} characters: {}", long.join(", "));
 }
 
-/// The packages of the workspace, each with the programs that its manifest names.
+/// The packages of the workspace, each with the binaries that its manifest declares.
 fn packages() -> BTreeMap<String, BTreeSet<String>> {
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let members = workspace.split_once("\nmembers = [").and_then(|(_, rest)| rest.split(']').next()).unwrap();
@@ -190,7 +190,7 @@ fn packages() -> BTreeMap<String, BTreeSet<String>> {
     members.split('"').skip(1).step_by(2).map(package).collect()
 }
 
-/// What a page names and the sources don't have: packages after `-p`, programs after `--bin`, files and folders.
+/// The packages after `-p`, the binaries after `--bin` and the paths that a page names but that do not exist.
 fn missing(text: &str, packages: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let words: Vec<&str> = text.split([' ', '\n', '`']).collect();
     let commands = words.windows(4).filter(|words| words[0] == "-p" && words[1].starts_with("graven"));
@@ -215,7 +215,7 @@ fn commands_and_paths_name_what_is_there() {
     }
 }
 
-/// Each of the checks above finds what it is there for.
+/// Each of the checks above detects a planted error.
 #[test]
 fn what_is_wrong_is_found() {
     let text = "# A page: `x`, twice\n| `--a` | 1 |\n## Flags\n\n| flag |\n|---|\n| `--b` | `--c` |\n\

@@ -1,5 +1,5 @@
-//! A member's data as etcd's files, and back: everything a client can see is the same. With etcd itself between the two that
-//! is `tests/compat/run import`.
+//! Exports a member's data to etcd's format and imports it again, and compares all that a client can see.
+//! `tests/compat/run import` does the same with a real etcd in between.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::member::LONG_TIMEOUTS;
 
 const SEED: u64 = 20;
 
-/// What it says, and whether it succeeded.
+/// Runs gravenutl. Returns its stderr and whether it succeeded.
 fn run(args: &[&OsStr]) -> (String, bool) {
     let output = Command::new(binary("gravenutl")).args(args).output().unwrap();
     (String::from_utf8_lossy(&output.stderr).into_owned(), output.status.success())
@@ -55,7 +55,8 @@ async fn data_is_the_same_as_etcds_files_and_back() {
     assert_eq!(difference(&was, &is), None, "seed {SEED}");
     assert!(picture(&etcds) == before, "the import has changed what it read");
 
-    // The log of an imported member does not have what was imported: without its database it is no empty member.
+    // The WAL of an imported member does not contain the imported data, so it must not start as empty without its
+    // database.
     let robbed = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
         let (said, imported) = import(&etcds, data_dir);
         anyhow::ensure!(imported, "{said}");

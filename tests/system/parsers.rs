@@ -1,17 +1,17 @@
-//! Every parser that bytes from outside reach is fed with good input, damaged in ways that follow from a seed.
+//! Feeds every parser of external input with seeded mutations of valid input.
 //!
-//! `GRAVEN_PARSERS_SEED` sets another seed, `GRAVEN_PARSERS_ROUNDS` how many times as long it takes. What a parser fails for
-//! is printed, as text that can be pasted into an example.
+//! `GRAVEN_PARSERS_SEED` overrides the seed, and `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. A failing
+//! input is printed as a literal that can be pasted into the examples.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fuzz::{ALL, Body};
 use tests::Dice;
 
-/// Nothing that is read here has more to say.
+/// No parser here needs longer input.
 const MOST_BYTES: usize = 8 << 10;
 
-/// One or a few changes, as damage, typing errors and malice make them.
+/// Applies one to four mutations that imitate corruption, typing errors and malicious input.
 fn change(dice: &mut Dice, input: &mut Vec<u8>, others: &[Vec<u8>]) {
     const TELLING: [&[u8]; 12] = [
         b"\0",
@@ -50,7 +50,7 @@ fn change(dice: &mut Dice, input: &mut Vec<u8>, others: &[Vec<u8>]) {
     input.truncate(MOST_BYTES);
 }
 
-/// Inputs grow out of each other for a while, then start anew from an example.
+/// Mutations accumulate for eight rounds, then start again from an example.
 fn feed(body: &Body, seed: u64, times: u32) -> Result<(), String> {
     let (mut dice, examples) = (Dice::new(seed), (body.examples)());
     let try_one = |input: &[u8]| {
@@ -91,7 +91,7 @@ fn no_parser_fails_whatever_it_is_fed() {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// The search finds a fault that only changed input shows.
+/// The search finds a bug that only mutated input triggers.
 #[test]
 fn a_parser_that_fails_is_found() {
     let weak = Body {

@@ -1,4 +1,4 @@
-//! A client of one member, which reconnects by itself and repeats nothing.
+//! A client of one member. It reconnects automatically and never retries a request.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use tonic::service::Interceptor;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// Longer than a member waits for a proposal, so that its own error is heard.
+/// Longer than a member's request timeout, so that the client receives the member's own error.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the clients of all services are made over.
+/// The transport of all service clients.
 pub type Connection = InterceptedService<Channel, Token>;
 
-/// Says who calls, after a login.
+/// Adds the auth token, if any, to each request.
 #[derive(Clone, Debug, Default)]
 pub struct Token(Option<AsciiMetadataValue>);
 
@@ -39,7 +39,7 @@ impl Interceptor for Token {
     }
 }
 
-/// One connection, made at the first call and shared by clones. A call without an answer fails after 20 s.
+/// One connection, opened at the first call and shared by clones. A call times out after 20 s.
 #[derive(Clone, Debug)]
 pub struct Client {
     channel: Channel,
@@ -48,7 +48,7 @@ pub struct Client {
 
 macro_rules! services {
     ($($name:ident: $client:ident),*) => {$(
-        /// The service of this name.
+        /// A client of this service.
         pub fn $name(&self) -> $client<Connection> {
             $client::with_interceptor(self.channel.clone(), self.token.clone()).max_decoding_message_size(usize::MAX)
         }
@@ -64,14 +64,14 @@ impl Client {
     services!(kv: KvClient, watch: WatchClient, lease: LeaseClient, lock: LockClient);
     services!(cluster: ClusterClient, maintenance: MaintenanceClient, auth: AuthClient);
 
-    /// A client on the same connection that calls as this user.
+    /// Authenticates, and returns a client on the same connection that calls as this user.
     pub async fn login(&self, name: &str, password: &str) -> anyhow::Result<Self> {
         let request = AuthenticateRequest { name: name.into(), password: password.into() };
         let token = AuthClient::new(self.channel.clone()).authenticate(request).await?.into_inner().token;
         Ok(Self { channel: self.channel.clone(), token: Token(Some(token.parse()?)) })
     }
 
-    /// A client on the same connection that calls with the token of another.
+    /// A client on the same connection that uses the token of `other`.
     #[must_use]
     pub fn as_user_of(&self, other: &Self) -> Self {
         Self { channel: self.channel.clone(), token: other.token.clone() }
@@ -89,7 +89,7 @@ impl Client {
         self.value(RangeRequest { key: key.to_owned().into(), ..Default::default() }).await
     }
 
-    /// The value that this member has, by a serializable read.
+    /// The value of a key, by a serializable read.
     pub async fn get_local(&self, key: &str) -> Result<Option<String>, Status> {
         self.value(RangeRequest { key: key.to_owned().into(), serializable: true, ..Default::default() })
             .await
@@ -100,14 +100,14 @@ impl Client {
         Ok(found.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
     }
 
-    /// Keeps a lease alive once. Returns its TTL, which is not above 0 if the lease is gone.
+    /// Sends one keep-alive. Returns the TTL, which is 0 or less if the lease does not exist.
     pub async fn keep_alive(&self, id: i64) -> Result<i64, Status> {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
         let answer = self.lease().lease_keep_alive(request).await?.into_inner().message().await?;
         answer.map(|answer| answer.ttl).ok_or_else(|| Status::unavailable("the stream ended"))
     }
 
-    /// What the member says of itself.
+    /// Calls `Maintenance.Status`.
     pub async fn status(&self) -> Result<StatusResponse, Status> {
         Ok(self.maintenance().status(StatusRequest {}).await?.into_inner())
     }

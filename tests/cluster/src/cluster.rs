@@ -1,4 +1,4 @@
-//! The members together: who leads, and whether they hold the same.
+//! A cluster as a whole: finding the leader and comparing the members.
 
 use std::fs;
 use std::ops::{Deref, DerefMut};
@@ -17,10 +17,10 @@ use crate::{Member, Network, Plan, eventually};
 
 const LOG_LINES_SHOWN: usize = 30;
 
-/// A member that has not answered by then is passed over in this round of the search for a leader.
+/// One round of the leader search skips a member that does not respond within this time.
 const GLANCE: Duration = Duration::from_secs(2);
 
-/// What the members share.
+/// The state that the members share.
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(crate) plan: Plan,
@@ -29,7 +29,7 @@ pub(crate) struct Site {
     pub(crate) dir: TempDir,
 }
 
-/// All members that there ever were, as a slice.
+/// Dereferences to a slice of all members, including stopped and removed ones.
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
@@ -53,7 +53,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// One more member, not started, unknown to the others and without `--initial-cluster`. Returns its number.
+    /// Creates one more member and returns its number. It is not started, not added and has no `--initial-cluster`.
     pub fn prepare_member(&mut self, program: &Path) -> anyhow::Result<usize> {
         self.members.push(Member::new(self.site.clone(), self.len(), program)?);
         Ok(self.len() - 1)
@@ -65,7 +65,7 @@ impl Cluster {
         named.collect::<Vec<_>>().join(",")
     }
 
-    /// Starts every member that does not run, and waits until all are ready.
+    /// Starts every member that is not running, and waits until all are ready.
     pub async fn start(&mut self) -> anyhow::Result<()> {
         self.iter_mut().filter(|member| !member.is_running()).try_for_each(Member::start)?;
         for member in self.iter() {
@@ -74,7 +74,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The cluster's private folder; tests may put files there.
+    /// The cluster's private directory. Tests may put files there.
     pub fn dir(&self) -> &Path {
         self.site.dir.path()
     }
@@ -88,12 +88,12 @@ impl Cluster {
         &self.site.network
     }
 
-    /// The members that run and are not paused.
+    /// The members that are running and not paused.
     pub fn up(&self) -> Vec<usize> {
         (0..self.len()).filter(|n| self[*n].is_up()).collect()
     }
 
-    /// Waits for a member that leads and is confirmed by a quorum.
+    /// Waits for a leader that a quorum confirms.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         eventually("a member leads", async || {
             for n in self.up() {
@@ -106,13 +106,13 @@ impl Cluster {
         .await
     }
 
-    /// The first member that is up and does not lead.
+    /// The first follower that is up.
     pub async fn follower(&self) -> anyhow::Result<usize> {
         let leader = self.leader().await?;
         self.up().into_iter().find(|n| *n != leader).context("only the leader is up")
     }
 
-    /// Hands the leadership to a member.
+    /// Transfers leadership to a member.
     pub async fn move_leader(&self, to: usize) -> anyhow::Result<()> {
         let request = MoveLeaderRequest { target_id: self[to].id().await? };
         eventually(&format!("m{to} takes the lead"), async || {
@@ -122,7 +122,7 @@ impl Cluster {
         .await
     }
 
-    /// Puts a key at the leader until that is acknowledged. Returns the revision.
+    /// Puts a key at the leader, retrying until it is acknowledged. Returns the revision.
     pub async fn put(&self, key: &str, value: &str) -> anyhow::Result<i64> {
         eventually("a put", async || Ok(self[self.leader().await?].client().put(key, value).await?)).await
     }
@@ -151,7 +151,7 @@ impl Cluster {
         .await
     }
 
-    /// Ends the cluster without printing its logs.
+    /// Stops the cluster without printing its logs.
     pub fn close(mut self) {
         self.members.clear();
     }
@@ -163,7 +163,7 @@ async fn leads(member: &Member) -> anyhow::Result<bool> {
     Ok(status.leader == status.header.unwrap_or_default().member_id && client.members().await.is_ok())
 }
 
-/// Writes certificates, and returns the flags that name them.
+/// Writes peer certificates and returns their flags.
 fn certify(dir: &Path) -> anyhow::Result<[String; 4]> {
     let authority = Authority::new();
     fs::write(dir.join("ca.crt"), authority.pem())?;

@@ -1,12 +1,12 @@
-//! Clusters of real processes for tests: any mix of programs that take etcd's flags, on loopback.
+//! Clusters of real processes for tests, on loopback: any mix of binaries that accept etcd's flags.
 //!
 //! A [`Plan`] becomes a [`Cluster`], whose [`Member`]s are `cluster[0]`, `cluster[1]` and so on. A member keeps its
-//! number, its ports and its folder for as long as the cluster exists, also when it is down or removed. Dropping the
-//! cluster kills its processes and prints the end of each log, which `cargo test` shows for a test that failed. With
-//! `GRAVEN_KEEP=1` logs and data stay.
+//! number, ports and directory as long as the cluster exists, even while it is down or after its removal. Dropping the
+//! cluster kills its processes and prints the end of each log, which `cargo test` shows if the test fails.
+//! `GRAVEN_KEEP=1` keeps logs and data.
 //!
-//! On a busy machine the leader may change at any time. So whatever needs a leader is tried until it works:
-//! [`eventually`]. `tests/cluster/outages.rs` has examples.
+//! On a busy machine the leader may change at any time, so retry every step that needs a leader with [`eventually`].
+//! `tests/system/cluster/outages.rs` has examples.
 
 mod client;
 mod cluster;

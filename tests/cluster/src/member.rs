@@ -1,4 +1,4 @@
-//! One member: a program, its flags, its ports, its folder, and the process if there is one.
+//! One member: its binary, flags, ports and directory, and its process while it runs.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,9 +14,9 @@ use crate::{Client, eventually};
 /// A member of a [`Cluster`](crate::Cluster), running or not.
 #[derive(Debug)]
 pub struct Member {
-    /// What the next start runs.
+    /// The binary of the next start.
     pub program: PathBuf,
-    /// Variables that the next start adds to the environment.
+    /// Additional environment variables of the next start.
     pub environment: Vec<(String, String)>,
     number: usize,
     flags: Vec<String>,
@@ -79,12 +79,12 @@ impl Member {
         self.peer_url.clone()
     }
 
-    /// The folder that holds its data directory.
+    /// The directory that contains its data directory.
     pub fn dir(&self) -> PathBuf {
         self.site.dir.path().join(self.name())
     }
 
-    /// The data directory, which the first start makes.
+    /// The data directory, which the first start creates.
     pub fn data_dir(&self) -> PathBuf {
         self.dir().join("data")
     }
@@ -94,7 +94,7 @@ impl Member {
         Client::new(self.client_port.address())
     }
 
-    /// Its id. It must be running.
+    /// The member id. The member must be running.
     pub async fn id(&self) -> anyhow::Result<u64> {
         let client = self.client();
         let status = eventually("a member tells its id", async || Ok(client.status().await?)).await?;
@@ -107,12 +107,12 @@ impl Member {
         self.flags.push(flag.to_owned());
     }
 
-    /// Leaves `--name` out at the next start.
+    /// Removes `--name` for the next start.
     pub fn unset_flag(&mut self, flag: &str) {
         self.flags.retain(|own| own.split('=').next() != flag.split('=').next());
     }
 
-    /// Starts the process without waiting for it: it may need others to get [`ready`](Self::ready).
+    /// Starts the process without waiting, because it may need other members to become [`ready`](Self::ready).
     pub fn start(&mut self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} still runs", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
@@ -125,7 +125,7 @@ impl Member {
         Ok(())
     }
 
-    /// Waits until it answers clients and knows a leader. Fails at once if the process ends.
+    /// Waits until the member serves clients and knows a leader. Fails at once if the process exits.
     pub async fn ready(&self) -> anyhow::Result<()> {
         let client = self.client();
         eventually(&format!("{} is ready", self.name()), async || {
@@ -137,12 +137,12 @@ impl Member {
         Ok(())
     }
 
-    /// `kill -9`, if it runs.
+    /// Sends SIGKILL if the member is running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         self.process.take().map_or(Ok(()), |process| process.kill())
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for the exit.
     pub async fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         self.resume()?;
         self.signal(Signal::TERM)?;
@@ -151,24 +151,24 @@ impl Member {
         Ok(status)
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the process exits on its own.
     pub async fn ended(&self) -> anyhow::Result<ExitStatus> {
         eventually(&format!("{} ends", self.name()), async || self.exit_status().context("it has not")).await
     }
 
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub fn pause(&mut self) -> anyhow::Result<()> {
         self.paused = true;
         self.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&mut self) -> anyhow::Result<()> {
         self.paused = false;
         self.signal(Signal::CONT)
     }
 
-    /// Kills it and removes its data directory.
+    /// Kills the member and removes its data directory.
     pub fn wipe(&mut self) -> anyhow::Result<()> {
         self.kill()?;
         if self.data_dir().exists() {
@@ -177,7 +177,7 @@ impl Member {
         Ok(())
     }
 
-    /// The process, while there is one.
+    /// The process id, while the process exists.
     pub fn pid(&self) -> Option<u32> {
         self.process.as_ref().filter(|process| process.exit_status().is_none()).map(Process::pid)
     }
@@ -187,22 +187,22 @@ impl Member {
         self.pid().is_some()
     }
 
-    /// Whether it runs and is not paused.
+    /// Whether the process is running and not paused.
     pub fn is_up(&self) -> bool {
         self.is_running() && !self.paused
     }
 
-    /// How it ended, if it did so without being killed or terminated.
+    /// The exit status, if the process exited on its own.
     pub fn exit_status(&self) -> Option<ExitStatus> {
         self.process.as_ref()?.exit_status()
     }
 
-    /// What all its starts have logged.
+    /// The log of all its runs.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
 
-    /// Waits until its log has `text`.
+    /// Waits until the log contains `text`.
     pub async fn says(&self, text: &str) -> anyhow::Result<()> {
         let what = format!("{} says {text:?}", self.name());
         eventually(&what, async || self.log().contains(text).then_some(()).context("it has not")).await

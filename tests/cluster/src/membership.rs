@@ -1,4 +1,4 @@
-//! Changes of membership as an operator makes them: asked for until the list of members shows them.
+//! Membership changes. Each is retried until the member list shows it.
 
 use std::path::Path;
 
@@ -7,12 +7,12 @@ use api::etcdserverpb::{Member as Listed, MemberAddRequest, MemberPromoteRequest
 
 use crate::{Client, Cluster, eventually};
 
-/// What a member is added as.
+/// The role of a new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Without a vote.
+    /// Does not vote.
     Learner,
-    /// With one.
+    /// Votes.
     Voter,
 }
 
@@ -44,7 +44,7 @@ impl Cluster {
         Ok(new)
     }
 
-    /// Makes a learner a voter, once it has caught up.
+    /// Promotes a learner once it has caught up.
     pub async fn promote(&self, n: usize) -> anyhow::Result<()> {
         eventually(&format!("m{n} is promoted"), async || {
             let (leader, listed) = self.look_up(n).await?;
@@ -58,7 +58,7 @@ impl Cluster {
         self.spread().await
     }
 
-    /// Removes a member. Its process is left to end by itself.
+    /// Removes a member. Its process is left to exit on its own.
     pub async fn remove(&self, n: usize) -> anyhow::Result<()> {
         eventually(&format!("m{n} is removed"), async || {
             if let (leader, Some(listed)) = self.look_up(n).await? {
@@ -69,7 +69,7 @@ impl Cluster {
         .await
     }
 
-    /// A client of the leader, and what that knows of a member.
+    /// A client of the leader, and the entry of member `n` in the leader's list.
     async fn look_up(&self, n: usize) -> anyhow::Result<(Client, Option<Listed>)> {
         let leader = self[self.leader().await?].client();
         let listed =
@@ -77,8 +77,8 @@ impl Cluster {
         Ok((leader, listed))
     }
 
-    /// Waits until every member that follows a leader has applied what any has: a new member asks any of them for the
-    /// list, and ends if it is not in it.
+    /// Waits until every member that has a leader has applied the latest entry. A new member fetches the member list
+    /// from any of them, and exits if it is not listed.
     async fn spread(&self) -> anyhow::Result<()> {
         let mut wanted = None;
         eventually("all members know of the change", async || {

@@ -1,7 +1,7 @@
-//! A TCP proxy in front of each peer port, which holds bytes back while their direction is cut.
+//! A TCP proxy in front of each peer port, which delays all bytes while their direction is cut.
 //!
-//! That is what lost packets look like above TCP: no error, no data, and old messages arriving late after the repair.
-//! The proxy does not read what it carries, so it works under TLS. Who has called is looked up in `/proc`.
+//! Above TCP, packet loss looks like this: no error, no data, and old messages that arrive late after the network
+//! heals. The proxy does not parse the traffic, so it works with TLS. It identifies the dialing member through `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
 use std::{fs, thread};
 
-/// The links between members, which are named by their numbers. Clients are never cut off.
+/// The links between members, which are identified by their numbers. Clients are never cut off.
 #[derive(Debug, Default)]
 pub struct Network(Arc<Shared>);
 
@@ -21,7 +21,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// From whom to whom.
+    /// Pairs of sender and receiver.
     cuts: BTreeSet<(usize, usize)>,
     pids: BTreeMap<usize, u32>,
     listeners: BTreeMap<usize, TcpListener>,
@@ -31,7 +31,7 @@ struct State {
 /// One connection through a proxy.
 #[derive(Debug)]
 struct Link {
-    /// Found out at the first cut; `None` if it is no member, or has hung up.
+    /// Looked up at the first cut. `None` if the caller is not a member or has disconnected.
     caller: OnceLock<Option<usize>>,
     callee: usize,
     accepted: TcpStream,
@@ -45,7 +45,7 @@ enum Direction {
 }
 
 impl Network {
-    /// Nothing gets from one member to another; the other direction stays.
+    /// Blocks the traffic from one member to another. The opposite direction is not affected.
     pub fn cut(&self, from: usize, to: usize) {
         self.0.state().cuts.insert((from, to));
     }
@@ -58,19 +58,19 @@ impl Network {
         }
     }
 
-    /// Ends one cut.
+    /// Removes one cut.
     pub fn mend(&self, from: usize, to: usize) {
         self.0.state().cuts.remove(&(from, to));
         self.0.mended.notify_all();
     }
 
-    /// Ends all cuts. What was held back arrives now.
+    /// Removes all cuts. The delayed bytes are delivered.
     pub fn heal(&self) {
         self.0.state().cuts.clear();
         self.0.mended.notify_all();
     }
 
-    /// Breaks every connection between members. What was held back is lost.
+    /// Closes every connection between members. The delayed bytes are lost.
     pub fn reset(&self) {
         self.0.state().links.drain(..).filter_map(|link| link.upgrade()).for_each(|link| link.close());
     }
@@ -99,7 +99,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for listener in std::mem::take(&mut self.0.state().listeners).into_values() {
-            // This wakes the thread that accepts; the standard library offers it for streams only.
+            // This wakes the accepting thread. The standard library offers `shutdown` only on streams.
             _ = TcpStream::from(std::os::fd::OwnedFd::from(listener)).shutdown(Shutdown::Both);
         }
         self.reset();
@@ -155,12 +155,12 @@ impl State {
         })
     }
 
-    /// The member whose process has the other end of a connection.
+    /// The member whose process owns the other end of a connection.
     fn caller_of(&self, accepted: &TcpStream) -> Option<usize> {
         let host = u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets());
         let (theirs, ours) = (accepted.peer_addr().ok()?.port(), accepted.local_addr().ok()?.port());
         let ends = format!("{host:08X}:{theirs:04X} {host:08X}:{ours:04X}");
-        // The table can miss a row if other connections come and go while it is read.
+        // A read of the table can miss a row while other connections open and close.
         let socket = (0..3).find_map(|_| {
             let table = fs::read_to_string("/proc/net/tcp").ok()?;
             let inode = table.lines().find(|row| row.contains(&ends))?.split_whitespace().nth(9)?;

@@ -1,4 +1,4 @@
-//! What a cluster is made of.
+//! The configuration of a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use test_support::server_binary;
 
 use crate::Cluster;
 
-/// A cluster that is yet to be made.
+/// A builder of a [`Cluster`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Plan {
@@ -17,17 +17,17 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// So many members of the program under test.
+    /// This many members of the server under test.
     pub fn of(members: usize) -> Self {
         Self::mix(&vec![server_binary(); members])
     }
 
-    /// One member of each of these programs.
+    /// One member for each of these binaries.
     pub fn mix(programs: &[&Path]) -> Self {
         Self { programs: programs.iter().map(PathBuf::from).collect(), ..Self::default() }
     }
 
-    /// Flags of the form `--name=value` for all members, also those added later.
+    /// Flags of the form `--name=value` for all members, including those added later.
     pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(ToString::to_string));
         self
@@ -38,17 +38,17 @@ impl Plan {
         Self { proxied: true, ..self }
     }
 
-    /// Peers speak mutual TLS, with `ca.crt`, `peer.crt` and `peer.key` in [`Cluster::dir`].
+    /// Peers use mutual TLS, with `ca.crt`, `peer.crt` and `peer.key` in [`Cluster::dir`].
     pub fn peer_tls(self) -> Self {
         Self { peer_tls: true, ..self }
     }
 
-    /// Gives each member ports, a folder and flags, and starts none.
+    /// Assigns ports, a directory and flags to each member, without starting any.
     pub fn prepare(self) -> anyhow::Result<Cluster> {
         Cluster::prepare(self)
     }
 
-    /// Starts all members and waits until they serve.
+    /// Starts all members and waits until they are ready.
     pub async fn start(self) -> anyhow::Result<Cluster> {
         let mut cluster = self.prepare()?;
         cluster.start().await?;

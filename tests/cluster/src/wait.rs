@@ -8,12 +8,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
-/// Repeats `attempt` until it succeeds. After [`TIMEOUT`] the error names `what` and the last failure.
+/// Retries `attempt` until it succeeds. After [`TIMEOUT`] the error names `what` and the last failure.
 pub async fn eventually<T>(what: &str, attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     within(TIMEOUT, what, attempt).await
 }
 
-/// [`eventually`] with another limit.
+/// Like [`eventually`], with another timeout.
 pub async fn within<T>(
     limit: Duration,
     what: &str,

@@ -1,4 +1,4 @@
-//! What a server may send to the load generator's client.
+//! The HTTP/2 frames that the load generator's client receives from a server.
 
 use bench::parsers::answers as feed;
 
@@ -25,7 +25,7 @@ pub(super) fn answers() -> Vec<Vec<u8>> {
     ]
 }
 
-/// The first byte says in what pieces the rest comes.
+/// The first byte is the chunk size in which the rest is fed.
 pub(super) fn frames(bytes: &[u8]) {
     let Some((size, bytes)) = bytes.split_first() else { return };
     feed(bytes.chunks(usize::from(*size).max(1)));

@@ -1,6 +1,7 @@
-//! A database whose checksums hold all the way up, whatever its pages say: what is left is their meaning.
+//! A database with arbitrary page contents but valid checksums up to the meta page, so that the structural checks are
+//! reached.
 //!
-//! The format is written down at its code (`engine/src/btree/mod.rs`); this reads it by itself.
+//! The format is documented in `engine/src/btree/mod.rs`. This file parses it independently.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
@@ -12,11 +13,11 @@ const PAGE: usize = 4096;
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
-/// A small database with branches, and for each page where the checksum stands that it must have.
+/// A small database with branch pages.
 struct Base {
     bytes: Vec<u8>,
     meta: usize,
-    /// Pages by level, lowest first, with that place.
+    /// Each page with the offset of its checksum in its parent, lowest level first.
     pages: Vec<(usize, usize)>,
 }
 
@@ -80,12 +81,12 @@ impl Base {
         Base { bytes, meta, pages: found.into_iter().map(|((_, page), place)| (page, place)).collect() }
     }
 
-    /// Changes bytes and makes every checksum hold again.
+    /// Applies the edits and recomputes all checksums.
     fn spoil(&self, edits: &[u8]) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         for edit in edits.chunks_exact(5) {
             let offset = u16_at(edit, 1) % PAGE;
-            // The meta page counts as one of them.
+            // The last index selects the meta page.
             let page = self.pages.get(usize::from(edit[0]) % (self.pages.len() + 1));
             let at = page.map_or(self.meta, |(page, _)| page * PAGE) + offset;
             bytes[at] = if edit[3] % 2 == 0 { edit[4] } else { bytes[at] ^ 1 << (edit[4] % 8) };
@@ -118,7 +119,7 @@ fn seal_meta(page: &mut [u8], slot: u32) {
 }
 
 pub(super) fn edits() -> Vec<Vec<u8>> {
-    // Nothing; a count, a prefix, where cells begin, and a slot of the first page; a root; the free map.
+    // No edit; the count, prefix, cell offset and one slot of the first page; a root and the free map.
     vec![
         vec![],
         [[0, 16, 0, 0, 255], [0, 18, 0, 0, 9], [0, 21, 0, 0, 0], [0, 30, 0, 0, 255]].concat(),
@@ -126,7 +127,7 @@ pub(super) fn edits() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Five bytes an edit: the page, where in it, how, and what.
+/// Each edit is five bytes: the page, the offset (two bytes), the kind of edit, and a value.
 pub(super) fn pages(edits: &[u8]) {
     static BASE: LazyLock<Base> = LazyLock::new(Base::make);
     static FILE: LazyLock<Mutex<tempfile::NamedTempFile>> =

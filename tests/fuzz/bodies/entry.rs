@@ -1,14 +1,14 @@
-//! What a peer proposes.
+//! The proposals that a peer forwards.
 
 use server::kv::Proposal;
 
-/// Whatever is let into the log can be taken out of it: else it would stop every member.
+/// Every proposal that is admitted to the log must decode, or it would stop all members.
 pub(super) fn request(bytes: &[u8]) {
     let decoded = Proposal::decode(bytes.to_vec().into());
     assert!(decoded.is_ok() || Proposal::identify(bytes).is_none(), "{decoded:?}");
 }
 
-/// A put, and what etcd 3.5 says by the v2 API.
+/// A put, and two requests that etcd 3.5 makes through the v2 API.
 pub(super) fn requests() -> Vec<Vec<u8>> {
     vec![
         b"\x22\x06\x0a\x01k\x12\x01v\xa2\x06\x02\x08\x07".to_vec(),

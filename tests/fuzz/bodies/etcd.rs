@@ -1,6 +1,6 @@
-//! What an etcd has left behind: a log and a snapshot whose checksums hold, whatever they say.
+//! An etcd WAL and snapshot file with arbitrary contents but valid checksums.
 //!
-//! The formats are written down at their code (`server/formats/etcd/src`); this writes them by itself.
+//! The formats are documented in `server/formats/etcd/src`. This file encodes them independently.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use etcd::{Beginning, Cluster, Directory, Identity, Member, NewLog, Position};
 const ENTRY: u8 = 2;
 const CHECKSUM: u8 = 4;
 
-/// A member's directory, and its two files.
+/// An etcd data directory and the two files under test.
 struct Base {
     dir: tempfile::TempDir,
     log: PathBuf,
@@ -35,14 +35,14 @@ impl Base {
             at: Position { index: 1, term: 1 },
         };
         let mut log = NewLog::begin(&snap, &wal, &beginning).expect("nothing is there");
-        // A put; a member's name as version 3.5 has it, and as later ones do.
+        // A put, an empty entry, and the member's name in the encodings of 3.5 and of later versions.
         let v2 = [&b"\x08\x01\x12\x03PUT\x1a\x17/0/members/7/attributes"[..], b"\x22\x02{}"].concat();
         let put = &b"\x22\x06\x0a\x01k\x12\x01v"[..];
         for (index, entry) in (2..).zip([put, b"", &v2, b"\xaa\x51\x07\x08\x07\x12\x03\x0a\x01a"]) {
             log.add_entry(Position { index, term: 1 }, entry.to_vec().into()).expect("the disk takes it");
         }
         log.finish().expect("the disk takes it");
-        // As if its newest state had come from another member, and had not taken its place yet.
+        // As if the member had received a snapshot and not yet installed it.
         fs::copy(snap.join("db"), snap.join("0000000000000001.snap.db")).expect("copied");
         Base {
             log: wal.join("0000000000000000-0000000000000000.wal"),
@@ -73,7 +73,7 @@ fn number(bytes: &mut &[u8]) -> u64 {
     number
 }
 
-/// A record's type in one byte, its length in two, and its data; one after the other.
+/// Sequences of records. Each is its type (one byte), its length (two bytes) and its data.
 pub(super) fn records() -> Vec<Vec<u8>> {
     let base = Base::make();
     assert_eq!(base.read(), Some(1), "it is sound");
@@ -127,14 +127,14 @@ pub(super) fn log(mut records: &[u8]) {
     base.read();
 }
 
-/// A `raftpb.Snapshot` each.
+/// Each example is a `raftpb.Snapshot`.
 pub(super) fn snapshots() -> Vec<Vec<u8>> {
     let file = fs::read(&Base::make().snapshot).expect("the snapshot");
     let mut rest = &file[1..];
     number(&mut rest);
     rest = &rest[1..];
     number(&mut rest);
-    // Without the thousand events that nobody reads.
+    // Removes the thousand unused events of the v2 store.
     let find = |text: &[u8]| rest.windows(text.len()).position(|part| part == text);
     let events = find(b"null,null,").expect("they are there");
     let end = find(b"null]").expect("they are there");

@@ -1,4 +1,4 @@
-//! HTTP/1 heads, heads of calls, and messages within their frames.
+//! HTTP/1 request heads, gRPC headers and gRPC message framing.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub(super) fn heads() -> Vec<Vec<u8>> {
     .into()
 }
 
-/// A head that is whole stays so whatever follows it, and is not whole before its end.
+/// A complete head stays complete whatever follows it, and is incomplete without its last byte.
 pub(super) fn head(bytes: &[u8]) {
     if let Ok(Some(length)) = parsers::http_head(bytes) {
         assert_eq!(parsers::http_head(&bytes[..length]), Ok(Some(length)));
@@ -25,7 +25,7 @@ pub(super) fn head(bytes: &[u8]) {
     }
 }
 
-/// Serves everything, and is never asked to.
+/// A service that accepts every path and is never called.
 struct Nobody;
 
 impl Services for Nobody {
@@ -53,7 +53,7 @@ pub(super) fn calls() -> Vec<Vec<u8>> {
     .into()
 }
 
-/// A path, then lines with a header's name and its value.
+/// A path, followed by one line for each header: its name, a tab and its value.
 pub(super) fn call(bytes: &[u8]) {
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let path = lines.next().unwrap_or_default();
@@ -62,7 +62,7 @@ pub(super) fn call(bytes: &[u8]) {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b'\t').unwrap_or(line.len()));
         request = request.header(name, value.get(1..).unwrap_or_default());
     }
-    // HTTP/2 lets nothing else through.
+    // The HTTP/2 layer passes on only requests that can be built.
     if let Ok(request) = request.body(()) {
         let services = Arc::new(Nobody);
         let _ = parsers::grpc_head(&request.into_parts().0, &*services);
@@ -77,7 +77,8 @@ pub(super) fn streams() -> Vec<Vec<u8>> {
     ]
 }
 
-/// However a stream is cut, it has the same messages. The first byte says how, and whether they may be packed.
+/// A stream yields the same messages in any chunking. The first byte is the chunk size, and its top bit allows
+/// compression.
 pub(super) fn messages(bytes: &[u8]) {
     const MOST: usize = 1000;
     let Some((how, stream)) = bytes.split_first() else { return };

@@ -1,6 +1,6 @@
-//! A log whose last frame has sound checksums, whatever it says.
+//! A WAL whose last frame has arbitrary contents but valid checksums.
 //!
-//! The format is written down at its code (`wal/src/segment`); this reads it by itself.
+//! The format is documented in `wal/src/segment`. This file parses it independently.
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -12,13 +12,13 @@ const LANE: usize = 504;
 const HEADER: usize = 72;
 const TRAILER: usize = 4;
 
-/// A log of one segment.
+/// A WAL of one segment.
 struct Base {
     dir: tempfile::TempDir,
     file: PathBuf,
     bytes: Vec<u8>,
     segment: u64,
-    /// Where the last frame begins, not counting the stamps of sectors.
+    /// The position of the last frame, not counting the sector stamps.
     position: usize,
 }
 
@@ -50,7 +50,7 @@ impl Base {
         Base { dir, file, bytes, segment, position: offset / SECTOR * LANE + offset % SECTOR }
     }
 
-    /// Changes bytes of the last frame, and makes its checksums hold for the length that it says then.
+    /// Edits the last frame, and recomputes its checksums for the length that it then declares.
     fn spoil(&self, edits: &[u8]) -> Vec<u8> {
         let mut lanes: Vec<u8> =
             self.bytes.chunks(SECTOR).flat_map(|sector| &sector[..LANE]).copied().collect();
@@ -81,7 +81,7 @@ impl Base {
     }
 }
 
-/// What ties a header's checksum to its place.
+/// The seed that ties a header's checksum to its position.
 fn place_seed(segment: u64, position: u64) -> [u8; 8] {
     let mut x = segment.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
         ^ position.wrapping_mul(0xd1b5_4a32_d192_ed03);
@@ -91,11 +91,11 @@ fn place_seed(segment: u64, position: u64) -> [u8; 8] {
 }
 
 pub(super) fn edits() -> Vec<Vec<u8>> {
-    // Nothing; length, entries, first index, flags; the length of an entry.
+    // No edit; the length, entry count, first index and flags; the length of an entry.
     vec![vec![], vec![8, 0, 255, 12, 0, 255, 48, 0, 0, 5, 0, 2], vec![8, 0, 0, 96, 0, 255, 99, 0, 255]]
 }
 
-/// Three bytes an edit: where in the frame, and what.
+/// Each edit is three bytes: the offset in the frame (two bytes) and a value.
 pub(super) fn frame(edits: &[u8]) {
     static BASE: LazyLock<Mutex<Base>> = LazyLock::new(|| Mutex::new(Base::make()));
     let base = BASE.lock().expect("whoever panics is the last");

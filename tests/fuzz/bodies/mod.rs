@@ -1,8 +1,7 @@
-//! The parsers that bytes from outside reach: for each one a function that takes anything and panics only if something is
-//! wrong, and good input to begin with.
+//! Fuzz targets for all parsers of external input. Each has valid examples, and a function that accepts any bytes and
+//! panics only on a bug.
 //!
-//! `tests/tests/parsers.rs` runs them all with bytes that follow from a seed. `cargo fuzz` runs one of them for as long as
-//! one likes (`tests/fuzz/run`).
+//! `tests/system/parsers.rs` runs all of them with seeded input. `tests/fuzz/run` runs one under `cargo fuzz`.
 
 #![cfg(feature = "parsers")]
 
@@ -20,19 +19,19 @@ mod text;
 mod tls;
 mod traces;
 
-/// One parser.
+/// The fuzz target of one parser.
 pub struct Body {
-    /// As `cargo fuzz` calls it.
+    /// The name that `tests/fuzz/run` accepts.
     pub name: &'static str,
-    /// Feeds it.
+    /// Runs the parser on one input.
     pub feed: fn(&[u8]),
-    /// What it should understand.
+    /// Returns valid inputs.
     pub examples: fn() -> Vec<Vec<u8>>,
-    /// How often it is fed in a test: about a second's worth.
+    /// The number of inputs in the seeded test, chosen to take about a second.
     pub rounds: u32,
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const ALL: &[Body] = &[
     Body { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
     Body { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },

@@ -1,4 +1,4 @@
-//! What peers send: the two streams, and the head of a snapshot.
+//! The input from peers: the two stream types and the snapshot header.
 
 use ::peers::{Decoder, Encoder, Malformed, SnapshotHead, StreamKind};
 use bytes::BytesMut;
@@ -24,7 +24,8 @@ pub(super) fn streams() -> Vec<Vec<u8>> {
     (0..4).map(|how| [&[how][..], &encoded(KINDS[usize::from(how & 1)], &messages)].concat()).collect()
 }
 
-/// However a stream is cut, it has the same messages, and they can be sent on. The first byte says which it is, and the cuts.
+/// A stream yields the same messages in any chunking, and they survive re-encoding. The first byte selects the stream
+/// type and the chunk size.
 pub(super) fn stream(bytes: &[u8]) {
     let Some((how, bytes)) = bytes.split_first() else { return };
     let kind = KINDS[usize::from(how & 1)];
@@ -62,7 +63,7 @@ pub(super) fn heads() -> Vec<Vec<u8>> {
     vec![SnapshotHead { from: 1, to: 2, term: 4, at, membership, data: "{}".into(), history: 0..0 }.encode()]
 }
 
-/// What is taken has a membership that replication can read.
+/// An accepted header has a membership that the replication crate can decode.
 pub(super) fn head(bytes: &[u8]) {
     if let Ok(head) = SnapshotHead::decode(bytes.to_vec().into()) {
         assert_eq!(Membership::decode(&head.membership.encode()).ok(), Some(head.membership));

@@ -1,4 +1,4 @@
-//! What people type to `gravenctl txn` and `gravenctl watch -i`.
+//! The input of `gravenctl txn` and `gravenctl watch -i`.
 
 pub(super) fn scripts() -> Vec<Vec<u8>> {
     [

@@ -1,4 +1,4 @@
-//! Settings of the server: a file, the environment, the command line. Nothing is opened or looked up by reading them.
+//! The server's settings from a file, the environment and the command line. Parsing them opens and resolves nothing.
 
 use std::fs;
 use std::sync::LazyLock;
@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use server::flag_table::FLAGS;
 use server::{Config, FlagError, Flags, Logging, Parsed};
 
-/// Everything that a program does with its settings before it starts.
+/// All that the server does with its settings before it starts.
 fn settle(parsed: Result<Parsed, FlagError>) {
     match parsed {
         Ok(Parsed::Run(flags)) => {
@@ -37,7 +37,7 @@ pub(super) fn file(bytes: &[u8]) {
     settle(Flags::parse(["--config-file".to_owned(), path.display().to_string()], []));
 }
 
-/// The place of a flag in the table, as the first byte of a line.
+/// The index of a flag in the table, which is the first byte of an input line.
 fn flag(name: &str) -> u8 {
     let at = FLAGS.iter().position(|flag| flag.name == name).expect("a flag");
     u8::try_from(at).expect("few flags")
@@ -59,12 +59,12 @@ pub(super) fn lines() -> Vec<Vec<u8>> {
     .into()
 }
 
-/// Lines with a flag and its value, given in both ways.
+/// Each line is a flag and its value. They are parsed as arguments and as environment variables.
 pub(super) fn values(bytes: &[u8]) {
     let lines = bytes.split(|byte| *byte == b'\n').filter_map(|line| {
         let (flag, value) = line.split_first()?;
         let name = FLAGS[usize::from(*flag) % FLAGS.len()].name;
-        // A file is read elsewhere.
+        // Configuration files have their own target.
         (name != "config-file").then(|| (name, String::from_utf8_lossy(value).into_owned()))
     });
     let lines: Vec<_> = lines.collect();

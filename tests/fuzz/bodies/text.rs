@@ -1,4 +1,4 @@
-//! Numbers, durations and quotes as Go has them, and the encodings of files.
+//! Go's syntax of numbers, durations and quoted strings, and the text encodings of files.
 
 use text::{Encoding, format_duration, parse_bool, parse_duration, parse_int, quote, unquote};
 
@@ -16,7 +16,7 @@ pub(super) fn words() -> Vec<Vec<u8>> {
     .into()
 }
 
-/// What is read and written reads the same again.
+/// A parsed value survives formatting and parsing again.
 pub(super) fn numbers(bytes: &[u8]) {
     if let Ok(nanos) = parse_duration(bytes) {
         assert_eq!(parse_duration(format_duration(nanos).as_bytes()), Ok(nanos));

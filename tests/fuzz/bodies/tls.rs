@@ -37,7 +37,7 @@ pub(super) fn texts() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A text with certificates, and perhaps a key.
+/// PEM text with certificates and possibly a key.
 pub(super) fn pem(bytes: &[u8]) {
     for der in ::tls::certificates(bytes).unwrap_or_default() {
         certificate(&der);

@@ -1,4 +1,4 @@
-//! Moves data from etcd to Graven and back, and compares what clients see at every revision that is left.
+//! Moves data from etcd to Graven and back, and compares what clients see at every uncompacted revision.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -12,24 +12,24 @@ use tests::{Dice, Seen, enable_auth, seen};
 #[derive(Parser)]
 #[command(about)]
 struct Flags {
-    /// Graven's server.
+    /// The `graven` binary.
     #[arg(long)]
     graven: PathBuf,
-    /// gravenutl.
+    /// The `gravenutl` binary.
     #[arg(long)]
     utl: PathBuf,
-    /// Two etcds of different versions, as VERSION=PROGRAM; each goes to Graven, and from there to the other.
+    /// Two etcd versions, as VERSION=PROGRAM. The data of each is moved to Graven, and from there to the other.
     #[arg(required = true, num_args = 2)]
     etcds: Vec<String>,
-    /// Decides every request; printed, and taken from the clock when not given.
+    /// Determines every request. Taken from the clock by default, and printed.
     #[arg(long, env = "GRAVEN_MOVES_SEED")]
     seed: Option<u64>,
-    /// Before each move.
+    /// The number of requests before each move.
     #[arg(long, env = "GRAVEN_MOVES_REQUESTS", default_value_t = 600)]
     requests: usize,
 }
 
-/// How a server ends before its data is taken.
+/// How a server exits before its data is moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Stopped,
@@ -69,7 +69,7 @@ impl Moves {
     async fn there_and_back(&self, from: &str, to: &str, end: End, seed: u64) -> anyhow::Result<usize> {
         let (_, from) = from.split_once('=').context("VERSION=PROGRAM")?;
         let (version, to) = to.split_once('=').context("VERSION=PROGRAM")?;
-        // Few enough entries for a snapshot now and then.
+        // A low count, so that etcd takes some snapshots.
         let mut etcd = Server::start_binary(Path::new(from), &["--snapshot-count", "150"])?;
         work(&etcd.endpoint(), seed, self.requests).await?;
         if end == End::Killed {

@@ -1,4 +1,4 @@
-//! Sends the same requests to two servers and compares every answer, event and error.
+//! Sends the same requests to two servers and compares every response, event and error.
 
 use std::process::ExitCode;
 
@@ -9,22 +9,22 @@ use tests::{Dice, Upkeep};
 #[derive(Parser)]
 #[command(about)]
 struct Flags {
-    /// HOST:PORT of the server that is right, freshly started.
+    /// HOST:PORT of the reference server, freshly started.
     reference: String,
-    /// HOST:PORT of the server that is tested, freshly started.
+    /// HOST:PORT of the server under test, freshly started.
     subject: String,
-    /// Decides every request; printed, and taken from the clock when not given.
+    /// Determines every request. Taken from the clock by default, and printed.
     #[arg(long, env = "GRAVEN_TWIN_SEED")]
     seed: Option<u64>,
     #[arg(long, env = "GRAVEN_TWIN_REQUESTS", default_value_t = 8000)]
     requests: usize,
-    /// Plants a fault in an answer of the subject: the run must fail.
+    /// Plants a fault in a response of the subject, so that the run must fail.
     #[arg(long)]
     lie: Option<Lie>,
-    /// Sends requests in the name of users, and changes users and roles.
+    /// Sends requests as different users, and changes users and roles.
     #[arg(long)]
     users: bool,
-    /// Has the subject defragment all the time.
+    /// Defragments the subject continuously.
     #[arg(long)]
     defragment: bool,
 }

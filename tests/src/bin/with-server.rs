@@ -1,6 +1,6 @@
 //! Starts servers on empty data directories, runs a command with their addresses, and stops them.
 //!
-//! Each `--server PROGRAM` becomes one server; in the command `{0}`, `{1}` and so on stand for their HOST:PORT.
+//! Each `--server PROGRAM` starts one server. In the command, `{0}`, `{1}` and so on are replaced by their HOST:PORT.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -12,7 +12,7 @@ use test_support::Server;
 #[derive(Parser)]
 #[command(about)]
 struct Flags {
-    /// A program that takes etcd's flags; may be given several times.
+    /// A binary that accepts etcd's flags. May be repeated.
     #[arg(long = "server", required = true)]
     servers: Vec<PathBuf>,
     /// A flag for every server.
@@ -50,7 +50,7 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
     let status =
         Command::new(&program).args(words).status().with_context(|| format!("{program} does not run"))?;
     for (program, server) in flags.servers.iter().zip(&servers) {
-        // etcd ends by the signal itself, so the status says nothing.
+        // etcd exits by re-raising the signal, so the status is not checked.
         let stopped = server.terminate().with_context(|| format!("{} does not stop", program.display()))?;
         if !status.success() {
             eprintln!("with-server: {} ended with {stopped}; the end of its log:", program.display());

@@ -1,4 +1,4 @@
-//! Masks what may differ between two clusters, and says where two answers differ.
+//! Masks the fields that may differ between two clusters, and shows where two responses differ.
 
 use std::fmt::{Debug, Write};
 
@@ -10,12 +10,12 @@ use api::mvccpb::KeyValue;
 
 use super::request::{Answer, Request};
 
-/// Above this length etcd sorts with an algorithm that may exchange equal elements.
+/// Above this length etcd's sort is not stable.
 const STABLE: usize = 12;
-/// Seconds a lease may have lost since it was granted or renewed.
+/// The seconds that a lease's TTL may have decreased since its grant or keep-alive.
 const AGE: i64 = 3600;
 
-/// Makes answers to `request` from different clusters comparable.
+/// Makes the responses of different clusters to `request` comparable.
 pub(super) fn mask(request: &Request, answer: &mut Answer) {
     match answer {
         Answer::Range(range) => {
@@ -50,7 +50,7 @@ pub(super) fn mask(request: &Request, answer: &mut Answer) {
         Answer::LeaseTimeToLive(left) => {
             mask_header(&mut left.header);
             left.keys.sort();
-            // Unordered, but a key must not be there twice: so no deduplication.
+            // The keys are unordered. They are not deduplicated, because a duplicate is an error.
             if left.ttl <= left.granted_ttl && left.ttl > left.granted_ttl - AGE {
                 left.ttl = left.granted_ttl;
             }
@@ -76,7 +76,7 @@ pub(super) fn mask(request: &Request, answer: &mut Answer) {
     }
 }
 
-/// Ids and terms must be there or not be there, on both sides alike.
+/// Ids and terms are compared only by whether they are zero.
 fn mask_header(header: &mut Option<ResponseHeader>) {
     if let Some(header) = header {
         header.cluster_id = u64::from(header.cluster_id != 0);
@@ -109,7 +109,7 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
     }
 }
 
-/// What a sorted range is sorted by, as bytes that compare the same way.
+/// The sort key of a range, as bytes with the same order.
 fn sort_key(target: SortTarget, kv: &KeyValue) -> Vec<u8> {
     match target {
         SortTarget::Key => kv.key.to_vec(),
@@ -120,7 +120,7 @@ fn sort_key(target: SortTarget, kv: &KeyValue) -> Vec<u8> {
     }
 }
 
-/// Long sorted answers: equal elements may stand in any order, and of those at the cut any may be left out.
+/// In a long sorted response, equal elements may be in any order, and the limit may drop any of the last equal ones.
 fn settle_ties(request: &RangeRequest, range: &mut RangeResponse) {
     let target = request.sort_target();
     let sorted = request.sort_order() != SortOrder::None || target != SortTarget::Key;
@@ -129,7 +129,7 @@ fn settle_ties(request: &RangeRequest, range: &mut RangeResponse) {
         return;
     }
     if request.keys_only && target == SortTarget::Value {
-        // Sorted by what is not shown: any two may be equal.
+        // The sort key is not in the response, so any two elements may be equal.
         if range.more {
             range.kvs.fill(KeyValue::default());
         }
@@ -141,7 +141,7 @@ fn settle_ties(request: &RangeRequest, range: &mut RangeResponse) {
     {
         let cut = sort_key(target, last);
         for kv in range.kvs.iter_mut().filter(|kv| sort_key(target, kv) == cut) {
-            // How many are left is still compared, and by what they were sorted.
+            // Their number and their sort value are still compared.
             *kv = KeyValue {
                 value: if target == SortTarget::Value { kv.value.clone() } else { "?".into() },
                 ..KeyValue::default()
@@ -160,7 +160,7 @@ fn settle_ties(request: &RangeRequest, range: &mut RangeResponse) {
     }
 }
 
-/// Where two things differ, with what stands around it; nothing when they are equal.
+/// Describes the first difference between two values, with context. Returns `None` if they are equal.
 pub fn difference<T: PartialEq + Debug>(reference: &T, subject: &T) -> Option<String> {
     if reference == subject {
         return None;
@@ -168,7 +168,7 @@ pub fn difference<T: PartialEq + Debug>(reference: &T, subject: &T) -> Option<St
     let (a, b) = (format!("{reference:?}"), format!("{subject:?}"));
     let common = a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count();
     let mut out = String::new();
-    // Debug text of bytes is ASCII, so that cutting anywhere is safe; `get` covers the rest.
+    // The Debug text of bytes is ASCII, so it can be sliced anywhere. `get` handles other text.
     let around = |text: &str| {
         let from = common.saturating_sub(600);
         let to = text.len().min(common + 900);

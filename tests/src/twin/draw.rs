@@ -1,9 +1,9 @@
-//! The twin run's requests, for whoever sends them in another way.
+//! The twin run's requests, for tests that send them on their own.
 
 use super::generator::{Generator, Known};
 use super::request::Request;
 
-/// Endless requests that suit a store at `revision`, whose history begins at `compacted`.
+/// An endless sequence of requests for a store at `revision` that is compacted at `compacted`.
 pub fn draw(seed: u64, revision: i64, compacted: i64) -> impl Iterator<Item = Request> {
     let known = Known { revision, compacted, ..Known::default() };
     let mut generator = Generator::new(seed);

@@ -1,4 +1,4 @@
-//! One of the two servers.
+//! The connection to one of the two servers.
 
 use anyhow::Context;
 use api::etcdserverpb::{
@@ -17,7 +17,7 @@ use super::step::{Step, Told, told};
 use super::watching::WatchStream;
 use crate::{Clients, connect, raw};
 
-/// Where steps are sent.
+/// Sends steps over gRPC or through the gateway.
 pub(super) struct Side {
     address: String,
     pub(super) channel: Channel,
@@ -49,7 +49,7 @@ impl Endpoint {
         let side = Side::connect(endpoint).await?;
         let mut clients = Clients::over(side.channel.clone());
         let (keep_alive, requests) = mpsc::channel(16);
-        // etcd answers with headers only when there is a first message.
+        // etcd sends the response headers only with the first message.
         keep_alive.send(LeaseKeepAliveRequest { id: 0x7fff_ffff_ffff }).await?;
         let mut kept = clients.lease.lease_keep_alive(ReceiverStream::new(requests)).await?.into_inner();
         kept.message().await?.context("the keep-alive stream ended at once")?;
@@ -60,7 +60,7 @@ impl Endpoint {
         Ok(Self { side, clients, keep_alive, kept, streams: opened })
     }
 
-    /// Sends everything but watches.
+    /// Sends any request except those of watch streams.
     pub(super) async fn answer(&mut self, request: &Request) -> anyhow::Result<Answer> {
         if let Request::Other(step) = request {
             return self.side.ask(step, None).await.map(Answer::Other);
@@ -127,7 +127,7 @@ impl Endpoint {
         let mut chunks = 0;
         while let Some(chunk) = stream.message().await? {
             let chunk = chunk.range_response.unwrap_or_default();
-            // Header, more and count come with the last chunk and not before.
+            // Only the last chunk may have the header, `more` and `count`.
             shaped &= whole.header.is_none() && (chunks == 0 || !chunk.kvs.is_empty());
             whole.kvs.extend(chunk.kvs);
             (whole.header, whole.more, whole.count) = (chunk.header, chunk.more, chunk.count);

@@ -1,4 +1,4 @@
-//! A step through the JSON gateway. It shares no code with the gateway that is tested.
+//! Sends a step through the JSON gateway. This shares no code with the gateway under test.
 
 use std::io::BufRead;
 
@@ -12,7 +12,7 @@ use test_support::http;
 
 use super::step::{Compared, Step, Told};
 
-/// Sends the step as JSON. Of a stream, the first message counts.
+/// Sends the step as JSON. Only the first message of a stream is read.
 pub(super) async fn ask(address: &str, step: &Step, token: Option<&str>) -> anyhow::Result<Told> {
     let call = CALLS.iter().find(|call| call.path == step.path).context("a method without a schema")?;
     let body = json_of(&step.request, call.request)?.to_string();
@@ -47,7 +47,7 @@ fn told(compared: Compared, mut answer: Value) -> Told {
     Told { text, revision }
 }
 
-/// Hides what each cluster has of its own, and sorts lists that have no order.
+/// Masks cluster-specific fields and sorts unordered lists.
 fn mask(value: &mut Value) {
     for (name, field) in value.as_object_mut().into_iter().flatten() {
         match (name.as_str(), field) {
@@ -59,7 +59,7 @@ fn mask(value: &mut Value) {
     }
 }
 
-/// The path below `/v3/`: mostly the service and the method.
+/// The path below `/v3/`, which is mostly the service and the method.
 fn route(step: &Step) -> String {
     let route = step.path.rsplit('.').next().unwrap_or_default().to_lowercase();
     let shorter = [
@@ -78,7 +78,7 @@ fn route(step: &Step) -> String {
     shorter.iter().fold(route, |route, (from, to)| route.replace(from, to))
 }
 
-/// A request without lists of numbers, from its bytes.
+/// Converts an encoded request to JSON. Repeated numeric fields are not supported.
 fn json_of(mut bytes: &[u8], of: &Message) -> anyhow::Result<Value> {
     let mut object = json!({});
     while !bytes.is_empty() {

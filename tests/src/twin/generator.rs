@@ -1,4 +1,4 @@
-//! Makes the requests: mostly valid ones over few keys, so that they meet, and every kind of invalid one.
+//! Generates requests: mostly valid ones on a few keys, so that they interact, and every kind of invalid one.
 
 use std::collections::BTreeSet;
 
@@ -14,28 +14,28 @@ use bytes::Bytes;
 use super::request::{Answer, Request};
 use crate::Dice;
 
-/// The streams of each server: the log, any watchers, watchers that are not in the future.
+/// The watch streams of each server: the log watcher, arbitrary watchers, and watchers without a future start revision.
 pub(super) const LOG: usize = 0;
 pub(super) const ANY: usize = 1;
 pub(super) const PRESENT: usize = 2;
 
-/// No more watchers than this on a stream.
+/// The maximum number of watchers on a stream.
 const WATCHERS: usize = 40;
 pub(super) const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678_9abc, i64::MAX];
 
-/// What the generator knows of the state the servers are in.
+/// What the generator knows about the state of the servers.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// Every revision that was compacted at.
+    /// The revisions of all compactions.
     pub(super) compactions: BTreeSet<i64>,
     /// Ids of the open watchers, by stream.
     pub(super) watchers: [Vec<i64>; 3],
 }
 
 impl Known {
-    /// Takes what an answer says of the state.
+    /// Updates the state from a response.
     pub(super) fn learn(&mut self, request: &Request, answer: &Answer) {
         if let Answer::Other(told) = answer {
             self.revision = self.revision.max(told.revision);
@@ -64,7 +64,7 @@ impl Known {
 pub(super) struct Generator {
     dice: Dice,
     keys: Vec<Bytes>,
-    /// Keys put by the transaction under way, to keep most transactions valid.
+    /// The keys that the current txn already writes, to keep most txns valid.
     taken: Vec<Bytes>,
 }
 
@@ -91,7 +91,8 @@ impl Generator {
         .map(Bytes::from_static)
         .collect();
         keys.extend((0..8).map(|n| Bytes::from(format!("key/{n}"))));
-        // Longer than the engine's tree takes them, too: alike up to their ends, or one the beginning of another.
+        // Also keys longer than the engine's tree stores inline, which differ only at the end or are prefixes of each
+        // other.
         keys.extend([300, 1792, 1793, 2500, 70_000].map(|length| Bytes::from(vec![b'z'; length])));
         keys.extend([1, 2].map(|end| Bytes::from([&[b'z'; 2499][..], &[end]].concat())));
         Self { dice: Dice::new(seed), keys, taken: Vec::new() }
@@ -123,7 +124,7 @@ impl Generator {
         }
     }
 
-    /// Of this member's or of others, and of kinds that refuse something or nothing.
+    /// Alarms for this member or for others, of types that do or do not reject requests.
     fn under_alarms(&mut self, known: &Known) -> Request {
         let alarms: Vec<_> = (0..=self.dice.below(3))
             .map(|_| AlarmMember {
@@ -138,7 +139,7 @@ impl Generator {
             2 => Request::DeleteRange(self.delete()),
             3 => Request::LeaseGrant(self.grant()),
             4 => Request::LeaseRevoke(LeaseRevokeRequest { id: self.lease() }),
-            // One that is carried out needs more preparation.
+            // Only if it will be rejected: a successful compaction needs a barrier first.
             5 if is_corrupt => Request::Compact(self.compact(known)),
             _ => self.whole_txn(known),
         });
@@ -182,7 +183,7 @@ impl Generator {
             2 => self.dice.below(2000),
             _ => self.dice.below(100_000),
         };
-        // Few different short values, so that comparisons by value hit.
+        // There are few distinct short values, so that comparisons by value can match.
         if length < 4 { vec![b'v'; length].into() } else { self.dice.bytes(length).into() }
     }
 
@@ -195,7 +196,7 @@ impl Generator {
         }
     }
 
-    /// Mostly now; also old, compacted, future and senseless ones.
+    /// Mostly the current revision, sometimes an old, compacted, future or invalid one.
     fn revision(&mut self, known: &Known) -> i64 {
         match self.dice.weighted(&[40, 6, 25, 3, 3, 2, 1, 1]) {
             0 => 0,
@@ -209,7 +210,8 @@ impl Generator {
         }
     }
 
-    /// Not one that was compacted at: for those etcd answers what it computed while compacting, once it has done so.
+    /// Avoids compaction revisions: for those etcd returns the hash that it computed during the compaction, once it is
+    /// finished.
     fn hash_revision(&mut self, known: &Known) -> i64 {
         let revision = self.revision(known);
         if known.compactions.contains(&revision) { 0 } else { revision }
@@ -250,7 +252,7 @@ impl Generator {
         }
     }
 
-    /// 0 to `last` when `wanted`, else 0; now and then a number that means nothing.
+    /// 0 to `last` if `wanted`, otherwise 0, and occasionally an invalid value.
     fn enumeration(&mut self, wanted: bool, last: i64) -> i32 {
         let number = match (self.dice.below(200), wanted) {
             (0, _) => *self.dice.pick(&[last + 1, -1, 77, i64::from(i32::MAX)]),
@@ -263,13 +265,13 @@ impl Generator {
     fn range_stream(&mut self, known: &Known) -> RangeRequest {
         let mut range = self.range(known);
         if !self.dice.once_in(10) {
-            // What a stream does not support is refused; mostly ask for what it does.
+            // RangeStream rejects sorting and filters, so most requests omit them.
             (range.sort_order, range.sort_target) = (0, 0);
             (range.min_mod_revision, range.max_mod_revision) = (0, 0);
             (range.min_create_revision, range.max_create_revision) = (0, 0);
         }
         if range.sort_order == 0 && (1..=4).contains(&range.sort_target) {
-            // etcd lets this pass and then sorts each chunk by itself, so that the answer depends on the chunks.
+            // etcd accepts this and sorts each chunk separately, so the response would depend on the chunking.
             range.sort_target = 0;
         }
         range
@@ -305,7 +307,7 @@ impl Generator {
         self.taken.truncate(before);
         let failure = self.branch(known, depth);
         if self.dice.once_in(120) {
-            // At and over the limit of operations.
+            // Around the operation limit.
             let count = 127 + self.dice.below(4);
             success = (0..count)
                 .map(|n| {
@@ -369,7 +371,7 @@ impl Generator {
         let target = self.enumeration(true, 4);
         let number = self.dice.between(0, 3);
         let revision = self.dice.between(0, known.revision);
-        // Sometimes the value does not belong to the target, or there is none.
+        // Sometimes the value does not match the target, or is missing.
         let union = if self.dice.once_in(25) { self.enumeration(true, 5) } else { target };
         Compare {
             result: self.enumeration(true, 3),
@@ -409,7 +411,7 @@ impl Generator {
         LeaseGrantRequest { ttl, id: *self.dice.pick(&LEASES) }
     }
 
-    /// Too short to live through the run, or with an id that the server chooses.
+    /// A lease that is too short for the run, or whose id the server chooses.
     fn brief_grant(&mut self) -> LeaseGrantRequest {
         if self.dice.once_in(2) {
             LeaseGrantRequest { ttl: 5000, id: 0 }
@@ -427,7 +429,8 @@ impl Generator {
         let start_revision = match self.dice.weighted(&[8, 8, 1, 1, 1, 1]) {
             0 => 0,
             1 => self.dice.between(known.compacted.max(1).min(known.revision), known.revision),
-            // In etcd a watcher that ended with "compacted" keeps its place in the stream, and progress is never told again.
+            // In etcd a watcher that was canceled by compaction stays registered, and its stream never reports progress
+            // again.
             2 if stream == ANY => self.dice.between(1, known.compacted.max(1)),
             3 => -1,
             4 if stream == ANY => known.revision + self.dice.between(1, 50),
@@ -436,7 +439,7 @@ impl Generator {
         let filters = match self.dice.below(8) {
             0 => vec![0],
             1 => vec![1],
-            // Nothing is ever delivered, so nothing would prove that it has caught up.
+            // This watcher receives no events, so it could not prove that it has caught up.
             2 if start_revision == 0 => vec![0, 1],
             3 => vec![9],
             _ => vec![],
@@ -461,7 +464,7 @@ impl Generator {
 
     fn cancel(&mut self, known: &Known) -> Request {
         let stream = *self.dice.pick(&[ANY, PRESENT]);
-        // The first watcher of a stream stays.
+        // The first watcher of a stream is never canceled.
         let open = &known.watchers[stream];
         let id = if open.len() > 1 && !self.dice.once_in(8) {
             open[1 + self.dice.below(open.len() - 1)]
@@ -472,8 +475,8 @@ impl Generator {
     }
 }
 
-/// etcd's check for a put in a deleted range overlooks deletes without an upper end. Together with a put that keeps
-/// the old value or lease that is fatal: etcd 3.7.1 panics (index out of range in txn.put).
+/// etcd's check for a put in a deleted range misses deletes without an upper bound. Combined with `ignore_value` or
+/// `ignore_lease`, etcd 3.7.1 panics (index out of range in txn.put).
 fn deletes_to_the_end(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
         Some(Op::RequestDeleteRange(delete)) => delete.range_end[..] == *b"\0",

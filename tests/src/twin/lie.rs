@@ -1,4 +1,4 @@
-//! Planted faults: answers of the subject that are changed on their way, to prove that the comparison sees it.
+//! Planted faults: they alter a response of the subject, to prove that the comparison detects it.
 
 use api::etcdserverpb::response_op::Response;
 use clap::ValueEnum;
@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use super::request::Answer;
 use super::watching::WatchStream;
 
-/// What to change, in the first answer it can be changed in.
+/// The field to alter, in the first response where that is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Lie {
@@ -31,7 +31,7 @@ pub enum Lie {
 }
 
 impl Lie {
-    /// Changes `answer` if this lie can be told in it.
+    /// Alters `response` if this fault applies to it. Returns whether it did.
     pub(super) fn tell(self, answer: &mut Answer) -> bool {
         match (self, answer) {
             (Self::HeaderRevision, Answer::Put(put)) => {
@@ -91,7 +91,7 @@ impl Lie {
         }
     }
 
-    /// Changes what was delivered on `stream` if this lie can be told there.
+    /// Alters the events delivered on `stream` if this fault applies to them. Returns whether it did.
     pub(super) fn tell_events(self, stream: &mut WatchStream) -> bool {
         for watcher in stream.delivered.values_mut() {
             let events = &mut watcher.events;

@@ -1,4 +1,4 @@
-//! Mixes locks, elections, maintenance, users and the gateway into the requests about keys and leases.
+//! Mixes locks, elections, maintenance, user management and gateway calls into the key and lease requests.
 
 use super::generator::{Generator, Known, LEASES};
 use super::request::Request;
@@ -36,7 +36,7 @@ impl Mixer {
         Request::Other(if self.dice.once_in(3) { step.in_json() } else { step })
     }
 
-    /// Authentication stays off: there is no user root.
+    /// Authentication stays disabled, because the root user is never created.
     fn step(&mut self, known: &Known) -> Step {
         let dice = &mut self.dice;
         let (user, role) = (*dice.pick(&["ann", "bob", ""]), *dice.pick(&["one", "two", "root", ""]));

@@ -1,17 +1,18 @@
-//! The twin run: one stream of requests, two servers, every answer compared.
+//! The twin run, a differential test: it sends one sequence of requests to two servers and compares every response.
 //!
-//! A seeded generator makes requests over a small, hot key space. Each goes to the reference (a real etcd) and to the
-//! subject at the same time, one request after the other, so that both go through the same states. Compared are every
-//! answer, every error by code and text, and every watch event. What may differ between two clusters is masked first:
-//! cluster and member ids, the raft term, ids the server chose, the order of lists that have none, and the seconds a
-//! lease has left.
+//! A seeded generator creates requests on a small, hot key space. Each request goes to the reference (a real etcd) and
+//! to the subject before the next one is sent, so that both pass through the same states. The run compares every
+//! response, every error by code and text, and every watch event. It first masks what may differ between two clusters:
+//! cluster and member ids, the raft term, ids that the server chose, the order of unordered lists, and the remaining
+//! TTL of a lease.
 //!
-//! Watch responses come when they come, so they are not compared one by one. Beside the watchers under test each server
-//! has one that sees everything, the log. At a barrier both logs must be complete and equal, and what each watcher
-//! got must be exactly what the log says it should have got: right range, filters, start and previous values, in order,
-//! no revision torn apart. Before each compaction there is a barrier, so that no watcher loses history it was due.
+//! Watch responses are asynchronous, so they are not compared one by one. Besides the watchers under test, each server
+//! has one that sees all events, called the log. At a barrier both logs must be complete and equal, and each watcher
+//! must have received exactly what the log implies: the right range, filters, start and previous values, in order, with
+//! no revision split across responses. A barrier precedes each compaction, so that no watcher loses events that it is
+//! due.
 //!
-//! Locks, elections, maintenance and changes of users are mixed in, and some requests go through the JSON gateway.
+//! Locks, elections, maintenance and user management are mixed in, and some requests go through the JSON gateway.
 //!
 //! The hash of the keys ([`HashKV`](api::etcdserverpb::HashKvRequest)) is compared at each compaction and at the end.
 

@@ -1,4 +1,4 @@
-//! What is sent, and what comes back.
+//! The requests and responses of the twin run.
 
 use api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest,
@@ -29,23 +29,23 @@ pub enum Request {
     LeaseKeepAlive(i64),
     HashKv(HashKvRequest),
     Alarm(AlarmRequest),
-    /// Of any other method.
+    /// A call of any other method.
     Other(Step),
-    /// Raises alarms, sends requests that have one answer each, and clears the alarms.
+    /// Raises alarms, sends requests that have one response each, and clears the alarms.
     UnderAlarms(Vec<AlarmMember>, Vec<Request>),
-    /// On the watch stream of that number.
+    /// Creates a watcher on the stream with this number.
     Watch(usize, WatchCreateRequest),
     CancelWatch(usize, i64),
-    /// A barrier, then a request for progress on the stream that has no watcher in the future.
+    /// A barrier, then a progress request on the stream that has no watcher with a future start revision.
     Progress,
 }
 
-/// What a server said.
+/// A server's response.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "named as etcd's RPCs")]
 pub enum Answer {
     Range(RangeResponse),
-    /// All chunks put together, and whether only the last one had a header.
+    /// All chunks merged, and whether only the last one had a header.
     RangeStream(RangeResponse, bool),
     Put(PutResponse),
     DeleteRange(DeleteRangeResponse),
@@ -60,14 +60,14 @@ pub enum Answer {
     HashKv(HashKvResponse),
     Alarm(AlarmResponse),
     Other(Told),
-    /// Everything that is not an event.
+    /// Watch responses without events.
     Watch(Vec<WatchResponse>),
-    /// An error: code and text.
+    /// An error code and its text.
     Refused(i32, String),
 }
 
 impl Request {
-    /// The name of the RPC, for counting.
+    /// The name of the RPC, for the report.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! The run itself: sends, masks, compares, and keeps the watchers honest.
+//! The main loop: sends requests, masks and compares responses, and verifies the watchers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,39 +23,38 @@ use super::watching::Promise;
 
 /// Requests between two barriers.
 const BARRIER_EVERY: usize = 150;
-/// How long to wait for an answer to a progress request before asking again: a server need not answer while a
-/// watcher is behind.
+/// The interval between progress requests. A server may ignore one while a watcher is catching up.
 const PROGRESS_AGAIN: Duration = Duration::from_millis(200);
 
-/// What to run.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// HOST:PORT of the server that is right.
+    /// HOST:PORT of the reference server.
     pub reference: String,
-    /// HOST:PORT of the server that is tested.
+    /// HOST:PORT of the server under test.
     pub subject: String,
-    /// Decides every request.
+    /// Determines every request.
     pub seed: u64,
-    /// How many.
+    /// The number of requests.
     pub requests: usize,
-    /// A fault to plant in the subject's answers.
+    /// A fault to plant in the subject's responses.
     pub lie: Option<Lie>,
 }
 
-/// What was done.
+/// The statistics of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Requests by kind: all, and those that were refused.
+    /// For each kind of request, how many were sent and how many were rejected.
     pub requests: BTreeMap<&'static str, (usize, usize)>,
-    /// Those that went through the JSON gateway.
+    /// Requests that went through the JSON gateway.
     pub in_json: usize,
-    /// Refusals by text.
+    /// The number of errors by text.
     pub errors: BTreeMap<String, usize>,
     /// Events in the history.
     pub events: usize,
-    /// Events that were checked at watchers of both servers.
+    /// Events that were verified at the watchers of both servers.
     pub delivered: usize,
-    /// Compactions, each with an equal hash after it.
+    /// Compactions, each followed by equal hashes.
     pub compactions: usize,
     /// The revision at the end.
     pub revision: i64,
@@ -85,14 +84,14 @@ struct Run {
     reference: Endpoint,
     subject: Endpoint,
     known: Known,
-    /// Every event since the start, with previous values, as both logs tell it.
+    /// Every event since the start, with previous values, as both log watchers reported it.
     log: Vec<Event>,
     promises: BTreeMap<(usize, i64), Promise>,
     report: Report,
     lie: Option<Lie>,
 }
 
-/// Runs to the end, or to the first difference, which is the error.
+/// Runs to the end. The first difference is returned as an error.
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let first = [
         WatchCreateRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: true, ..Default::default() },
@@ -158,7 +157,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns whether anything was refused.
+    /// Returns whether any request was rejected.
     async fn under_alarms(&mut self, alarms: &[AlarmMember], requests: &[Request]) -> anyhow::Result<bool> {
         let ask = |action: AlarmAction, alarm: &AlarmMember| {
             let AlarmMember { member_id, alarm } = *alarm;
@@ -179,7 +178,7 @@ impl Run {
         Ok(refused)
     }
 
-    /// One request that has one answer. Returns whether it was refused.
+    /// Sends a request that has one response to both servers and compares them. Returns whether it was rejected.
     async fn exchange(&mut self, request: &Request) -> anyhow::Result<bool> {
         let (reference, subject) = tokio::join!(self.reference.answer(request), self.subject.answer(request));
         let (mut reference, mut subject) = (reference.context("reference")?, subject.context("subject")?);
@@ -203,14 +202,14 @@ impl Run {
         Ok(true)
     }
 
-    /// Plants the fault of this run where it fits first.
+    /// Plants this run's fault in the first response that it applies to.
     fn tell(&mut self, answer: &mut Answer) {
         if self.lie.is_some_and(|lie| lie.tell(answer)) {
             self.lie = None;
         }
     }
 
-    /// The next control response of both, equal after masking.
+    /// The next control response of both servers, which must be equal after masking.
     async fn control(&mut self, stream: usize) -> anyhow::Result<WatchResponse> {
         let (reference, subject) = tokio::join!(
             self.reference.streams[stream].next_control(),
@@ -235,7 +234,7 @@ impl Run {
         self.created(stream, request).await
     }
 
-    /// Takes the answer to a create request. Returns whether it was refused.
+    /// Reads the response to a create request. Returns whether it was rejected.
     async fn created(&mut self, stream: usize, request: WatchCreateRequest) -> anyhow::Result<bool> {
         let response = self.control(stream).await?;
         ensure!(response.created, "expected the answer to a create request: {response:?}");
@@ -260,7 +259,7 @@ impl Run {
         }
         let current = response.header.map_or(0, |header| header.revision);
         let from = if request.start_revision == 0 { current + 1 } else { request.start_revision };
-        // What the log has not told yet is dealt with at the next barrier; what it has told is due as well.
+        // The next barrier checks this watcher against the whole log, including the events that are already in it.
         let behind = request.start_revision > 0 && request.start_revision <= current;
         let promise = Promise { request, from, compacted: self.known.compacted, position: 0, behind };
         self.promises.insert((stream, id), promise);
@@ -268,8 +267,8 @@ impl Run {
         Ok(false)
     }
 
-    /// Gives every watcher that began in the past an event, so that the next barrier proves it has caught up: one
-    /// that has not may be ended by a compaction, rightly, and at a different time on each server.
+    /// Writes an event for every watcher that started in the past, so that the next barrier proves that it has caught
+    /// up. Otherwise a compaction could rightly cancel it, at a different time on each server.
     async fn touch(&mut self) -> anyhow::Result<()> {
         let behind: Vec<_> = self.promises.values_mut().filter_map(Promise::catch_up).collect();
         for (key, filters) in behind {
@@ -336,7 +335,7 @@ impl Run {
         Ok(false)
     }
 
-    /// Waits until both logs are complete, compares them, and settles with every watcher.
+    /// Waits until both logs are complete, compares them, and verifies every watcher.
     async fn barrier(&mut self) -> anyhow::Result<()> {
         let old = self.log.len();
         let reference =
@@ -378,7 +377,7 @@ impl Run {
     }
 
     async fn finish(&mut self) -> anyhow::Result<()> {
-        // One more write after the last barrier: what was delivered too much shows behind it.
+        // One more write after each barrier reveals any extra events that were delivered before it.
         for key in ["a", "k"] {
             self.barrier().await?;
             self.exchange(&Request::Put(PutRequest {
@@ -399,7 +398,7 @@ impl Run {
     }
 }
 
-/// Takes from the log watcher everything up to `revision`.
+/// Takes the log watcher's events up to `revision`.
 async fn log_until(endpoint: &mut Endpoint, revision: i64) -> anyhow::Result<Vec<Event>> {
     let stream = &mut endpoint.streams[LOG];
     let id = *stream.delivered.keys().next().context("the log has a watcher")?;
@@ -418,7 +417,7 @@ async fn log_until(endpoint: &mut Endpoint, revision: i64) -> anyhow::Result<Vec
     }
 }
 
-/// Compares what a watcher got with what was due.
+/// Compares the events that a watcher received with those that it was due.
 async fn settle(endpoint: &mut Endpoint, stream: usize, id: i64, due: &[Event]) -> anyhow::Result<()> {
     let stream = &mut endpoint.streams[stream];
     loop {

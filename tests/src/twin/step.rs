@@ -1,4 +1,4 @@
-//! Requests of any method, by what of their answers is compared.
+//! Encoded requests of any method, each with a rule for comparing its response.
 
 use std::fmt::Write;
 
@@ -14,19 +14,19 @@ use tonic::Status;
 
 use crate::Dice;
 
-/// One request: a method, its message, and what of the answer is compared.
+/// A method, its encoded request, and the part of the response that is compared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     pub(super) path: &'static str,
     pub(super) request: Bytes,
     pub(super) compared: Compared,
     pub(super) text: String,
-    /// It goes through the gateway.
+    /// Whether it goes through the JSON gateway.
     pub(super) is_json: bool,
 }
 
 impl Step {
-    /// The same through the gateway, if that has a path for it.
+    /// The same step through the gateway, if the gateway has a path for it.
     pub(super) fn in_json(self) -> Step {
         Step { is_json: CALLS.iter().any(|call| call.path == self.path), ..self }
     }
@@ -40,13 +40,13 @@ impl Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compared {
     Answer,
-    /// The revision of the header, and that there is one.
+    /// Only success and the revision in the header.
     Success,
-    /// Of a lease: its keys.
+    /// The keys of a lease, in any order.
     Keys,
     /// The alarms, in any order.
     Alarms,
-    /// Every byte: there is no header.
+    /// Every byte, for a response without a header.
     Whole,
 }
 
@@ -64,11 +64,11 @@ pub(super) fn step(
     }
 }
 
-/// What is compared of an answer.
+/// The compared part of a response, as text.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Told {
     pub(super) text: String,
-    /// Of its header, or 0.
+    /// The revision in the header, or 0.
     pub(super) revision: i64,
 }
 
@@ -229,7 +229,7 @@ pub(super) fn defragment() -> Step {
     step("/etcdserverpb.Maintenance/Defragment", &DefragmentRequest {}, Compared::Success)
 }
 
-/// A lock or an office, of somebody who has this lease and may have had it since one of the newest revisions.
+/// A random lock or election request for this lease, which may have become the leader at a recent revision.
 pub(super) fn any_turn(dice: &mut Dice, lease: i64, newest: i64) -> Step {
     let revision = newest - dice.between(0, 5);
     let value = *dice.pick(&["", "one", "two"]);
@@ -243,7 +243,7 @@ pub(super) fn any_turn(dice: &mut Dice, lease: i64, newest: i64) -> Step {
     }
 }
 
-/// A name that only this lease asks for, so that nobody has to wait.
+/// A name that only this lease uses, so that no call blocks.
 fn turn(lease: i64) -> Bytes {
     format!("turn{lease}").into()
 }
@@ -269,12 +269,12 @@ fn leader(lease: i64) -> Step {
     step("/v3electionpb.Election/Leader", &LeaderRequest { name: turn(lease) }, Compared::Answer)
 }
 
-/// Waits while nobody has the office.
+/// Blocks while there is no leader.
 pub(super) fn observe(lease: i64) -> Step {
     step("/v3electionpb.Election/Observe", &LeaderRequest { name: turn(lease) }, Compared::Answer)
 }
 
-/// Who may have been elected at a revision.
+/// The leader key that an election at revision `rev` would have returned.
 fn elected(lease: i64, rev: i64) -> Option<LeaderKey> {
     Some(LeaderKey { name: turn(lease), key: key_of(lease), rev, lease })
 }

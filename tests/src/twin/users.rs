@@ -1,8 +1,8 @@
-//! The twin run for users and roles: the same logins, changes and requests, sent to both servers in everybody's name.
+//! The twin run for users and roles: both servers receive the same logins, changes and requests from every user.
 //!
-//! First each kind of request in the name of each caller, then as many as wanted in whatever order the dice say. Answers are
-//! compared byte by byte without their headers' ids; of tokens, sizes and times it only counts that they are there. A
-//! quarter of the requests goes through the gateway, whose answers are compared as JSON.
+//! First each caller sends each kind of request, then random requests follow. Responses are compared byte by byte,
+//! without the ids in their headers. Tokens, sizes and times are only checked for presence. A quarter of the requests
+//! goes through the gateway, whose responses are compared as JSON.
 
 use std::time::{Duration, Instant};
 
@@ -23,15 +23,15 @@ const USERS: [&str; 6] = ["root", "ann", "bob", "cat", "dan", ""];
 const ROLES: [&str; 5] = ["root", "one", "two", "three", ""];
 const KEYS: [&str; 8] = ["a", "b", "b\0", "c", "d", "dd", "e", "f"];
 const ENDS: [&str; 9] = ["", "", "", "b", "c", "d", "f", "g", "\0"];
-/// All of them long-lived, so that none expires during the run.
+/// All have a long TTL, so that none expires during the run.
 const LEASES: [i64; 4] = [11, 12, 13, 14];
-/// Sessions that are kept, of all users together.
+/// The number of sessions that are kept, over all users.
 const SESSIONS: usize = 12;
-/// How long a login is tried again, how soon, and what asks for that.
+/// A login that fails with [`TOO_MANY`] is retried after this delay.
 const BACKOFF: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "etcdserver: too many requests";
 
-/// A login, as both servers know it.
+/// A login, with the token of each server.
 #[derive(Clone, Debug)]
 struct Session {
     name: String,
@@ -47,7 +47,7 @@ struct Run {
     lies: bool,
 }
 
-/// Runs to the end, or to the first difference, which is the error. Both servers must be fresh.
+/// Runs to the end. The first difference is returned as an error. Both servers must be empty.
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let sides = [Side::connect(&options.reference).await?, Side::connect(&options.subject).await?];
     let (dice, report) = (Dice::new(options.seed), Report::default());
@@ -64,9 +64,10 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
 }
 
 impl Run {
-    /// Users and roles of every kind; then everything in everybody's name, before and after authentication is enabled.
+    /// Creates users and roles of every kind, and sends each kind of request as each caller, with authentication
+    /// disabled and enabled.
     async fn begin(&mut self) -> anyhow::Result<()> {
-        // A range that ends before it begins only here, where the order of the grants is known: see `keys`.
+        // A reversed range is used only here, where the order of the grants is known. See `keys`.
         let every = [vec![range("c", "b")], every_kind()].concat();
         for step in &every {
             self.exchange(None, step).await?;
@@ -105,7 +106,7 @@ impl Run {
             callers
                 .push(Some(Session { name: format!("token {text:?}"), tokens: [text; 2].map(Into::into) }));
         }
-        // Root comes last: what it changes, it changes for all.
+        // Root comes last, because its changes affect all users.
         callers.sort_by_key(|caller| caller.as_ref().is_some_and(|caller| caller.name == "root"));
         for caller in &callers {
             for step in &every {
@@ -116,7 +117,7 @@ impl Run {
         Ok(())
     }
 
-    /// More permissions of equal keys than etcd sorts in a stable order.
+    /// Grants so many permissions with equal keys that etcd's sort is no longer stable.
     async fn grant_many(&mut self) -> anyhow::Result<()> {
         let root = self.sessions.first().cloned();
         self.exchange(root.as_ref(), &role_add("many")).await?;
@@ -133,7 +134,7 @@ impl Run {
         }
         if self.dice.once_in(80) || self.sessions.is_empty() {
             let name = *self.dice.pick(&USERS);
-            // Mostly the password that `user_add` gives.
+            // Usually the password that the user was created with.
             let password = if self.dice.once_in(5) { "new" } else { name };
             return self.log_in(name, password).await;
         }
@@ -150,7 +151,7 @@ impl Run {
         self.exchange_either_way(caller.as_ref(), step).await.map(drop)
     }
 
-    /// Left to the dice, authentication would be off most of the time, and most tokens void.
+    /// Enables authentication and logs in again. By chance alone it would mostly be disabled, and most tokens invalid.
     async fn restore(&mut self) -> anyhow::Result<()> {
         for step in [user_add("root", "root"), grant_role("root", "root"), auth_enable()] {
             self.exchange(None, &step).await?;
@@ -162,7 +163,7 @@ impl Run {
         Ok(())
     }
 
-    /// From the campaign to the resignation, which steps chosen one by one hardly ever come to.
+    /// A whole election from Campaign to Resign, which independent random steps would rarely complete.
     async fn hold_office(&mut self, caller: Option<&Session>) -> anyhow::Result<()> {
         let lease = *self.dice.pick(&LEASES);
         let won = self.exchange_either_way(caller, campaign(lease, "one")).await?;
@@ -216,7 +217,7 @@ impl Run {
                 }
             },
             11 => any_turn(dice, lease, self.report.revision),
-            // Mostly taken back again soon.
+            // Mostly deactivations, so that alarms do not last long.
             12 => alarm(if dice.once_in(10) { 1 } else { 2 }, dice.between(1, 2) as i32),
             _ => {
                 let all = every_kind();
@@ -230,7 +231,7 @@ impl Run {
         let asked = step("/etcdserverpb.Auth/Authenticate", &request, Compared::Success);
         let ask = |at: usize| raw::ask(&self.sides[at].channel, asked.path, asked.request.clone(), None);
         let mut answers = [ask(0).await, ask(1).await];
-        // The subject looks at so many wrong passwords a second, and no more.
+        // The subject limits the rate of wrong passwords.
         let by = Instant::now() + TIMEOUT;
         while Instant::now() < by && answers[1].as_ref().is_err_and(|status| status.message() == TOO_MANY) {
             tokio::time::sleep(BACKOFF).await;
@@ -258,7 +259,7 @@ impl Run {
         Ok(())
     }
 
-    /// Returns what the reference said.
+    /// Returns the response of the reference.
     async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<Told> {
         let ask = |at: usize| self.sides[at].ask(step, caller.map(|caller| caller.tokens[at].as_str()));
         let (reference, subject) = tokio::try_join!(ask(0), ask(1)).with_context(|| format!("{step:?}"))?;
@@ -289,7 +290,7 @@ impl Run {
         }
     }
 
-    /// The error is all that differed since the last time: the table of the beginning is told as a whole.
+    /// Fails with all differences so far, so that those of the initial table are reported together.
     fn settle(&self) -> anyhow::Result<()> {
         match self.differences.len() {
             0 => Ok(()),
@@ -298,7 +299,7 @@ impl Run {
     }
 }
 
-/// Each kind of request at least once, in an order in which none spoils the next.
+/// Each kind of request at least once, ordered so that none interferes with the next.
 fn every_kind() -> Vec<Step> {
     use Compared::{Answer, Keys, Success, Whole};
     let none = Permission::default();
@@ -392,7 +393,7 @@ fn every_kind() -> Vec<Step> {
     all
 }
 
-/// A key or a range. Not one that ends before it begins: there it depends on the order of the grants whether etcd allows it.
+/// A key or a range, but never a reversed range: whether etcd permits that depends on the order of the grants.
 fn keys(dice: &mut Dice) -> (&'static str, &'static str) {
     let (key, end) = (*dice.pick(&KEYS), *dice.pick(&ENDS));
     (key, if end == "\0" || end > key { end } else { "" })

@@ -1,4 +1,4 @@
-//! Watch streams: control responses apart from events, events by watcher.
+//! Watch streams, with control responses separated from events and events grouped by watcher.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,22 +16,22 @@ use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// The responses of one stream, sorted.
+/// One watch stream and the responses that it has received.
 pub(super) struct WatchStream {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
-    /// Created, canceled and progress, in the order they came.
+    /// The created, canceled and progress responses, in order of arrival.
     pub(super) control: VecDeque<WatchResponse>,
     pub(super) delivered: BTreeMap<i64, Delivered>,
-    /// Of the log: the last revision that was taken from it.
+    /// For the log stream: the last revision that was taken from it.
     pub(super) told: i64,
 }
 
-/// What one watcher got since the last look.
+/// The events that one watcher has received since the last check.
 #[derive(Default)]
 pub(super) struct Delivered {
     pub(super) events: Vec<Event>,
-    /// The last revision, and whether more of it may come because the response was a fragment.
+    /// The last revision, and whether more events of it may follow because the response was a fragment.
     last: i64,
     open: bool,
 }
@@ -71,7 +71,7 @@ impl WatchStream {
         Ok(self.requests.send(WatchRequest { request_union: Some(union) }).await?)
     }
 
-    /// The next control response; events that come before it are kept.
+    /// The next control response. Events that arrive before it are stored.
     pub(super) async fn next_control(&mut self) -> anyhow::Result<WatchResponse> {
         loop {
             if let Some(response) = self.control.pop_front() {
@@ -81,7 +81,7 @@ impl WatchStream {
         }
     }
 
-    /// Waits for one response and sorts it in; false when none came in `patience`.
+    /// Receives and stores one response. Returns false on a timeout.
     pub(super) async fn pump(&mut self, patience: Duration) -> anyhow::Result<bool> {
         match tokio::time::timeout(patience, self.responses.message()).await {
             Err(_) => Ok(false),
@@ -140,29 +140,30 @@ fn cancel(id: i64) -> WatchRequest {
     WatchRequest { request_union: Some(union) }
 }
 
-/// What a watcher was promised.
+/// Determines which events a watcher must receive.
 #[derive(Clone, Debug)]
 pub(super) struct Promise {
     pub(super) request: WatchCreateRequest,
     /// The first revision it should see.
     pub(super) from: i64,
-    /// The compacted revision when it was created: previous values from before are gone.
+    /// The compact revision when it was created. Previous values from before it are unavailable.
     pub(super) compacted: i64,
-    /// Events of the log before this one are dealt with.
+    /// The number of log events that have been checked.
     pub(super) position: usize,
-    /// It began in the past, and nothing has shown yet that it reached the present.
+    /// It started in the past and has not yet proved that it has caught up.
     pub(super) behind: bool,
 }
 
 impl Promise {
-    /// A key this watcher sees and its filters, if it still has to show that it has caught up. Asked once.
+    /// A key that this watcher sees, and its filters, if it has yet to prove that it has caught up. Returns them only
+    /// once.
     pub(super) fn catch_up(&mut self) -> Option<(Bytes, Vec<i32>)> {
         let key =
             if self.request.key.is_empty() { Bytes::from_static(b"\0") } else { self.request.key.clone() };
         std::mem::take(&mut self.behind).then(|| (key, self.request.filters.clone()))
     }
 
-    /// The part of `log` that this watcher should have got, `log` being every event with its previous value.
+    /// The events of `log` that this watcher must receive. `log` has every event with its previous value.
     pub(super) fn due<'l>(&self, log: &'l [Event]) -> impl Iterator<Item = Event> + use<'l, '_> {
         log.iter().filter(|event| self.wants(event)).map(|event| {
             let mut event = event.clone();

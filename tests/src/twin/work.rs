@@ -1,6 +1,6 @@
-//! The same requests for one server alone, to give it a history.
+//! Sends the twin run's requests to a single server, to give it a history.
 //!
-//! Without reads, also within transactions: they leave nothing, and one that sorts by what there is not ends an etcd 3.5.
+//! Reads are omitted, also inside txns: they change nothing, and an unknown sort target crashes etcd 3.5.
 
 use anyhow::ensure;
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -12,7 +12,7 @@ use super::endpoint::Endpoint;
 use super::generator::{Generator, Known};
 use super::request::{Answer, Request};
 
-/// Sends so many requests, but for watches. The server must be fresh. Returns how many were refused.
+/// Sends this many requests, except watches, to an empty server. Returns how many were rejected.
 pub async fn work(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<usize> {
     let mut endpoint = Endpoint::connect(endpoint, &[]).await?;
     let mut known = Known { compacted: -1, ..Known::default() };
@@ -22,7 +22,7 @@ pub async fn work(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<
         let steps = match generator.next(&known) {
             Request::Watch(..) | Request::CancelWatch(..) | Request::Progress => continue,
             Request::UnderAlarms(mut alarms, requests) => {
-                // One that it does not know ends an etcd 3.5.
+                // An unknown alarm type crashes etcd 3.5.
                 alarms.retain(|alarm| alarm.alarm <= AlarmType::Corrupt as i32);
                 let ask = |action: AlarmAction| {
                     let ask = move |alarm: &AlarmMember| {

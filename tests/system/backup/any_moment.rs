@@ -1,7 +1,7 @@
-//! Any moment back: under load, with the member killed and the store unreachable for a while, random revisions are restored
-//! and compared with what clients have recorded.
+//! Point-in-time restore. The member is killed and the object store is unreachable for a while, under load. Then random
+//! revisions are restored and compared with what the clients recorded.
 //!
-//! `BACKUP_TEST_WRITES` (in each of five phases), `BACKUP_TEST_RESTORES` and `BACKUP_TEST_SEED` change the run.
+//! `BACKUP_TEST_WRITES` (for each of five phases), `BACKUP_TEST_RESTORES` and `BACKUP_TEST_SEED` configure the run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,9 +19,9 @@ const WRITES_A_SECOND: u32 = 5000;
 const WRITERS: u32 = 100;
 const KEYS: usize = 300;
 
-/// The key that each acknowledged revision has changed, and its value.
+/// For each acknowledged revision, the key that it changed and the new value.
 type Record = Arc<Mutex<BTreeMap<i64, (Bytes, Option<Bytes>)>>>;
-/// Each key's value, and the revision that it has it from.
+/// Each key's value and mod revision.
 type Keys = BTreeMap<Bytes, (Bytes, i64)>;
 
 fn number(name: &str, default: usize) -> usize {
@@ -33,7 +33,7 @@ async fn any_moment_comes_back() {
     let (site, record, seed) = (Site::new(), Record::default(), number("SEED", 15));
     println!("seed {seed}");
     let mut dice = Dice::new(seed as u64);
-    // The database is stored often, so that after a kill the log no longer has all that the backup lacks.
+    // Frequent checkpoints, so that after a kill the WAL no longer has all that the backup lacks.
     let mut server = site.member(&["--checkpoint-bytes=131072", "--backup-checkpoint-interval=3s"]);
     for (is_reachable, is_killed) in
         [(true, true), (false, false), (true, false), (false, true), (true, false)]
@@ -66,7 +66,7 @@ async fn any_moment_comes_back() {
         match record.get(&revision).cloned() {
             Some((key, Some(value))) => _ = keys.insert(key, (value, revision)),
             Some((key, None)) => _ = keys.remove(&key),
-            // Its answer was lost with the member or the writer.
+            // The response for this revision was lost when the member or the writer stopped.
             None if record.contains_key(&(revision + 1)) || revisions.contains(&revision) => {
                 keys = state(&server, revision).await.1
             }
@@ -84,7 +84,7 @@ async fn any_moment_comes_back() {
     println!("{} of {newest} revisions restored", revisions.len());
 }
 
-/// Returns, with the writers still at work, when a phase's writes are acknowledged.
+/// Starts the writers, and returns once one phase's writes are acknowledged. The writers keep running.
 async fn load(server: &Server, record: &Record, dice: &mut Dice) -> JoinSet<Option<()>> {
     let clients = Clients::connect(&server.endpoint()).await.unwrap();
     let count = || record.lock().unwrap().len();
@@ -96,7 +96,7 @@ async fn load(server: &Server, record: &Record, dice: &mut Dice) -> JoinSet<Opti
     writers
 }
 
-/// Until the member is gone.
+/// Writes until the member exits.
 async fn write(mut clients: Clients, record: Record, mut dice: Dice) -> Option<()> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) * WRITERS / WRITES_A_SECOND);
     pace.tick().await;
@@ -118,14 +118,14 @@ async fn write(mut clients: Clients, record: Record, mut dice: Dice) -> Option<(
             Ok(Some(header)) => _ = record.lock().unwrap().insert(header.revision, (key, value)),
             Ok(None) => continue,
             Err(status) if status.code() == tonic::Code::Unknown => return None,
-            // Too many requests, or too late, on a busy machine.
+            // Too many requests or a timeout, on a busy machine.
             Err(_) => {}
         }
         pace.tick().await;
     }
 }
 
-/// The newest revision; the keys at `revision`, and the hash of all history up to it.
+/// The newest revision, the keys at `revision`, and the hash of the history up to it.
 async fn state(server: &Server, revision: i64) -> (i64, Keys, u32) {
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() };

@@ -1,7 +1,7 @@
 //! `graven --backup-url` and `gravenutl restore`, as an operator uses them.
 //!
-//! The backup goes to a folder. `tests/emulators/run.py` has it go below `BACKUP_TEST_URL` instead, through a relay that
-//! lets nothing pass unless `BACKUP_TEST_DOOR` leads to a folder.
+//! The backup goes to a local directory. `tests/emulators/run.py` sends it to `BACKUP_TEST_URL` instead, through a
+//! relay that forwards only while the symlink `BACKUP_TEST_DOOR` points to a directory.
 
 mod any_moment;
 mod operating;
@@ -15,14 +15,14 @@ use tempfile::TempDir;
 use test_support::{Server, binary, http, poll, server_binary};
 
 const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
-/// A member that starts quickly and takes little room.
+/// Flags for a member that starts quickly and uses little disk space.
 const SMALL: [&str; 2] = ["--wal-segment-bytes=3276800", crate::member::LONG_TIMEOUTS];
 
-/// A place for one encrypted backup.
+/// The location of one encrypted backup.
 struct Site {
     dir: TempDir,
     url: String,
-    /// A link: to a folder while the backup can be reached, else to a file.
+    /// A symlink that points to a directory while the backup is reachable, and to a file otherwise.
     door: PathBuf,
 }
 
@@ -56,7 +56,7 @@ impl Site {
         [format!("--backup-url={}", self.url), format!("--backup-key-file={}/key", self.dir.path().display())]
     }
 
-    /// A new member, whose first checkpoint is stored.
+    /// Starts a new member and waits until its first checkpoint is backed up.
     fn member(&self, more: &[&str]) -> Server {
         let [url, key] = self.flags();
         let flags = [&[&url, &key, "--backup-max-lag=400ms"][..], &SMALL, more].concat();
@@ -79,7 +79,7 @@ impl Site {
         Server::start_prepared(server_binary(), &SMALL, make).unwrap()
     }
 
-    /// First and last revision of each, and whether it is a gap.
+    /// The first and last revision of each listed range, and whether it is a gap.
     fn stretches(&self) -> Vec<(i64, i64, bool)> {
         let rows: Vec<Value> =
             serde_json::from_slice(&succeeds(self.restore().args(["--list", "-w=json"]))).unwrap();
@@ -94,7 +94,7 @@ fn succeeds(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-/// Names of the backup's metrics without their common beginning, and their values.
+/// The backup metrics by name, without their common prefix.
 fn metrics(server: &Server) -> std::collections::BTreeMap<String, f64> {
     let answer = http::get(server.endpoint(), "/metrics").unwrap().body;
     let lines = answer.lines().filter_map(|line| line.strip_prefix("graven_backup_")?.split_once(' '));

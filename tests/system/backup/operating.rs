@@ -1,4 +1,4 @@
-//! What comes back beside the keys, outages, retention, and what is refused.
+//! The state besides keys that a restore brings back; outages, retention and invalid input.
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;

@@ -1,4 +1,4 @@
-//! The page for operators, held to the product.
+//! Checks docs/CONTINUOUS-BACKUP.md against the binaries.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -29,7 +29,7 @@ fn its_commands_work_and_its_metrics_are_served() {
         }
         if kind == "sh stopped" {
             let member = member.take().unwrap();
-            // On a busy machine, the few seconds that a stopping member waits may not be enough.
+            // On a busy machine, the final flush at shutdown may time out.
             reaches(&member, "revision", 3);
             member.terminate().unwrap();
         }

@@ -1,4 +1,4 @@
-//! Well-formed messages that ask for the wrong thing.
+//! Well-formed messages with invalid requests.
 
 use api::etcdserverpb::compare::TargetUnion;
 use api::etcdserverpb::request_op::Request as Op;
@@ -50,7 +50,7 @@ fn many(count: usize) -> Vec<RequestOp> {
         .collect()
 }
 
-/// A transaction whose compare does not hold, so that nothing in its success branch is done.
+/// A txn whose compare fails, so that its success branch does not run.
 fn never(success: Vec<RequestOp>) -> TxnRequest {
     let compare =
         Compare { key: "a".into(), target_union: Some(TargetUnion::Version(99)), ..Default::default() };
@@ -156,7 +156,7 @@ fn writes(cases: &mut Cases) {
     }
 }
 
-/// Every bad operation in every place a transaction has for it.
+/// Every invalid operation in every position of a txn.
 fn txns(cases: &mut Cases) {
     let mut bad: Vec<(String, RequestOp)> = bad_puts()
         .into_iter()
@@ -180,7 +180,7 @@ fn txns(cases: &mut Cases) {
         for (name, op) in &bad {
             cases.push((format!("txn, {place}: {name}"), Call::Txn(wrap(op.clone()))));
         }
-        // A write before the bad operation must not stay.
+        // A write before the invalid operation must not persist.
         let mut both = wrap(op(Op::RequestRange(RangeRequest { revision: 99, ..range("a") })));
         if !both.success.is_empty() && both.compare.is_empty() {
             both.success.insert(0, op(Op::RequestPut(put("half"))));

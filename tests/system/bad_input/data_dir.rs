@@ -1,4 +1,4 @@
-//! Data directories that must be refused and left as they are. Only for Graven: etcd has other rules.
+//! Data directories that the server must reject without changing them. Graven only: etcd has other rules.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use tests::picture;
 
 use crate::member::{Member, graven};
 
-/// Starts the server on `data`; it must end with exit code 1, say `says`, and leave everything as it was.
+/// Starts the server on `data`. It must exit with code 1, log `message` and change nothing.
 fn refused(name: &str, data: &Path, says: &str) {
     let before = picture(data);
     let member = Member::start(graven(data));
@@ -51,7 +51,7 @@ fn unusable_data_directories_are_refused_and_left_alone() {
     fs::write(etcd.join("member/snap/db"), "bolt").unwrap();
     refused("etcd's", &etcd, "etcd");
 
-    // A directory of our own, to be spoilt in ways of its own.
+    // A valid data directory, which is then corrupted in several ways.
     let mut server = Server::start(&[]).unwrap();
     let own = server.data_dir();
     let second = Member::start(graven(&own));
@@ -73,18 +73,18 @@ fn unusable_data_directories_are_refused_and_left_alone() {
     refused("a marker that is gone", &own, "GRAVEN");
     fs::write(&marker, &kept).unwrap();
 
-    // Also before the first checkpoint: the log then holds everything that was acknowledged.
+    // This also applies before the first checkpoint, when the WAL holds all acknowledged writes.
     let (log, away) = (own.join("member/wal"), dir.path().join("wal"));
     fs::rename(&log, &away).unwrap();
     refused("a log that is gone", &own, "holds no log");
     fs::create_dir(&log).unwrap();
-    // As if the disk had never been measured.
+    // As if the sync method had never been measured.
     fs::write(own.join("member/wal-method"), "").unwrap();
     refused("a log that is empty", &own, "holds no log");
     fs::remove_dir(&log).unwrap();
     fs::rename(&away, &log).unwrap();
 
-    // With its marker back it is what it was.
+    // With its files restored, the directory works again.
     server.restart().unwrap();
     server.terminate().unwrap();
 }

@@ -8,7 +8,7 @@ struct Case {
     arguments: &'static [&'static str],
     environment: &'static [(&'static str, &'static str)],
     code: i32,
-    /// Stands somewhere in what the program says.
+    /// A substring of the expected output.
     says: &'static str,
 }
 
@@ -111,8 +111,8 @@ const CASES: &[Case] = &[
     env(&[("ETCD_SNAPSHOT_COUNT", "many")], &[], 1, "ETCD_SNAPSHOT_COUNT"),
 ];
 
-/// URLs and environment variables that do not parse: etcd tells a mistake of syntax (2) from one of sense (1) by where
-/// in its code the value is looked at; Graven may use either. The flag must be named all the same.
+/// For a malformed URL or environment variable, etcd exits with 2 or 1 depending on where its code parses the value.
+/// Graven may use either code, but must name the flag.
 const EITHER_EXIT: &[&str] = &["--listen-client-urls", "--listen-peer-urls"];
 
 fn right_exit(case: &Case, code: Option<i32>) -> bool {

@@ -1,8 +1,8 @@
-//! Bad input against a running server: the answer is etcd's, nothing changes, and the server goes on.
+//! Bad input to a running server: the response is etcd's, no data changes, and the server keeps running.
 //!
-//! `wire.txt` holds one line for each case: what a real etcd 3.7.1 answers. To write it anew, run this suite against
-//! one: `GRAVEN_BIN=/path/to/etcd GRAVEN_BLESS=1 cargo test -p graven-tests --test bad_input`. The flags are checked
-//! against the texts in their own table, which holds for etcd as well.
+//! `wire.txt` has one line for each case, with the response of etcd 3.7.1. To regenerate it, run
+//! `GRAVEN_BIN=/path/to/etcd GRAVEN_BLESS=1 cargo test -p graven-tests --test system bad_input::`. The flag tests have
+//! their own table of texts, which is also valid for etcd.
 
 mod cases;
 mod data_dir;
@@ -21,16 +21,16 @@ use test_support::{Server, TIMEOUT};
 use tests::Clients;
 use tonic::Status;
 
-/// Where Graven answers otherwise, and may.
+/// The cases in which Graven's response may differ.
 const DIFFERENT: &[&str] = &[
-    // A known field of another wire type is an unknown field to Go's protobuf library and an error to prost.
+    // Go's protobuf library treats a known field with the wrong wire type as unknown. prost rejects it.
     "Range, a key that is a number: HTTP 200 13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data",
     "Range, a limit that is bytes: HTTP 200 13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data",
-    // grpc-go tells an end within the prefix from one after it.
+    // grpc-go distinguishes an end of stream inside the prefix from one after it.
     "call, a prefix cut short: HTTP 200 2 unexpected EOF",
 ];
 
-/// A call, and whatever of a successful answer is worth a line.
+/// The request of one case.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Range(RangeRequest),
@@ -89,7 +89,7 @@ async fn send(clients: &mut Clients, call: Call) -> Result<String, Status> {
     })
 }
 
-/// One line for the golden file. Go's protobuf library puts a no-break space into its texts on some builds.
+/// One line of the golden file. Some builds of Go's protobuf library put a no-break space into their messages.
 fn line(outcome: Result<String, Status>) -> String {
     match outcome {
         Ok(text) => format!("OK {text}"),
@@ -97,7 +97,7 @@ fn line(outcome: Result<String, Status>) -> String {
     }
 }
 
-/// What must not change: every key, the revisions, the leases.
+/// The state that must not change: the revision, all keys and the leases.
 async fn everything(clients: &mut Clients) -> String {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let answer = clients.kv.range(all).await.unwrap().into_inner();
@@ -106,7 +106,7 @@ async fn everything(clients: &mut Clients) -> String {
     format!("{:?} {:?} {leases:?}", answer.header.unwrap().revision, answer.kvs)
 }
 
-/// A store with some history: revision 6, compacted at 4, key `c` deleted, key `l` on lease 7.
+/// Creates a store at revision 6, compacted at 4, with key `c` deleted and key `l` on lease 7.
 async fn prepare(clients: &mut Clients) {
     let put = |key: &'static str, lease| PutRequest {
         key: key.into(),

@@ -1,10 +1,10 @@
-//! Bytes that are not a message, and calls that are not a call, over a bare HTTP/2 connection.
+//! Malformed messages and malformed calls, over a plain HTTP/2 connection.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request};
 use tokio::net::TcpStream;
 
-/// A call as it goes over the wire.
+/// A call as it is sent on the wire.
 pub(crate) struct Raw {
     path: &'static str,
     headers: Vec<(&'static str, &'static [u8])>,
@@ -16,7 +16,7 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
-/// A whole gRPC message: flag, length, bytes.
+/// A gRPC message: the compression flag, the length and the bytes.
 fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     out.put_u8(flag);
@@ -29,7 +29,7 @@ fn call(path: &'static str, message: &[u8]) -> Raw {
     Raw { path, headers: vec![], body: framed(0, message) }
 }
 
-/// `depth` transactions, each in the other's success branch.
+/// `depth` txns, each nested in the success branch of the next.
 fn deep(depth: usize) -> Vec<u8> {
     let varint = |mut n: usize, out: &mut Vec<u8>| {
         while n >= 0x80 {
@@ -77,7 +77,7 @@ pub(crate) fn all() -> Vec<(String, Raw)> {
             cases.push((format!("{method}, {name}"), call(path, message)));
         }
     }
-    // Not errors: fields nobody knows, and a field of another wire type than ours.
+    // Well-formed protobuf: unknown fields, and a known field with another wire type.
     cases.push((
         "Range, unknown fields".into(),
         call(RANGE, b"\x0a\x01a\xf8\x3f\x01\xfa\x3f\x02zz\xfd\x3f\x01\x02\x03\x04"),
@@ -118,7 +118,7 @@ pub(crate) fn all() -> Vec<(String, Raw)> {
     cases
 }
 
-/// HTTP status, gRPC status and text.
+/// Returns the HTTP status, the gRPC status and its message.
 pub(crate) async fn outcome(endpoint: &str, raw: Raw) -> String {
     match exchange(endpoint, raw).await {
         Ok(text) => text,
@@ -157,7 +157,7 @@ fn grpc(trailers: &HeaderMap) -> String {
     let field = |name| trailers.get(name).map_or("", |value| value.to_str().unwrap_or("?"));
     let code = field("grpc-status");
     let text = percent_decoded(field("grpc-message"));
-    // Go's protobuf library puts a no-break space into its texts on some builds.
+    // Some builds of Go's protobuf library put a no-break space into their messages.
     if code == "0" { "OK".into() } else { format!("{code} {}", text.replace('\u{a0}', " ")) }
 }
 

@@ -1,4 +1,4 @@
-//! Watch streams that are misused. The stream survives everything but its own end.
+//! Invalid requests on a watch stream. The stream survives all of them.
 
 use api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -47,7 +47,8 @@ impl Stream {
 
 pub(crate) async fn all(clients: &mut Clients) -> Vec<(String, String)> {
     let (requests, outgoing) = mpsc::channel(8);
-    // Before any watcher: asked for progress, for the end of nothing, and for nothing at all. None has an answer.
+    // Before any watcher exists: a progress request, a cancel of an unknown id, and an empty request. None gets a
+    // response.
     requests
         .send(WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) })
         .await

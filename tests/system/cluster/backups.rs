@@ -1,4 +1,4 @@
-//! `--backup-url` with several members: one writes, another takes over.
+//! `--backup-url` with several members: the leader writes the backup, and the next leader continues it.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ fn restore(flags: &[&str]) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
-/// Writes, and waits until the backup has that, in so many histories without a gap.
+/// Writes a value, and waits until the backup contains it and consists of this many histories without a gap.
 async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) -> Result<i64> {
     let revision = cluster.put("key", value).await?;
     eventually("the backup has the write", async || {
@@ -36,7 +36,7 @@ async fn leaders_hand_one_history_on_and_a_restored_cluster_begins_another() -> 
     let revision = cluster.put("key", "just before the pause").await?;
     cluster[paused].pause()?;
     backed_up(&cluster, &url, "second", 1).await?;
-    // It still believes that it leads.
+    // The resumed member still considers itself the leader.
     cluster[paused].resume()?;
     cluster.converged().await?;
     let killed = cluster.leader().await?;

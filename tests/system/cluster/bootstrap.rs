@@ -1,4 +1,4 @@
-//! How members find each other, who is refused, and what a member does while it waits.
+//! Cluster bootstrap: discovery, rejected configurations, and a member that waits for a quorum.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub(crate) fn etcd() -> Result<PathBuf> {
     Ok(Path::new(&std::env::var_os("GRAVEN_PEERS").context("GRAVEN_PEERS is not set")?).join("bin/etcd"))
 }
 
-/// Starts it with these flags, and expects it to fail for this reason.
+/// Starts the member with these flags and expects it to exit with this error.
 async fn is_refused(member: &mut Member, flags: &[&str], why: &str) -> Result<()> {
     flags.iter().for_each(|flag| member.set_flag(flag));
     let before = member.log().len();
@@ -30,7 +30,7 @@ async fn is_refused(member: &mut Member, flags: &[&str], why: &str) -> Result<()
     Ok(())
 }
 
-/// All members have the same data, and know each other by name.
+/// Checks that all members have the same data and list each other by name.
 async fn is_one(cluster: &Cluster) -> Result<()> {
     cluster.put("key", "value").await?;
     cluster.converged().await?;
@@ -60,7 +60,7 @@ async fn without_a_quorum_a_member_answers_probes_and_signals_and_remembers_its_
     assert!(!cluster[0].log().contains(READY));
 
     cluster[0].unset_flag("--initial-cluster");
-    // The order of the list is each member's own business.
+    // The order of the list may differ between members.
     let reversed = format!("--initial-cluster={}", cluster.initial_cluster([2, 1, 0]));
     cluster[1].set_flag(&reversed);
     cluster.start().await?;
@@ -101,7 +101,7 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
         (format!("{right},m2={elsewhere}"), right.replace(&cluster[1].peer_url(), &elsewhere));
     let new = &mut cluster[1];
     is_refused(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
-    // On a busy machine the answer comes after the log was made.
+    // On a busy machine the member may have created its WAL before the rejection arrived.
     new.wipe()?;
     is_refused(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal").await?;
     is_refused(new, &[&moved], "PeerURLs: no match found for existing member").await?;
@@ -133,7 +133,7 @@ async fn a_wiped_member_does_not_elect_one_that_lacks_what_it_had_acknowledged()
     is_refused(&mut cluster[2], &["--initial-cluster-state=existing"], WIPED).await?;
     is_refused(&mut cluster[2], &["--initial-cluster-state=new"], WIPED).await?;
 
-    // Now nobody is up to tell it, and it makes a log.
+    // No peer is up to reject the member, so it creates a WAL.
     cluster[0].kill()?;
     cluster[2].wipe()?;
     let before = cluster[2].log().len();
@@ -191,7 +191,7 @@ async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start()
     let mut cluster = Plan::of(2).peer_tls().prepare()?;
     let (authority, dir) = (Authority::new(), cluster.dir().display().to_string());
     std::fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
-    // Nobody is let in with the certificate that members listen with.
+    // The listening certificate is revoked, so a member that dials with it is rejected.
     authority
         .identity_with("peer", |params| params.serial_number = Some(7.into()))
         .write(cluster.dir(), "peer");
@@ -226,7 +226,7 @@ async fn members_of_both_kinds_meet_at_a_service_of_either_kind() -> Result<()> 
     meet(graven, Plan::mix(&[graven, etcd, etcd])).await
 }
 
-/// Over TLS, with a password, and with an endpoint that is down.
+/// Bootstraps a cluster through a discovery service with TLS, a password, and one endpoint that is down.
 async fn meet(service: &Path, plan: Plan) -> Result<()> {
     let (mut service, secure, nobody) =
         (Plan::mix(&[service]).prepare()?, Port::reserve()?, Port::reserve()?);
@@ -256,7 +256,7 @@ async fn meet(service: &Path, plan: Plan) -> Result<()> {
         "--discovery-user=root",
         "--discovery-password=secret",
     ]))?;
-    // One that stops while it waits keeps its place.
+    // A member that restarts while it waits keeps its registration.
     cluster[0].start()?;
     cluster[0].says("waiting for peers from discovery service").await?;
     cluster[0].terminate().await?;

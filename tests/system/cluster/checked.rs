@@ -1,7 +1,7 @@
-//! `gravenutl check` on members that their database does not list: not yet, or no more.
+//! `gravenutl check` on members that their own database does not list: not yet, or no longer.
 //!
-//! Whether a member has a checkpoint from such a moment is chance, so it is given the leader's. That may not fit its log,
-//! which is another finding than the one looked for.
+//! A member has a checkpoint from such a moment only by chance, so it gets a copy of the leader's database. That copy
+//! may not match its WAL, but this is a different finding from the one under test.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -25,7 +25,7 @@ fn ensure_sound(member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// Gives the member this database, and tells whether it is taken for somebody else's.
+/// Installs this database, and returns whether `check` reports that it belongs to another member.
 fn is_stranger_to(member: &Member, database: &[u8]) -> Result<bool> {
     fs::write(member.data_dir().join(DATABASE), database)?;
     let output = check(member)?;
@@ -33,7 +33,7 @@ fn is_stranger_to(member: &Member, database: &[u8]) -> Result<bool> {
     Ok(String::from_utf8(output.stdout)?.contains("it does not know member"))
 }
 
-/// Stops the member and returns its database, with all that is committed.
+/// Stops the member and returns its database, which contains all committed entries.
 async fn database_of(member: &mut Member) -> Result<Vec<u8>> {
     let index = member.client().status().await?.raft_index;
     checkpoint_has(member, index).await?;
@@ -41,7 +41,7 @@ async fn database_of(member: &mut Member) -> Result<Vec<u8>> {
     Ok(fs::read(member.data_dir().join(DATABASE))?)
 }
 
-/// A voter, a learner that has run once and is stopped, and a database from before the learner.
+/// A voter, a stopped learner that has run once, and a database from before the learner was added.
 async fn joined() -> Result<(Cluster, Vec<u8>)> {
     let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
     let before = database_of(&mut cluster[0]).await?;
@@ -64,7 +64,7 @@ async fn a_joining_member_need_not_be_in_its_database() -> Result<()> {
 #[tokio::test]
 async fn a_removed_member_still_belongs_to_its_database() -> Result<()> {
     let (mut cluster, before) = joined().await?;
-    // From its second start on it does not count as joining.
+    // From its second start on, a member no longer counts as joining.
     cluster.start().await?;
     cluster.remove(1).await?;
     cluster[1].ended().await?;

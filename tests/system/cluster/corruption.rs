@@ -1,4 +1,4 @@
-//! Each of the three corruption checks finds a member that holds another value under the same revision.
+//! Each of the three corruption checks finds a member that has a different value at the same revision.
 
 use std::process::Command;
 
@@ -23,7 +23,7 @@ async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
     Ok(file)
 }
 
-/// Three members, one of them restored from another snapshot than the others. Only those run.
+/// Three members, one of which is restored from a different snapshot. Only the other two are started.
 async fn diverged(flags: &[&str]) -> Result<Cluster> {
     let mut cluster = Plan::of(3).flags(flags).prepare()?;
     let (right, wrong) = tokio::try_join!(snapshot_with("right"), snapshot_with("wrong"))?;
@@ -51,14 +51,14 @@ async fn accused(cluster: &Cluster) -> Result<Vec<u64>> {
     Ok(found.into_inner().alarms.iter().map(|alarm| alarm.member_id).collect())
 }
 
-/// No alarm after a round of the check without the odd member, and one for it once it runs.
+/// Expects no alarm after a round of the check without the diverged member, and an alarm for it once it runs.
 async fn is_found(mut cluster: Cluster, round: &str) -> Result<()> {
     until("a round ends", async || Ok(cluster.iter().any(|member| member.log().contains(round)))).await?;
     assert!(accused(&cluster).await?.is_empty());
     cluster.start().await?;
     let odd = cluster[ODD].id().await?;
     until("the alarm is raised", async || {
-        // The periodic check takes the leader to be right.
+        // The periodic check assumes that the leader is correct.
         if cluster.leader().await? == ODD {
             cluster.move_leader(0).await?;
         }
@@ -77,7 +77,7 @@ async fn at_the_start() -> Result<()> {
     let members = verdict(async || cluster[0].client().members().await).await??;
     assert_eq!(members.iter().filter(|member| member.client_urls.is_empty()).count(), 1, "it never spoke");
 
-    // Beside it, a member starts that a majority agrees with.
+    // A member that agrees with the majority starts even while the diverged member runs.
     cluster[ODD].unset_flag("--feature-gates");
     cluster.start().await?;
     cluster[0].kill()?;

@@ -1,4 +1,4 @@
-//! The counters by which operators hear of a cluster in trouble.
+//! The metrics that alert operators to an unhealthy cluster.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use test_support::http;
 
 use super::verdicts::until;
 
-/// Several heartbeats, and less than an election timeout.
+/// Several heartbeat intervals, but less than an election timeout.
 const STALL: Duration = Duration::from_millis(400);
 
 fn counter(member: &Member, name: &str) -> Result<u64> {

@@ -1,4 +1,4 @@
-//! The lead moves on purpose, and clients that require a leader hear when there is none.
+//! Leader transfer, and clients that require a leader.
 
 use anyhow::Result;
 use api::etcdserverpb::watch_request::RequestUnion;

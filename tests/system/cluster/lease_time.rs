@@ -1,4 +1,4 @@
-//! The leader counts the time of leases, for all members and beyond its own term.
+//! The leader tracks lease TTLs for all members, and the remaining TTL survives a leader change.
 
 use anyhow::Result;
 use api::etcdserverpb::{
@@ -71,7 +71,7 @@ async fn what_is_left_survives_a_restart_of_all_and_so_does_a_renewal() -> Resul
     let client = cluster[0].client();
     let (renewed, idle) = (grant(&client, TTL).await?, grant(&client, TTL).await?);
     until("a checkpoint is due", async || Ok(left(&client, idle).await?.ttl < TTL - 7)).await?;
-    // Both get the same from a leader that knows no checkpoints, or ignores that one of them was cleared.
+    // The two TTLs would be equal if the leader ignored lease checkpoints, or missed that the renewal cleared one.
     until("the idle lease has less left after a restart", async || {
         renew(&cluster[0].client(), renewed).await?;
         cluster.iter_mut().try_for_each(Member::kill)?;

@@ -1,4 +1,4 @@
-//! The shell session of docs/CLUSTER.md, as it stands there but for its ports.
+//! Runs the shell session of docs/CLUSTER.md, with only its ports replaced.
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -11,7 +11,7 @@ use test_support::{Port, TIMEOUT, binary};
 
 const PAGE: &str = include_str!("../../../docs/CLUSTER.md");
 
-/// Members are numbered below this.
+/// An upper bound of the member numbers in that session.
 const MEMBERS: usize = 7;
 
 #[tokio::test]
@@ -36,7 +36,7 @@ async fn run(page: &str, etcd: Option<&Path>) -> Result<()> {
     let mut shell = Command::new("bash");
     shell.args(["-euxo", "pipefail", "-c", &script(page, &ports)?]).current_dir(&dir).env_clear();
     shell.env("PATH", format!("{}:{}", dir.path().display(), std::env::var("PATH")?));
-    // On a busy machine no change is to time out: it may have been made, and would then be refused for ever.
+    // No change may time out on a busy machine: if it took effect anyway, every retry would be rejected.
     shell.envs([("ETCD_ELECTION_TIMEOUT", "3000"), ("ETCDCTL_COMMAND_TIMEOUT", "30s")]);
     shell.env("ETCD_DISK_STALL_WARNING", "0");
     let reaper = Reaper::start()?;

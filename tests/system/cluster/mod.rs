@@ -1,4 +1,4 @@
-//! Tests that need several members, each a process. `GRAVEN_BIN` names the program.
+//! Tests that need several members, each in its own process.
 
 mod backups;
 mod bootstrap;

@@ -1,4 +1,4 @@
-//! A cluster goes on without a minority, and comes back whole.
+//! A cluster keeps working without a minority of its members, and recovers when they return.
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, eventually};

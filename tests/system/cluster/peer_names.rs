@@ -1,4 +1,4 @@
-//! The names that peers are allowed to have hold for those that a member dials, too.
+//! The allowed names of peer certificates also apply to the peers that a member dials.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use cluster_tests::{Plan, Role};
 use test_support::server_binary;
 use tls::testing::Authority;
 
-/// A member that joins dials before it accepts anybody, so no refusal here is its listener's.
+/// A joining member dials before it accepts connections, so the rejection here cannot come from its listener.
 async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> Result<()> {
     let mut cluster = Plan::of(1).peer_tls().prepare()?;
     let authority = Authority::new();

@@ -1,4 +1,4 @@
-//! The pages on the peer port answer with the statuses and texts that etcd's members go by.
+//! The HTTP endpoints on the peer port return the statuses and texts that etcd members depend on.
 
 use anyhow::Result;
 use cluster_tests::Plan;

@@ -1,4 +1,4 @@
-//! Members come and go by etcd's rules, whichever member is asked.
+//! Membership changes follow etcd's rules, whichever member receives the request.
 
 use anyhow::{Context, Result};
 use api::etcdserverpb::*;
@@ -70,7 +70,7 @@ async fn a_learner_is_added_restricted_promoted_and_removed() -> Result<()> {
 async fn a_change_that_would_cost_the_quorum_is_refused() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     let (client, id) = (cluster[0].client(), cluster[0].id().await?);
-    // Its URL is taken, so that nobody is added once the strict check is passed.
+    // The URL is in use, so no member is added even if the strict reconfiguration check passes.
     let add = MemberAddRequest { peer_urls: vec![cluster[2].peer_url()], is_learner: false };
     refused("Peer URLs already exists", async || client.cluster().member_add(add.clone()).await).await?;
     cluster[2].kill()?;
@@ -109,7 +109,7 @@ async fn beside_etcd_a_learner_promotes_itself() -> Result<()> {
 async fn enable_auth(client: &Client) -> Result<()> {
     let user = AuthUserAddRequest { name: "root".into(), password: "secret".into(), ..Default::default() };
     let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    // A step that is repeated may be refused for having been done; a login shows that all were.
+    // A retried step may be rejected because it is already done. The later login proves that all steps succeeded.
     _ = verdict(async || client.auth().user_add(user.clone()).await).await?;
     _ = verdict(async || client.auth().user_grant_role(grant.clone()).await).await?;
     _ = verdict(async || client.auth().auth_enable(AuthEnableRequest {}).await).await?;
@@ -129,14 +129,14 @@ async fn a_member_that_is_behind_honors_a_login_and_lets_in_nobody_else() -> Res
         verdict(async || root.keep_alive(7).await),
         refused("user name is empty", async || nobody.get("key").await),
         async {
-            // On the same connection, so the calls above have arrived.
+            // This call uses the same connection, so the calls above have arrived when it returns.
             _ = nobody.status().await;
             cluster.network().heal();
         }
     );
     put?.and(renewal?)?;
     read?;
-    // The token travels to the leader with a promotion.
+    // A forwarded promotion carries the token to the leader.
     refused("member not found", async || root.cluster().member_promote(MemberPromoteRequest { id: 7 }).await)
         .await
 }

@@ -1,4 +1,4 @@
-//! A member whose files are damaged serves again without an operator, and nothing acknowledged is lost.
+//! A member with corrupt files recovers without an operator, and no acknowledged write is lost.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -14,10 +14,10 @@ const FLAGS: &[&str] = &["--scrub-interval=1s", "--wal-segment-bytes=1048576", "
 const ASIDE: &str = "put the damaged files aside";
 const RENEWED: &str = "the log begun anew, nothing is lost";
 
-/// What is done to which file; and what the member then says.
+/// A description, the function that corrupts the files, and the log message that must follow.
 type Damage = (&'static str, fn(&Member) -> Result<()>, &'static str);
 
-/// After the first, the database has all keys and the log does not.
+/// After the first repair, the database has all keys and the WAL does not.
 const WHILE_DOWN: [Damage; 6] = [
     (
         "the headers of the log",
@@ -80,22 +80,22 @@ fn garble_text(files: &[PathBuf], text: &str) -> Result<()> {
         places.extend(found.map(|(offset, _)| (File::options().write(true).open(file), offset)));
     }
     ensure!(!places.is_empty(), "{text:?} is not in {files:?}");
-    // All are open by now: the member may move a file aside as soon as it is damaged.
+    // All files were opened first, because the member may quarantine a file as soon as it is corrupt.
     places.into_iter().try_for_each(|(file, offset)| overwrite(&file?, offset, 1))
 }
 
-/// Until it has noted who its peers are.
+/// Waits until the member has stored its peer list.
 async fn knows_its_peers(member: &Member) -> Result<()> {
     let read = || fs::read_to_string(member.data_dir().join("member/peers"));
     eventually("it notes its peers", async || Ok(read().map(drop)?)).await
 }
 
-/// Member 0 leads whenever `victim` is damaged.
+/// Applies each kind of corruption to `victim` while member 0 is the leader.
 async fn drill(mut cluster: Cluster, victim: usize) -> Result<()> {
     cluster.put("first", &"first value".repeat(2)).await?;
     for (round, (what, damage, says)) in WHILE_DOWN.into_iter().chain(WHILE_UP).enumerate() {
         cluster.move_leader(0).await?;
-        // Only what a later write follows can be told from one that a crash tore.
+        // Corruption can be distinguished from a torn write only if a later write follows it.
         for value in [&"recent value".repeat(2), &"later".repeat(2000), what] {
             cluster.put("round", value).await?;
             cluster.converged().await?;
@@ -145,7 +145,7 @@ async fn a_learner_repairs_each_kind_of_file() -> Result<()> {
     drill(cluster, learner).await
 }
 
-/// With the damaged member's vote, one that lacks an acknowledged write could lead.
+/// The vote of the corrupt member could elect a leader that lacks an acknowledged write.
 #[tokio::test]
 async fn a_member_under_repair_elects_nobody_even_after_a_crash() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;

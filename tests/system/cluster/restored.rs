@@ -1,4 +1,4 @@
-//! Clusters that begin with a restore.
+//! Clusters that are restored from a snapshot.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use test_support::{binary, server_binary};
 
 use super::snapshots::etcd;
 
-/// Member `n` of the first `tools.len()` is restored with `tools[n]`. Returns what the last tool said.
+/// Restores member `n` with `tools[n]` and starts the cluster. Returns the stderr of the last tool.
 async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&str]) -> Result<String> {
     cluster.iter_mut().try_for_each(Member::kill)?;
     let (initial, mut said) = (cluster.initial_cluster(0..tools.len()), String::new());
@@ -26,7 +26,7 @@ async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&
     cluster.start().await.map(|()| said)
 }
 
-/// Waits until a member with `--snapshot-count=1` has an entry in its database.
+/// Waits until a member with `--snapshot-count=1` has checkpointed the entry at `index`.
 pub(crate) async fn checkpoint_has(member: &Member, index: u64) -> Result<()> {
     eventually("a checkpoint has the entry", async || {
         let log = member.log();
@@ -78,17 +78,17 @@ async fn the_database_of_a_running_member_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// The restore that Kubernetes needs leaves a record in etcd's history that only hashes show.
+/// The restore that Kubernetes needs leaves a record in etcd's history that is visible only in hashes.
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD, and etcdutl beside it"]
 async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
     let (etcd, graven, ctl) = (etcd()?, server_binary(), binary("gravenctl"));
     let tools = [&*etcd.with_file_name("etcdutl"), &*binary("gravenutl")];
     let mut cluster = Plan::mix(&[&etcd, graven]).flags(&["--strict-reconfig-check=false"]).start().await?;
-    // After each restore etcd leads, with a cluster version that only it knows.
+    // After each restore etcd must become the leader, with a cluster version that only it knows.
     cluster[1].set_flag("--election-timeout=20000");
     cluster[1].set_flag("--initial-election-tick-advance=false");
-    // From the second time on, the snapshot has such a record itself.
+    // From the second round on, the snapshot itself contains such a record.
     for from in [0, 1, 0] {
         cluster.put("key", "saved").await?;
         cluster.converged().await?;
@@ -107,7 +107,7 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
             &["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"],
         )
         .await?;
-        // Without a living key, etcd would hash in another way.
+        // Without a live key, etcd would compute the hash differently.
         let delete = DeleteRangeRequest { key: "key".into(), ..Default::default() };
         eventually("a deletion", async || Ok(cluster[0].client().kv().delete_range(delete.clone()).await?))
             .await?;

@@ -1,4 +1,4 @@
-//! A member that the log can't bring up to date gets the leader's state, whichever program sends it and whichever takes it.
+//! A member that cannot catch up from the log receives a snapshot, with Graven or etcd on either side.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 const SHORT_LOG: &[&str] =
     &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
 
-/// Both programs say it.
+/// Graven and etcd both log this.
 const RECEIVED: &str = "received and saved database snapshot";
 
 pub(crate) fn etcd() -> Result<PathBuf> {
@@ -29,7 +29,7 @@ async fn fill(cluster: &Cluster, keys: usize, value_bytes: usize) -> Result<()> 
     Ok(())
 }
 
-/// Something for every bucket. A call may have taken effect although it failed, so the effect is what is asked for.
+/// Changes every bucket. A failed call may have taken effect, so each step verifies the effect instead.
 async fn change_everything(cluster: &mut Cluster) -> Result<()> {
     let gone = cluster.add(server_binary(), Role::Learner).await?;
     cluster.remove(gone).await?;
@@ -52,7 +52,7 @@ async fn change_everything(cluster: &mut Cluster) -> Result<()> {
     fill(cluster, 120, 1024).await
 }
 
-/// A leader keeps entries for a follower that has just fallen silent, but not over a restart.
+/// Restarts members 0 and 1. A leader retains entries for a follower that has just stopped, but not across a restart.
 async fn shorten_logs(cluster: &mut Cluster) -> Result<()> {
     for n in 0..2 {
         cluster[n].kill()?;
@@ -61,7 +61,8 @@ async fn shorten_logs(cluster: &mut Cluster) -> Result<()> {
     cluster.put("after", "the restarts").await.map(drop)
 }
 
-/// Member 2 misses more than the log keeps, gets the state, keeps it over a crash, and leads with it.
+/// Member 2 misses more entries than the log retains, receives a snapshot, keeps it across a crash, and becomes the
+/// leader.
 async fn catch_up(mut cluster: Cluster) -> Result<()> {
     cluster.move_leader(0).await?;
     cluster[2].kill()?;
@@ -149,7 +150,7 @@ async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> 
         cluster[new].start()?;
         eventually(moment, async || {
             let log = cluster[new].log();
-            // An earlier crash may have come just before the line.
+            // An earlier kill may have come just before this line was logged.
             ensure!(log.contains(moment) || log.contains("ready to serve"));
             Ok(())
         })
@@ -164,7 +165,7 @@ async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> 
     cluster.converged().await.map(drop)
 }
 
-/// The exit code of a command of gravenutl on a data directory, and its report.
+/// Runs a gravenutl command on a data directory. Returns its exit code and its JSON report.
 fn examined(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
     let output =
         Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
@@ -180,7 +181,7 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
     cluster[2].terminate().await?;
     ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
     fill(&cluster, 120, 1024).await?;
-    // A start keeps no entries for a member that has just left.
+    // After a restart the leader retains no entries for the stopped member.
     cluster[0].terminate().await?;
     cluster[1].terminate().await?;
     cluster.start().await?;
@@ -188,7 +189,7 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
     cluster[2].says("installed snapshot").await?;
     cluster[2].terminate().await?;
 
-    // The new database beside the old log, as a crash in the middle leaves them.
+    // The new database with the old WAL, as a crash during the installation leaves them.
     fs::remove_dir_all(&log)?;
     fs::rename(&old, &log)?;
     let (_, report) = examined("inspect", &data)?;
@@ -213,7 +214,7 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
     Ok(())
 }
 
-/// Its log has many requests in one entry, of which etcd would die.
+/// A log of the first format has many requests in one entry, which would crash etcd.
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD, and zstd"]
 async fn beside_etcd_a_member_of_the_first_format_takes_a_learner() -> Result<()> {

@@ -1,4 +1,4 @@
-//! What a cluster says in the end, once it is past elections and timeouts.
+//! Retries calls until their outcome no longer depends on an election or a timeout.
 
 use std::fmt::Debug;
 
@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::eventually;
 use tonic::{Code, Status};
 
-/// Repeats a call while it is unavailable, and returns its first other outcome.
+/// Retries a call while it is unavailable or canceled, and returns the first other outcome.
 pub(crate) async fn verdict<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> Result<Result<T, Status>> {
@@ -17,7 +17,7 @@ pub(crate) async fn verdict<T>(
     .await
 }
 
-/// The call's verdict is this error of etcd's.
+/// Expects the final outcome of a call to be this etcd error.
 pub(crate) async fn refused<T: Debug>(
     text: &str,
     call: impl AsyncFnMut() -> Result<T, Status>,
@@ -30,7 +30,7 @@ pub(crate) async fn refused<T: Debug>(
     Ok(())
 }
 
-/// Waits until something holds.
+/// Waits until a condition is true.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
     eventually(what, async || {
         ensure!(holds().await?, "not yet");

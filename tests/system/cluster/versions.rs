@@ -1,4 +1,4 @@
-//! The cluster version follows the oldest member up, and a downgrade down.
+//! The cluster version rises with the oldest member, and falls with a downgrade.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ async fn downgrade(cluster: &Cluster, action: DowngradeAction, version: &str) ->
     Ok(cluster[0].client().maintenance().downgrade(request).await?.into_inner().version)
 }
 
-/// Waits until all members have this version, and this target of a downgrade.
+/// Waits until all members report this storage version and this downgrade target.
 async fn arrives_at(cluster: &Cluster, version: &str, target: &str) -> Result<()> {
     for member in cluster.iter() {
         until(&format!("version {version} with target {target:?}"), async || {
@@ -72,7 +72,7 @@ async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> R
     cluster[1].says("server version is lower than determined cluster version").await
 }
 
-/// The follower is asked, so that one program proposes the downgrade and the other moves the cluster version.
+/// The follower receives the request, so one binary proposes the downgrade and the other changes the cluster version.
 async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
     let cluster = Plan::mix(&programs).start().await?;
     let mut oldest = u32::MAX;
@@ -84,7 +84,7 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
     let (current, target) = (format!("3.{oldest}.0"), format!("3.{}.0", oldest - 1));
     arrives_at(&cluster, &current, "").await?;
     cluster.move_leader(1).await?;
-    // A storage version does not show that the cluster has decided on its own.
+    // The storage version does not prove that the cluster version has been decided.
     let validated =
         eventually("a valid target", async || Ok(downgrade(&cluster, Validate, &target).await?)).await?;
     assert_eq!(validated, format!("3.{oldest}"));
@@ -92,7 +92,7 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
         .await?;
     for (action, version, pending) in [(Enable, &target, target.as_str()), (Cancel, &current, "")] {
         cluster.move_leader(1).await?;
-        // The answer tells little: an election may lose a call, and a repeated one may be refused.
+        // The response proves little: an election may drop a call, and a retry may be rejected.
         until(&format!("{action:?} takes effect"), async || {
             _ = downgrade(&cluster, action, pending).await;
             let status = cluster[0].client().status().await?;

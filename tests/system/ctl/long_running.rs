@@ -1,4 +1,4 @@
-//! `gravenctl lock`, `elect` and `make-mirror` against members: who holds what, what is run meanwhile, and what is copied.
+//! The long-running commands of `gravenctl`: `lock`, `elect` and `make-mirror`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
@@ -22,7 +22,7 @@ fn value(server: &Server, key: &str) -> String {
     String::from_utf8(run(server, &["get", key, "--print-value-only"]).stdout).expect("text")
 }
 
-/// A program that goes on until it is told to end.
+/// A `gravenctl` process whose stdout is read line by line.
 struct Running {
     child: Child,
     lines: Receiver<String>,
@@ -41,7 +41,7 @@ impl Running {
         self.lines.recv_timeout(TIMEOUT).expect("it says something")
     }
 
-    /// What it still says, and its exit code.
+    /// Sends a signal. Returns the remaining output and the exit code.
     fn end(mut self, signal: Signal) -> (Vec<String>, Option<i32>) {
         kill_process(Pid::from_child(&self.child), signal).expect("it runs");
         self.wait()
@@ -123,7 +123,7 @@ fn observers_hear_of_each_leader() {
 fn a_mirror_has_what_was_there_and_what_changes() {
     let (source, destination) =
         (Server::start(&[]).expect("a member"), Server::start(&[]).expect("a member"));
-    // More than a page, and more than a transaction takes.
+    // More keys than fit into one page of a range, or into one txn.
     let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
     for part in script.collect::<Vec<_>>().chunks(100) {
         let mut child =
@@ -145,7 +145,7 @@ fn a_mirror_has_what_was_there_and_what_changes() {
     wait("m/0001", "new");
     assert_eq!(value(&destination, "m/0000"), "", "changes come in their order");
     drop(mirror);
-    // From a revision on, the prefix stays what it is.
+    // With `--rev` and no `--dest-prefix`, the keys keep their prefix.
     let _mirror = Running::start(&source, &["make-mirror", "--prefix", "a/", "--rev", "2", &address]);
     wait("a/0001", "new");
     assert_eq!(value(&destination, "0001"), "");

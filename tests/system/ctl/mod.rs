@@ -1,4 +1,4 @@
-//! `gravenctl` by its own name against a member: what people type, and files as they have them.
+//! `gravenctl` against a member. This file tests typed input, files in various encodings and exit codes.
 
 mod long_running;
 mod tls;
@@ -18,7 +18,7 @@ fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8
     command.env_clear().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the program was built");
-    // It may have refused before it read.
+    // The command may exit before it reads its input.
     _ = child.stdin.take().expect("a pipe").write_all(stdin);
     let output = child.wait_with_output().expect("it ends");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -31,14 +31,14 @@ fn what_people_have_is_stored_as_they_mean_it() {
     let run = |words: &[&str], stdin: &[u8]| run(&binary("gravenctl"), &server, words, stdin);
     let value = |key: &str| run(&["get", key, "--print-value-only"], b"").0;
 
-    // A file comes back byte for byte, whatever it ends with.
+    // A file is stored byte for byte, whatever it ends with.
     for file in [&b"\0\xff\r\n binary"[..], b"text\n", b"\n"] {
         assert_eq!(run(&["put", "file"], file).2, 0);
         assert_eq!(value("file"), file);
     }
     assert_eq!(run(&["get", "--prefix", "file", "--print-value-only"], b"").0, b"\n\n", "a line for each");
 
-    // A value whose quotes were forgotten is not cut short.
+    // An unquoted value of several words is rejected, not truncated.
     assert_eq!(run(&["put", "words", "hello", "world"], b"").2, 128);
     assert_ne!(run(&["txn"], b"\nput words hello world\n\n\n").2, 0);
     assert_eq!(value("words"), b"");

@@ -1,4 +1,4 @@
-//! `gravenctl` against a member that wants certificates.
+//! `gravenctl` against a member with TLS.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -46,7 +46,7 @@ fn run(folder: &Path, words: &[&str]) -> (String, String, i32) {
     (text(&output.stdout), text(&output.stderr), output.status.code().unwrap_or(-1))
 }
 
-/// Two authorities, and for each name a certificate that the first has signed.
+/// Writes two CAs, and a server and a client certificate that the first has signed.
 fn certificates(folder: &Path) {
     let (ours, others) = (Authority::new(), Authority::new());
     std::fs::write(folder.join("ours.pem"), ours.pem()).expect("a file");
@@ -78,13 +78,13 @@ fn certificates_decide_who_is_let_in() {
         (&["--cacert", "ours.pem"], "remote error: tls: certificate required"),
         (&["--cacert", "ours.pem", "--cert", "client.crt"], "KeyFile and CertFile must both be present"),
     ] {
-        // A put is not repeated once a server may have seen it: here none has.
+        // A put is retried only if no server can have received it, which is the case here.
         fails_with(folder, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), why);
     }
     assert_eq!(run(&[&known[..], &["get", "a"]].concat()).0, "a\n1\n");
 }
 
-/// Whoever has any certificate of a trusted authority could else be taken for the server.
+/// Otherwise the holder of any certificate from a trusted CA could impersonate the server.
 #[test]
 fn s11_a_server_must_be_the_one_that_was_asked_for() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -99,7 +99,7 @@ fn s11_a_server_must_be_the_one_that_was_asked_for() {
     assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
 }
 
-/// What `--auto-tls` makes is trusted by who is given it, as by etcdctl.
+/// Like etcdctl, gravenctl trusts an `--auto-tls` certificate that is given as the CA.
 #[test]
 fn a_member_with_a_certificate_of_its_own_making_is_known_by_it() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,5 +1,5 @@
-//! Files that may not be read or written: modes, owners, read-only file systems. Root may do everything, so as root the
-//! programs are run without the capabilities that make it so, where `setpriv` is there to take them away.
+//! Files that cannot be read or written because of modes, owners or a read-only file system. As root, the binaries run
+//! under `setpriv` without the capabilities that bypass permissions.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -10,7 +10,7 @@ use super::{Expect, From, Row};
 use crate::member::Launcher;
 
 const POWERLESS: [&str; 4] = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--ambient-caps=-all"];
-/// The directory is the last argument of either program's first two.
+/// Mounts the directory `$0` read-only, then runs the remaining arguments.
 const READ_ONLY: &str = "mount --bind \"$0\" \"$0\" && mount -o remount,bind,ro \"$0\" && exec \"$@\"";
 
 fn works(command: &mut Command) -> bool {
@@ -56,13 +56,12 @@ pub(crate) fn rows() -> Vec<Row> {
         let owner = |data: &Path| std::os::unix::fs::chown(data, Some(65_534), Some(65_534)).unwrap();
         rows.push(Row::new("access", "a directory of somebody else", From::Whole, Expect::Refused, owner));
     }
-    // Looking is possible where nothing can be written; serving is not, and that is not the files' fault.
     rows.into_iter()
         .map(|row| Row { trial: Launcher { wrapper: wrapper.clone(), ..Launcher::default() }, ..row })
         .collect()
 }
 
-/// Runs a program on a directory that it sees read-only, where this may be arranged.
+/// A launcher under which `data` is read-only. `None` if this machine does not permit the mount.
 pub(crate) fn read_only(data: &Path) -> Option<Launcher> {
     let data = data.to_str()?;
     let words = ["unshare", "--mount", "sh", "-c", READ_ONLY, data].map(str::to_owned).to_vec();

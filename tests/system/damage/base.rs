@@ -1,4 +1,5 @@
-//! The data directories that are spoilt: made by the real server, small, with everything in them.
+//! The valid data directories that the cases corrupt. The real server creates them, small but with every kind of
+//! content.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -20,14 +21,14 @@ use crate::member::{Launcher, Member, Outcome};
 const FLAGS: [&str; 6] =
     ["--max-request-bytes", "65536", "--wal-segment-bytes", "262144", "--snapshot-count", "1000000"];
 
-/// Checkpoints now and then. Each releases the log before it.
+/// Frequent checkpoints. Each releases the WAL before it.
 const CHECKPOINTS: [&str; 2] = ["--checkpoint-bytes", "49152"];
 
-/// A data directory with what a server on it serves.
+/// A data directory, and the state that a server must serve from it.
 pub(crate) struct Base {
     pub(crate) data: PathBuf,
     pub(crate) truth: Truth,
-    /// Its database as it was half-way.
+    /// A copy of its database from halfway through the load.
     pub(crate) earlier: Vec<u8>,
 }
 
@@ -35,7 +36,7 @@ pub(crate) struct Bases {
     _dir: TempDir,
     whole: Base,
     released: Base,
-    /// Of another member of another cluster.
+    /// A directory of another cluster.
     pub(crate) other: Base,
 }
 
@@ -45,7 +46,7 @@ impl Bases {
         let make = |name: &str, steps, token| {
             make(&dir.path().join(name), steps, token).with_context(|| name.to_owned())
         };
-        // Twenty steps and their checkpoints fit into the first segment, which is then not released.
+        // Twenty steps and their checkpoints fit into the first segment, so it is not released.
         let whole = make("whole", 20, "one")?;
         let released = make("released", 150, "one")?;
         let other = make("other", 20, "another")?;
@@ -60,12 +61,12 @@ impl Bases {
     }
 }
 
-/// The flags a server has for any of them.
+/// The launcher with the flags that all these directories need.
 pub(crate) fn trial() -> Launcher {
     Launcher { flags: FLAGS.map(str::to_owned).to_vec(), ..Launcher::default() }
 }
 
-/// `steps` with checkpoints, then more without: the database lags behind a log of several segments.
+/// Runs `steps` with checkpoints and then more without, so that the database lags behind a WAL of several segments.
 fn make(data: &Path, steps: i64, token: &str) -> anyhow::Result<Base> {
     let mut trial = trial();
     trial.flags.extend(["--initial-cluster-token", token].map(str::to_owned));
@@ -84,7 +85,7 @@ fn make(data: &Path, steps: i64, token: &str) -> anyhow::Result<Base> {
     Ok(Base { data: data.to_owned(), truth, earlier })
 }
 
-/// On a runtime of its own: when it returns, its connections are closed.
+/// Runs a future on its own runtime, so that its connections are closed on return.
 pub(crate) fn run<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
@@ -96,7 +97,7 @@ fn serve(trial: &Launcher, data: &Path) -> anyhow::Result<(Member, String)> {
     }
 }
 
-/// Puts of all sizes, transactions, leases, deletions, a compaction: some 8 KB a step.
+/// Puts of all sizes, txns, leases, deletes and a compaction: about 8 KB per step.
 async fn load(endpoint: &str, half: i64, steps: i64) -> anyhow::Result<()> {
     let mut clients = Clients::connect(endpoint).await?;
     clients.lease.lease_grant(LeaseGrantRequest { ttl: 100_000, id: 77 + half }).await?;
@@ -121,8 +122,8 @@ async fn load(endpoint: &str, half: i64, steps: i64) -> anyhow::Result<()> {
             clients.kv.put(put(&key)).await?.into_inner().header
         };
         revision = header.context("a header")?.revision;
-        // Not in the half that is only in the log: a server that applies it drops records of the database unread, and
-        // damage to those is none to it, but is to a check.
+        // Not in the half that is only in the WAL. Replaying a compaction drops records without reading them, so the
+        // server would miss corruption in them that `check` reports.
         if half == 0 && step == 100 {
             let compaction = CompactionRequest { revision: revision - 30, physical: true };
             clients.kv.compact(compaction).await?;
@@ -132,7 +133,7 @@ async fn load(endpoint: &str, half: i64, steps: i64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies a directory with modes.
+/// Copies a directory tree with its file modes.
 pub(crate) fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {

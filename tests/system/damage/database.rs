@@ -1,4 +1,4 @@
-//! Damage to the engine's file.
+//! Corruption of the database file.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -30,8 +30,7 @@ pub(crate) fn rows(bases: &Bases, dice: &mut Dice) -> Vec<Row> {
     rows
 }
 
-/// Each page of the newest state, of whatever kind: its file is damaged, and check says so at that page or at one that
-/// refers to it.
+/// Corrupts each used page. `check` must report that page or one that refers to it.
 fn pages_damaged(pages: &Pages, from: From, dice: &mut Dice, rows: &mut Vec<Row>) {
     let used = pages.used();
     let mut number = 0;
@@ -50,12 +49,12 @@ fn pages_damaged(pages: &Pages, from: From, dice: &mut Dice, rows: &mut Vec<Row>
         add(format!("page {page} is zeros"), start, vec![0; PAGE]);
         let other = *dice.pick(&used);
         let bytes = pages.bytes[other * PAGE..(other + 1) * PAGE].to_vec();
-        // Values that repeat themselves may fill two pages alike.
+        // Repetitive values can make two pages identical.
         if bytes != old {
             add(format!("page {page} is a copy of {other}"), start, bytes);
         }
     }
-    // A write that never reached the disk: the page as it was in another state.
+    // A lost write: the page has the contents of another generation.
     let stale: Vec<usize> =
         used.iter().copied().filter(|&page| u32_at(&pages.bytes, page * PAGE) != 0).collect();
     for &page in stale.iter().step_by(5) {
@@ -75,8 +74,8 @@ fn pages_damaged(pages: &Pages, from: From, dice: &mut Dice, rows: &mut Vec<Row>
 fn metas_damaged(pages: &Pages, from: From, dice: &mut Dice, rows: &mut Vec<Row>) {
     let newest = pages.newest_meta;
     for meta in [newest, 1 - newest] {
-        // Without the older one nothing is missing. Without the newest the log has to be applied from further back, which it
-        // can as far as it is still there.
+        // Nothing is lost without the older meta page. Without the newer one, the WAL must be replayed from an earlier
+        // point, which works only if it has not been released.
         let expect = match (meta == newest, from) {
             (false, _) | (true, From::Whole) => Expect::Sound,
             (true, From::Released) => Expect::Lawful,
@@ -115,7 +114,7 @@ fn lengths(pages: &Pages, from: From, rows: &mut Vec<Row>) {
     let far = (2 * PAGE..pages.count * PAGE).step_by(PAGE);
     let last = pages.count * PAGE;
     for (number, length) in near.chain(far).chain([last - 512, last - 1]).enumerate() {
-        // A database of nothing, or of no more than how every one begins, is one that was never begun.
+        // An empty file, or one with only the first byte that all databases share, counts as not yet created.
         let expect = match (length, from) {
             (0 | 1, From::Whole) => Expect::Sound,
             _ => Row::damaged(DB),
@@ -125,7 +124,7 @@ fn lengths(pages: &Pages, from: From, rows: &mut Vec<Row>) {
         });
         rows.push(if length == 0 { row } else { row.one_of_many(number) });
     }
-    // The file grows before a checkpoint that may never be completed.
+    // The file grows before a checkpoint, which may never complete.
     for more in [1, 512, 4096, 100_000] {
         let row =
             Row::new("length", format!("{more} bytes of junk behind"), from, Expect::Sound, move |data| {

@@ -1,4 +1,4 @@
-//! Damage to the data directory itself: its marker, its name, what else is in it.
+//! Corruption of the data directory itself: its marker file, its type and its other contents.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

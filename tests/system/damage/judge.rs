@@ -1,4 +1,4 @@
-//! The law that every row is held to; see the suite's introduction.
+//! Checks the invariants that apply to every case. The documentation of the parent module lists them.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,15 +13,15 @@ use super::truth::Truth;
 use super::{Expect, Row};
 use crate::member::{Launcher, Outcome};
 
-/// Whose word is taken for what is wrong.
+/// The real `gravenutl check`, or one with a planted fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Checker {
     Real,
-    /// A planted fault: findings in files whose path contains this are lost.
+    /// Drops the findings in files whose path contains this text.
     Blind(&'static str),
 }
 
-/// What `gravenutl check` said.
+/// The result of `gravenutl check`.
 #[derive(Debug)]
 struct Checked {
     code: i32,
@@ -29,7 +29,7 @@ struct Checked {
     text: String,
 }
 
-/// Where something is wrong that matters.
+/// The location of a finding that is more than a note.
 #[derive(Debug, PartialEq, Eq)]
 struct Place {
     severity: String,
@@ -69,7 +69,7 @@ pub(crate) fn judge(bases: &Bases, row: &Row, checker: Checker) -> anyhow::Resul
     Ok(())
 }
 
-/// What a command of gravenutl finds, `check` or `inspect`.
+/// Runs `gravenutl check` or `gravenutl inspect`.
 fn check(command: &str, trial: &Launcher, data: &Path, checker: Checker) -> anyhow::Result<Checked> {
     let output = trial
         .wrap(Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data))
@@ -123,7 +123,8 @@ fn as_expected(expect: &Expect, checked: &Checked) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether it refused, which must leave everything as it was.
+/// Starts the server. Returns whether it rejected the directory at startup, in which case it must not have changed
+/// anything.
 fn serve(trial: &Launcher, data: &Path, base: &Base, checked: &Checked) -> anyhow::Result<bool> {
     let (status, said, at_start) = match trial.serve(data)? {
         Outcome::Exited(status, said) => (status, said, true),
@@ -146,16 +147,16 @@ fn serve(trial: &Launcher, data: &Path, base: &Base, checked: &Checked) -> anyho
     ensure!(status.code() == Some(1), "the server ended with {status}: {said}");
     ensure!(checked.code != 0, "check finds nothing, the server: {said}");
     agree(checked, &said)?;
-    // Damage that only applying the log comes upon stops a member that runs already, and may write.
+    // Corruption found only during WAL replay stops a member that is already running and may have written.
     Ok(at_start && !said.contains("storage failed; the member stops"))
 }
 
-/// The server names a file that check names, and its place where check gives one.
+/// The server must name a file that `check` names, and the same page or offset if `check` gives one.
 fn agree(checked: &Checked, said: &str) -> anyhow::Result<()> {
     for place in &checked.findings {
         let number =
             |word: &str, number: Option<u64>| number.is_some_and(|n| says(said, &format!("{word} {n}")));
-        // At its very beginning a file as a whole may be meant.
+        // Page 0 or offset 0 may mean the whole file.
         let has_place =
             place.page.is_some_and(|page| page > 0) || place.offset.is_some_and(|offset| offset > 0);
         let names_place =
@@ -172,7 +173,7 @@ fn agree(checked: &Checked, said: &str) -> anyhow::Result<()> {
     bail!("check says {:?}, the server says: {said}", checked.findings)
 }
 
-/// Whether a phrase that ends with a number is there, and the number with it.
+/// Whether `log` contains `phrase`, which ends in a number, with no further digit after it.
 fn says(said: &str, phrase: &str) -> bool {
     said.match_indices(phrase).any(|(at, _)| {
         let next = said.as_bytes().get(at + phrase.len());

@@ -1,4 +1,4 @@
-//! Damage to the log.
+//! Corruption of the WAL.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,11 +12,11 @@ use super::{Expect, From, Row};
 
 const SECTOR: usize = 512;
 
-/// A segment file of a sound log.
+/// A segment file of an intact WAL.
 struct Segment {
     name: String,
     bytes: Vec<u8>,
-    /// Bytes up to the end of the last frame. Behind it a recycled file has frames of its former life.
+    /// The end of the last frame. After it, a recycled file has frames from its previous use.
     used: usize,
 }
 
@@ -30,7 +30,7 @@ fn file(data: &Path, name: &str) -> PathBuf {
     data.join("member/wal").join(name)
 }
 
-/// None for a file that is only made ready.
+/// `None` for a segment that is only preallocated.
 fn end_of_frames(path: &Path) -> Option<usize> {
     let (report, _) = wal::inspect_segment(path, Arc::new(wal::OsIo::new()))?;
     match report.content {
@@ -83,7 +83,7 @@ fn write_at(data: &Path, name: &str, offset: usize, bytes: &[u8]) {
     file.write_all_at(bytes, offset as u64).unwrap();
 }
 
-/// Bit flips and runs of zeros from the header to the last frame.
+/// Bit flips and runs of zeros, between the header and the last frame.
 fn bytes(segment: &Segment, newest: bool, from: From, dice: &mut Dice, rows: &mut Vec<Row>) {
     let end = segment.used;
     for number in 0..60 {
@@ -114,13 +114,13 @@ fn bytes(segment: &Segment, newest: bool, from: From, dice: &mut Dice, rows: &mu
     }));
 }
 
-/// The newest segment ends with a seal, which holds nothing: what is lost of it is as if it had been cut short. So
-/// within its last two sectors only the law holds.
+/// The newest segment ends with a seal that holds no data, and corruption of it looks like a torn tail. So only the
+/// invariants apply in its last two sectors.
 fn expected(segment: &Segment, newest: bool, offset: usize, end: usize) -> Expect {
     if newest && offset + 2 * SECTOR >= end { Expect::Lawful } else { Row::damaged(&segment.name) }
 }
 
-/// The header's checksum, as the format has it: seeded with a mixture of the segment's id and place 0.
+/// Recomputes the header's checksum, which is seeded with a hash of the segment id and position 0.
 fn seal_header(lane: &mut [u8]) {
     let id = u64::from_le_bytes(lane[16..24].try_into().unwrap());
     let mut x = id.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -135,7 +135,7 @@ fn seal_header(lane: &mut [u8]) {
     lane[end..].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Every sector of some segments, every block of the others.
+/// Truncates a segment at every sixteenth sector (one segment at every sector), and appends junk to it.
 fn lengths(segment: &Segment, thorough: bool, from: From, rows: &mut Vec<Row>) {
     let step = if thorough && from == From::Whole { SECTOR } else { 16 * SECTOR };
     let lengths =
@@ -159,7 +159,7 @@ fn lengths(segment: &Segment, thorough: bool, from: From, rows: &mut Vec<Row>) {
     }
 }
 
-/// Segments that are gone, in the wrong place, or of another log.
+/// Segments that are missing, misnamed or from another WAL.
 fn files(begun: &[&Segment], foreign: &[Segment], from: From, rows: &mut Vec<Row>) {
     for (at, segment) in begun.iter().enumerate() {
         let name = segment.name.clone();
@@ -223,7 +223,7 @@ fn files(begun: &[&Segment], foreign: &[Segment], from: From, rows: &mut Vec<Row
     }));
 }
 
-/// Files that are no part of the log: nothing depends on them.
+/// Files that are not part of the WAL, and on which nothing depends.
 fn beside(all: &[Segment], from: From, rows: &mut Vec<Row>) {
     let mut sound = |what: &str, spoil: Box<dyn Fn(&Path) + Send + Sync>| {
         rows.push(Row::new("beside", what, from, Expect::Sound, spoil));

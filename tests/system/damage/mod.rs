@@ -1,20 +1,21 @@
-//! Every kind of damage to a member's files: the server refuses with the place, or repairs as documented, and `gravenutl
-//! check` says the same.
+//! Every kind of corruption of a member's files. The server either rejects the directory and names the location, or
+//! repairs it as documented, and `gravenutl check` agrees.
 //!
-//! A row of the catalogue spoils a copy of a real data directory. The law, whatever the row (`judge`):
+//! Each case of the catalog corrupts a copy of a real data directory. These invariants apply to all cases (see
+//! `invariants`):
 //!
-//! - `check` changes nothing, and neither does a server that refuses: every byte, name, length and mode stays;
-//! - `check` ends with 0 exactly when a server serves what it had served before, whole and unchanged;
-//! - otherwise the server ends with 1, at start or when it reads the place, names the file, and the page or offset that
-//!   `check` names;
-//! - nobody panics, hangs or takes more than 1 GiB of memory.
+//! - `check` changes no byte, name, length or mode, and neither does a server that rejects the directory;
+//! - `check` exits with 0 if and only if a server serves exactly the state that it served before;
+//! - otherwise the server exits with 1, at startup or when it reads the location, and names the same file and page or
+//!   offset as `check`;
+//! - no process panics, hangs or uses more than 1 GiB of memory.
 //!
-//! What `check` must say is also written in each row, so that it can't agree with a server that overlooks something.
-//! Repairs that count as such: a write cut short at the log's end is left out, an older meta page is taken where the newest
-//! can't be read and the log still covers it, a database that is gone or empty is made anew from a log that is whole.
+//! Each case also states what `check` must find, so that `check` and the server cannot both miss something. The
+//! documented repairs are: a torn write at the end of the WAL is dropped; the older meta page is used if the newer one
+//! is unreadable and the WAL still covers it; a missing or empty database is rebuilt from a complete WAL.
 //!
-//! Every row goes through `check`, and those that say so, or one in `SERVED`, through the server. The seed of places is
-//! fixed; `GRAVEN_DAMAGE_SEED` sets another.
+//! Every case runs `check`. The server runs for the individual cases, and for one in `SERVER_SAMPLE` of the bulk cases.
+//! The seed that selects the locations is fixed; `GRAVEN_DAMAGE_SEED` overrides it.
 
 mod access;
 mod base;
@@ -36,38 +37,38 @@ use crate::member::{Launcher, Outcome};
 use base::Bases;
 use judge::Checker;
 
-/// Of rows that come in great numbers, one in so many is tried with a server.
+/// One in this many bulk cases also runs the server.
 const SERVED: usize = 60;
 
-/// Which of the two data directories a row starts from.
+/// The data directory that a case starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum From {
-    /// Its log begins with the first entry.
+    /// Its WAL begins with the first entry.
     Whole,
-    /// The log's beginning has been released.
+    /// The beginning of its WAL has been released.
     Released,
 }
 
 /// What `check` must find.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Expect {
-    /// Nothing that matters.
+    /// No finding other than notes.
     Sound,
-    /// Damage or a refusal at this file, by the end of its path.
+    /// Exit code 1, with a finding in the file whose path ends with this.
     Damaged(String),
-    /// That it can't tell, because of this file.
+    /// Exit code 2, because this file cannot be checked.
     Unknown(String),
-    /// One of the last two.
+    /// Exit code 1 or 2.
     Refused,
-    /// Whatever is right: only the law holds.
+    /// Any result that satisfies the invariants.
     Lawful,
 }
 
 type Spoil = Box<dyn Fn(&Path) + Send + Sync>;
 
-/// One line of the catalogue.
+/// One case of the catalog.
 pub(crate) struct Row {
-    /// Rows of a kind belong together, for those who take a checker's sight of one away.
+    /// The group of the case, by which the planted checker faults select their cases.
     pub(crate) kind: &'static str,
     pub(crate) what: String,
     pub(crate) from: From,
@@ -89,7 +90,7 @@ impl Row {
         Row { kind, what, from, spoil, expect, serve: true, trial: Launcher::default() }
     }
 
-    /// One of many: not every one of them is tried with a server.
+    /// Marks a bulk case, of which only a sample runs the server.
     pub(crate) fn one_of_many(self, number: usize) -> Row {
         Row { serve: number.is_multiple_of(SERVED), ..self }
     }
@@ -111,7 +112,7 @@ fn catalogue(bases: &Bases, dice: &mut Dice) -> Vec<Row> {
     rows
 }
 
-/// Judges all rows on two threads; the complaints.
+/// Runs all cases on two threads and returns the failures.
 fn judge_all(bases: &Bases, rows: &[Row], checker: Checker) -> Vec<String> {
     let next = AtomicUsize::new(0);
     let work = || {
@@ -146,7 +147,7 @@ fn every_row_of_the_catalogue() {
         complaints.join("\n")
     );
 
-    // A checker that overlooks one kind of thing is found out by the rows of that kind.
+    // A checker that misses one kind of corruption must fail the cases of that kind.
     for (kind, blind) in [
         ("page", Checker::Blind("member/db")),
         ("segment", Checker::Blind(".wal")),
@@ -165,7 +166,7 @@ fn every_row_of_the_catalogue() {
     }
 }
 
-/// Looking is possible where nothing can be written; serving is not.
+/// `check` works on a read-only file system, but the server does not start.
 #[test]
 fn a_read_only_file_system() {
     let bases = Bases::make().unwrap();

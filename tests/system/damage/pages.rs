@@ -1,15 +1,15 @@
-//! The engine's file in the terms of its format, read by other code than the engine's.
+//! Parses the database file independently of the engine's code.
 
 use std::collections::BTreeSet;
 
 pub(crate) const PAGE: usize = 4096;
 
-/// What the newest meta page of a sound database says.
+/// The page layout of an intact database, according to its newest meta page.
 pub(crate) struct Pages {
     pub(crate) bytes: Vec<u8>,
-    /// The page with the newest state's meta.
+    /// The number of the newest meta page.
     pub(crate) newest_meta: usize,
-    /// Pages of the newest state.
+    /// The number of pages.
     pub(crate) count: usize,
     free: BTreeSet<usize>,
 }
@@ -35,7 +35,7 @@ impl Pages {
         Pages { bytes, newest_meta, count, free }
     }
 
-    /// Pages of the newest state that hold something, meta pages aside.
+    /// The pages in use, except the meta pages.
     pub(crate) fn used(&self) -> Vec<usize> {
         (2..self.count).filter(|page| !self.free.contains(page)).collect()
     }
@@ -45,7 +45,7 @@ impl Pages {
     }
 }
 
-/// Sets a meta page's checksums anew, where the format has them.
+/// Recomputes the checksums of a meta page.
 pub(crate) fn seal_meta(page: &mut [u8], slot: u32) {
     const SUMS: [usize; 3] = [12, 1020, 1532];
     let mut hasher = crc32fast::Hasher::new_with_initial(slot ^ 0x6d65_7461);

@@ -1,4 +1,4 @@
-//! Everything a server serves, read through all of its ways to read.
+//! All the state that a server serves, read through every read API.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ pub(crate) struct Truth {
     revision: i64,
     compact_revision: i64,
     keys: Vec<KeyValue>,
-    /// As they were at the compact revision: records from before it that nothing else shows.
+    /// The keys at the compact revision, which include older records that no other read shows.
     oldest: Vec<KeyValue>,
-    /// Everything since the compact revision.
+    /// All events since the compact revision.
     history: Vec<Event>,
     leases: BTreeMap<i64, Vec<Bytes>>,
 }

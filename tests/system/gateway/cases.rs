@@ -1,8 +1,8 @@
-//! What is asked, in this order, of a server that was just started. Keys and values are in base64: `Zm9v` is foo, `YmFy` bar.
+//! The requests, sent in this order to a new server. Keys and values are in base64: `Zm9v` is foo and `YmFy` is bar.
 
-/// Method, path and body; what a header adds stands before the path.
+/// Method, path and body.
 pub(crate) const CASES: &[(&str, &str, &str)] = &[
-    // Every path once, where it changes nothing that others need.
+    // Every path once, ordered so that no request disturbs a later one.
     ("POST", "/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     ("POST", "/v3/kv/put", r#"{"key":"Zm9v","value":"YmF6","prev_kv":true}"#),
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v"}"#),
@@ -78,7 +78,7 @@ pub(crate) const CASES: &[(&str, &str, &str)] = &[
     ("POST", "/v3/election/resign", r#"{"leader":{"name":"ZQ==","key":"ZS9h","rev":"1","lease":"10"}}"#),
     ("POST", "/v3/election/proclaim", "{}"),
     ("POST", "/v3/election/resign", "{}"),
-    // Refusals of the services: a status each.
+    // Errors from the services, one for each status.
     ("POST", "/v3/kv/put", "{}"),
     ("POST", "/v3/kv/put", r#"{"key":"Zm9v","lease":"99"}"#),
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v","revision":"1"}"#),
@@ -87,7 +87,7 @@ pub(crate) const CASES: &[(&str, &str, &str)] = &[
     ("POST", "/v3/lock/lock", r#"{"name":"bG9jaw==","lease":"99"}"#),
     ("POST", "/v3/lock/unlock", "{}"),
     ("POST", "/v3/election/campaign", r#"{"name":"ZQ==","lease":"99"}"#),
-    // Refusals of the gateway.
+    // Errors from the gateway.
     ("GET", "/v3/kv/range", ""),
     ("PUT", "/v3/kv/range", "{}"),
     ("POST", "/v3/kv/nothing", "{}"),
@@ -98,7 +98,7 @@ pub(crate) const CASES: &[(&str, &str, &str)] = &[
     ("POST", "/v3alpha/kv/range", r#"{"key":"Zm9v"}"#),
     ("OPTIONS", "/v3/kv/range", ""),
     ("POST", "/v3/kv/range?key=x", r#"{"key":"Zm9v"}"#),
-    // Bodies that are read otherwise than they look.
+    // Unusual bodies whose meaning is not obvious.
     ("POST", "/v3/kv/range", ""),
     ("POST", "/v3/kv/range", " \n"),
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v"} and more"#),
@@ -108,7 +108,7 @@ pub(crate) const CASES: &[(&str, &str, &str)] = &[
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v","limit":1e0,"sort_order":"SIDEWAYS","revision":null}"#),
     ("POST", "/v3/kv/range", r#"{"key":"Zm_v"}"#),
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v","sort_order":7}"#),
-    // And those that are none.
+    // Malformed bodies.
     ("POST", "/v3/kv/range", "key=Zm9v"),
     ("POST", "/v3/kv/range", "{"),
     ("POST", "/v3/kv/range", r#"{"key":"Zm9v","#),

@@ -1,5 +1,5 @@
-//! The JSON gateway as etcd's: `wire.txt` holds what a real etcd 3.7.1 answers to each case. To write it anew, run this suite
-//! against one: `GRAVEN_BIN=/path/to/etcd GRAVEN_BLESS=1 cargo test -p graven-tests --test gateway`.
+//! The JSON gateway behaves like etcd's. `wire.txt` has the response of etcd 3.7.1 to each case. To regenerate it, run
+//! `GRAVEN_BIN=/path/to/etcd GRAVEN_BLESS=1 cargo test -p graven-tests --test system gateway::`.
 
 mod cases;
 mod streams;
@@ -15,7 +15,7 @@ use test_support::{Server, http, wait_until};
 
 use cases::CASES;
 
-/// Members, their files and elections differ; what stands there does not matter, but that something does.
+/// Fields whose values depend on the member. Only their presence is compared.
 const OWN: [&str; 15] = [
     "cluster_id",
     "member_id",
@@ -50,7 +50,7 @@ fn blot(value: &mut Value, of_member: bool) {
     }
 }
 
-/// One line for the golden file: every JSON value of the body, with its fields sorted.
+/// One line of the golden file: every JSON value of the body, with sorted fields.
 fn line(answer: &Response) -> String {
     let text = answer.body.replace('\u{a0}', " ");
     let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
@@ -69,7 +69,7 @@ fn call(server: &Server, method: &str, path: &str, body: &str) -> Response {
     http::call(server.endpoint(), method, path, &[], body).unwrap()
 }
 
-/// What is left of a lease of 600 seconds, as in its first second. No more may be gone than has `passed`.
+/// Resets the remaining TTL of a 600 s lease to 599, provided that it has decreased by no more than `elapsed`.
 fn turn_back(answer: &mut Response, passed: Duration) {
     for left in 599_u64.saturating_sub(passed.as_secs())..599 {
         answer.body = answer.body.replace(&format!(r#""TTL":"{left}""#), r#""TTL":"599""#);

@@ -1,4 +1,4 @@
-//! Streams in JSON: lines over HTTP, messages over a websocket.
+//! Streams in JSON: lines over HTTP, and messages over a websocket.
 
 use std::io::{BufRead, Read};
 
@@ -7,7 +7,7 @@ use test_support::{Server, http, is_graven};
 
 use super::call;
 
-/// The next line of a chunked answer, without the lengths around it.
+/// The next JSON line of a chunked response, skipping the chunk sizes.
 fn next(reader: &mut impl BufRead) -> Value {
     loop {
         let mut line = String::new();
@@ -18,7 +18,7 @@ fn next(reader: &mut impl BufRead) -> Value {
     }
 }
 
-/// As APISIX watches its configuration: all keys below a prefix, from a revision on, over a connection that it reads line by line.
+/// APISIX watches its configuration like this: a prefix, from a revision on, read line by line.
 #[test]
 fn a_watch_tells_what_was_and_what_comes() {
     let server = Server::start(&[]).unwrap();
@@ -40,7 +40,7 @@ fn a_watch_tells_what_was_and_what_comes() {
     assert_eq!((&event["kv"]["value"], &event["prev_kv"]["value"]), (&"Mg==".into(), &"MQ==".into()));
 }
 
-/// A client's end of a websocket, for messages of less than 64 KiB.
+/// A websocket client for messages below 64 KiB.
 struct WebSocket(http::Connection);
 
 impl WebSocket {
@@ -61,7 +61,7 @@ impl WebSocket {
         WebSocket(connection)
     }
 
-    /// A masked frame: text is 1, a ping 9.
+    /// Sends a masked frame. Opcode 1 is text and 9 is a ping.
     fn send(&mut self, kind: u8, text: &str) {
         let length = u16::try_from(text.len()).unwrap().to_be_bytes();
         let mut frame = vec![0x80 | kind, 0x80 | 126, length[0], length[1], 1, 2, 3, 4];
@@ -107,7 +107,7 @@ fn a_websocket_goes_both_ways() {
     socket.send(1, r#"{"cancel_request":{"watch_id":3}}"#);
     assert_eq!(socket.next()["result"]["canceled"], true);
 
-    // etcd waits for more requests where there is only one.
+    // etcd waits for more requests even on a unary method.
     if is_graven() {
         let mut socket = WebSocket::open(&server.endpoint(), "/v3/kv/range", &[]);
         socket.send(1, r#"{"key":"Zm9v"}"#);

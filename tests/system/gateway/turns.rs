@@ -1,4 +1,4 @@
-//! Locks and elections over gRPC: who waits, and for what.
+//! Locks and elections over gRPC, and the order of their waiters.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tests::{Clients, connect};
 use tokio::time::timeout;
 use tonic::{Code, Request};
 
-/// Leases 1 to 3, and clients.
+/// Starts a server with leases 1 to 3.
 async fn start() -> (Server, Clients, LockClient<tonic::transport::Channel>) {
     let server = Server::start(&[]).unwrap();
     let channel = connect(&server.endpoint()).await.unwrap();
@@ -23,7 +23,7 @@ async fn start() -> (Server, Clients, LockClient<tonic::transport::Channel>) {
     (server, clients, LockClient::new(channel))
 }
 
-/// Waits until so many keys stand below a name: that many have asked.
+/// Waits until `count` keys, one for each holder or waiter, exist under `name`.
 async fn queue_up(clients: &mut Clients, name: &str, count: i64) {
     let range = RangeRequest {
         key: format!("{name}/").into(),
@@ -54,7 +54,7 @@ async fn a_lock_goes_from_one_to_the_next() {
     let third = wait(3, locks.clone());
     queue_up(&mut clients, "l", 3).await;
 
-    // Who leaves gives up the place.
+    // A canceled call leaves the queue.
     second.abort();
     queue_up(&mut clients, "l", 2).await;
     assert!(!third.is_finished(), "the first still holds it");
@@ -62,8 +62,8 @@ async fn a_lock_goes_from_one_to_the_next() {
     let third = timeout(TIMEOUT, third).await.expect("its turn").unwrap().unwrap().into_inner();
     assert_eq!(third.key, "l/3");
 
-    // So does who waits no longer than so long. A call that ends while its key is being written leaves that to the lease, in
-    // etcd too; the next call takes it over.
+    // So does a call that times out. If it times out while its key is being written, the key stays on the lease, as in
+    // etcd, and the next call takes it over.
     let mut waits = [200, 2000, 10_000, 60_000].into_iter().map(Duration::from_millis);
     loop {
         let mut short = Request::new(lock(1));
@@ -88,7 +88,7 @@ async fn who_waits_without_a_lease_waits_in_vain() {
     queue_up(&mut clients, "l", 2).await;
     clients.lease.lease_revoke(LeaseRevokeRequest { id: 2 }).await.unwrap();
     if !is_graven() {
-        // etcd says so only once it would have been its turn.
+        // etcd reports the expiry only when the waiter would get the lock.
         locks.unlock(UnlockRequest { key: first.key }).await.unwrap();
     }
     let expired = timeout(TIMEOUT, second).await.expect("an answer").unwrap().expect_err("it has no lease");
@@ -112,7 +112,7 @@ async fn an_office_and_those_who_watch_it() {
         }
         seen
     });
-    // What is said before anybody looks need not be seen, but who leads is.
+    // The observer may miss values proclaimed before it started, but it must see the current leader.
     let stand = |lease, value: &'static str| CampaignRequest { name: "e".into(), lease, value: value.into() };
     let won = elections.campaign(stand(1, "a")).await.unwrap().into_inner().leader.unwrap();
     assert_eq!((&won.key[..], won.lease), (&b"e/1"[..], 1));
@@ -122,7 +122,7 @@ async fn an_office_and_those_who_watch_it() {
     let say = |value: &'static str| ProclaimRequest { leader: Some(won.clone()), value: value.into() };
     let mut said = 0;
     while !observed.is_finished() {
-        // Until the observer has seen enough of the first leader.
+        // Repeats until the observer has seen three values of the first leader.
         elections.proclaim(say("b")).await.unwrap();
         said += 1;
         assert!(said < 10_000, "nobody observes");

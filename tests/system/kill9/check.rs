@@ -1,8 +1,8 @@
-//! Judges one round from what the clients were told and what the server holds afterwards.
+//! Checks one round, from the responses that the clients received and the server's state after the restart.
 //!
-//! The replayed history is the server's own account. It must hold every acknowledged write at its revision, exactly as
-//! written; anything else in it must be a write that was under way when the server died. A watcher that was there before
-//! and resumed must have seen exactly this account. Playing it on the state before the round must give the state after.
+//! The history that the server replays must contain every acknowledged write at its revision, exactly as written. Any
+//! other write in it must have been in flight at the kill. A watcher that resumed after the kill must have seen exactly
+//! this history. Applying it to the state before the round must give the state after it.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(crate) enum Write {
     /// Key, value, lease.
     Put(Bytes, Bytes, i64),
     Delete(Bytes),
-    /// Puts of different keys in one transaction.
+    /// Puts of different keys in one txn.
     Txn(Vec<(Bytes, Bytes, i64)>),
     Grant(i64),
     Revoke(i64),
@@ -29,29 +29,29 @@ pub(crate) struct Ack {
     pub(crate) write: Write,
 }
 
-/// Everything a server holds.
+/// The whole state of a server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub(crate) revision: i64,
     pub(crate) keys: BTreeMap<Bytes, KeyValue>,
-    /// The keys each lease says are its own, sorted.
+    /// The keys that each lease reports, sorted.
     pub(crate) leases: BTreeMap<i64, Vec<Bytes>>,
 }
 
-/// What is known about a round.
+/// The record of one round.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     pub(crate) acks: Vec<Ack>,
-    /// Sent and not answered: at most one of each client.
+    /// The writes in flight at the kill: at most one for each client.
     pub(crate) pending: Vec<Write>,
-    /// The events of the watcher that was there all the time.
+    /// The events of the watcher that started before the kill and resumed after it.
     pub(crate) resumed: Vec<Event>,
-    /// The events of a watcher that began after the kill with the first revision of the round.
+    /// The events of a watcher that started after the kill, at the first revision of the round.
     pub(crate) replayed: Vec<Event>,
     pub(crate) after: State,
 }
 
-/// Whether the server kept its word from `base` through the round.
+/// Checks a round that started in the state `base`.
 pub(crate) fn verdict(base: &State, round: &Round) -> anyhow::Result<()> {
     let highest = round.acks.iter().map(|ack| ack.revision).max().unwrap_or(0);
     let revision = round.after.revision;
@@ -135,24 +135,24 @@ fn watchers_agree(resumed: &[Event], replayed: &[Event]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A grant has no revision of its own, and a revocation only when the lease had keys.
+/// A grant creates no revision, and a revocation creates one only if the lease had keys.
 fn changes_keys(write: &Write, base: &State, replayed: &[Event], revision: i64) -> bool {
     match write {
         Write::Grant(_) => false,
         Write::Revoke(id) => {
             let mut keys = base.keys.clone();
             for event in replayed.iter().take_while(|event| modified(event) < revision) {
-                // What cannot be played is reported by the main pass.
+                // The main pass reports events that cannot be applied.
                 _ = play(&mut keys, event);
             }
-            // The header of a revocation without keys repeats the revision of some other write.
+            // If the lease had no keys, the revocation's header repeats the revision of another write.
             keys.values().any(|kv| kv.lease == *id)
         }
         _ => true,
     }
 }
 
-/// Whether `events`, of one revision, are what `write` does to `keys`.
+/// Whether `events`, all of one revision, are the effect of `write` on `keys`.
 fn matches(write: &Write, events: &[Event], keys: &BTreeMap<Bytes, KeyValue>) -> bool {
     let is_put = |event: &Event, key: &Bytes, value: &Bytes, lease: i64| {
         event.r#type() == EventType::Put
@@ -259,7 +259,7 @@ mod tests {
         Ack { revision, write }
     }
 
-    /// A round in which everything is right: puts, a delete, a txn, a write under way that got through, leases.
+    /// A valid round with puts, a delete, a txn, leases, and a write that was in flight and got applied.
     fn good() -> (State, Round) {
         let base = State { revision: 1, leases: [(7, vec![]), (8, vec![])].into(), ..State::default() };
         let history = vec![
@@ -302,7 +302,7 @@ mod tests {
         verdict(&base, &round).unwrap();
     }
 
-    /// Each planted fault, one a time, is found, and for its own reason.
+    /// Each planted fault is detected on its own, with the expected error.
     #[test]
     fn every_planted_fault_is_found() {
         type Fault = (&'static str, fn(&mut Round), &'static str);

@@ -1,4 +1,4 @@
-//! 64 clients that write as fast as they are answered, each its own keys, and one that grants and revokes leases.
+//! 64 closed-loop clients that each write their own keys, and one that grants and revokes leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use super::check::{Ack, State, Write};
 const CLIENTS: usize = 64;
 const CONNECTIONS: usize = 8;
 const KEYS: usize = 12;
-/// Leases that a put may attach to; the oldest is revoked when there are more.
+/// The number of leases that puts can attach to. Above it, the oldest is revoked.
 const LEASES: usize = 6;
 const TTL: i64 = 100_000;
 
-/// A load that runs until the server dies.
+/// A load that runs until the server is killed.
 pub(crate) struct Load {
     tasks: JoinSet<(Vec<Ack>, Option<Write>)>,
 }
 
-/// Starts the clients. Their choices follow from `dice`; how far each gets does not.
+/// Starts the clients. `rng` determines their requests, but not how many each sends.
 pub(crate) async fn start(
     endpoint: &str,
     base: &State,
@@ -59,7 +59,7 @@ pub(crate) async fn start(
 }
 
 impl Load {
-    /// Waits for all clients; call it after the kill. Returns what was acknowledged and what was under way.
+    /// Waits for all clients after the kill. Returns the acknowledged writes and those that were in flight.
     pub(crate) async fn finish(mut self) -> anyhow::Result<(Vec<Ack>, Vec<Write>)> {
         let (mut acks, mut pending) = (Vec::new(), Vec::new());
         while let Some(done) = self.tasks.join_next().await {
@@ -90,7 +90,7 @@ async fn key_client(
         } else {
             0
         };
-        // A lease's revocation deletes keys behind this client's back; a delete of nothing has no revision then.
+        // A revocation may have deleted the key without this client knowing. The delete then creates no revision.
         let write = match dice.below(10) {
             0 if exists[&key] => Write::Delete(key),
             1 => {
@@ -110,7 +110,7 @@ async fn key_client(
                 acks.push(Ack { revision, write });
             }
             Ok(None) => {}
-            // The lease was revoked in the meantime: the server said no, so nothing was written.
+            // The lease was revoked meanwhile, so the write was rejected and had no effect.
             Err(status) if status.code() == Code::NotFound => {}
             Err(_) => return (acks, Some(write)),
         }
@@ -147,7 +147,7 @@ async fn lease_client(
     unreachable!("the numbers do not end")
 }
 
-/// The revision the server acknowledged the write with; nothing for a delete that found nothing.
+/// Returns the revision of the acknowledgment, or `None` for a delete that found no key.
 async fn send(clients: &mut Clients, write: &Write) -> Result<Option<i64>, Status> {
     let put = |key: &Bytes, value: &Bytes, lease: i64| PutRequest {
         key: key.clone(),

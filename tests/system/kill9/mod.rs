@@ -1,10 +1,11 @@
-//! `kill -9` under load: nothing acknowledged is lost or altered.
+//! `kill -9` under load: no acknowledged write is lost or altered.
 //!
-//! Each round starts the server on what the last one left, loads it from 64 clients, kills it at a random instant,
-//! starts it again and lets the [checker](check) judge. All the time it checkpoints, compacts what the rounds before have
-//! left, and defragments, so that kills fall into each of these. `GRAVEN_KILL_ROUNDS` (default 3) sets how many,
-//! `GRAVEN_KILL_SEED` repeats a run's choices, `GRAVEN_KILL_RATE` (default 0) is the least number of acknowledged
-//! writes a second the load must have reached for the run to count.
+//! Each round loads the server from 64 clients, kills it at a random time, restarts it and runs the [checker](check).
+//! Meanwhile the server checkpoints, compacts the history of earlier rounds and defragments, so that kills interrupt
+//! each of these.
+//!
+//! `GRAVEN_KILL_ROUNDS` (default 3) is the number of rounds and `GRAVEN_KILL_SEED` the seed. `GRAVEN_KILL_RATE`
+//! (default 0) is the minimum of acknowledged writes per second for a run to pass.
 
 mod check;
 mod load;
@@ -69,8 +70,8 @@ async fn acknowledged_writes_survive_kill_9() {
     server.terminate().unwrap();
 }
 
-/// Returns the number of acknowledged writes, how many times history was compacted and the file defragmented meanwhile, and
-/// how long the load ran. History up to `compacted` may be gone.
+/// Returns the number of acknowledged writes, the numbers of compactions and defragmentations, and the duration of the
+/// load. History up to `compacted` may have been compacted.
 async fn one_round(
     server: &mut Server,
     dice: &mut Dice,
@@ -87,7 +88,7 @@ async fn one_round(
     let started = Instant::now();
     let run = Duration::from_millis(dice.any() % 500);
     tokio::time::sleep(run).await;
-    // The first rounds see to it that a run has some of everything, however slow the machine.
+    // The first rounds wait for a compaction and a defragmentation, so that even a slow machine covers both.
     while round <= 2 && (upkeep.defragmentations() == 0 || compacts && upkeep.compactions() == 0) {
         ensure!(started.elapsed() < TIMEOUT, "upkeep is never carried out");
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -108,7 +109,7 @@ async fn one_round(
         "revision {} after the kill, a watcher saw {seen} before",
         after.revision
     );
-    // The same watcher, resumed where it was, and another that sees the whole round again.
+    // The same watcher resumes where it stopped, and a new one replays the whole round.
     resumed.extend(events_until(&endpoint, seen + 1, after.revision).await.context("resumed watcher")?);
     let replayed = events_until(&endpoint, base.revision + 1, after.revision).await.context("replay")?;
     let count = acks.len();
@@ -126,7 +127,7 @@ fn tail(log: &str) -> String {
     lines[lines.len().saturating_sub(20)..].join("\n")
 }
 
-/// Everything the server holds: keys, leases, and which key each lease thinks is its own.
+/// Reads all keys, all leases, and the keys that each lease reports.
 async fn state(clients: &mut Clients) -> anyhow::Result<State> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let answer = clients.kv.range(all).await?.into_inner();
@@ -144,7 +145,7 @@ async fn state(clients: &mut Clients) -> anyhow::Result<State> {
 
 type Watching = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
-/// Watches everything from `start` on.
+/// Watches all keys from revision `start` on.
 async fn watch(endpoint: &str, start: i64) -> anyhow::Result<Watching> {
     let mut clients = Clients::connect(endpoint).await?;
     let (requests, outgoing) = mpsc::channel(4);
@@ -160,7 +161,7 @@ async fn watch(endpoint: &str, start: i64) -> anyhow::Result<Watching> {
     Ok((requests, responses))
 }
 
-/// Takes events until the server dies.
+/// Collects events until the server is killed.
 async fn follow((_requests, mut responses): Watching) -> Vec<Event> {
     let mut events = Vec::new();
     while let Ok(Some(response)) = responses.message().await {

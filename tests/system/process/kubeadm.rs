@@ -1,4 +1,4 @@
-//! The static pod that kubeadm makes for a single control plane: its command line, and what the kubelet asks it.
+//! The static pod that kubeadm creates for a single control plane: its command line and the kubelet's probes.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use tls::testing::{Authority, Identity, config};
 use super::listeners::status;
 use crate::member::{Member, address_in};
 
-/// The arguments of kubeadm 1.37.3, in its order, with addresses and folders of our own.
+/// The arguments of kubeadm 1.37.3, in its order, with the test's addresses and directories.
 const ARGUMENTS: [&str; 19] = [
     "--advertise-client-urls=https://127.0.0.1:1",
     "--cert-file={pki}/server.crt",
@@ -35,7 +35,7 @@ const ARGUMENTS: [&str; 19] = [
     "--watch-progress-notify-interval=5s",
 ];
 
-/// Whether `/version` is answered to a caller who shows this.
+/// Whether a client with this certificate gets a response to `/version`.
 fn lets_in(address: SocketAddr, authority: &Authority, identity: Option<&Identity>) -> bool {
     let mut config = config(&[authority], identity, DEFAULT_VERSIONS);
     config.alpn_protocols.clear();

@@ -1,4 +1,4 @@
-//! What a member serves where: gRPC and HTTP together, apart, and metrics alone.
+//! Which listener serves what: gRPC and HTTP on one port, on separate ports, and metrics alone.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ pub(super) fn status(address: SocketAddr, path: &str) -> Option<u16> {
     http::get(address, path).ok().map(|response| response.status)
 }
 
-/// Whether HTTP/2 is spoken there: its preface is answered with settings, then with the end that the client asks for.
+/// Sends the HTTP/2 preface, SETTINGS and GOAWAY, and checks that the reply is a SETTINGS frame.
 fn speaks_grpc(address: SocketAddr) -> bool {
     let hello: &[&[u8]] = &[
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",

@@ -1,4 +1,4 @@
-//! The program as those see it who start and stop it: systemd, a shell, the runtime of a container.
+//! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
 mod kubeadm;
 mod listeners;
@@ -42,7 +42,7 @@ fn systemd_is_told_when_clients_are_served_that_it_lives_and_that_it_stops() {
     assert_eq!(member.exit_code(), TERMINATED);
 }
 
-/// A start that hangs: it reads a pipe that nobody writes to.
+/// Startup hangs here because the member reads a FIFO that has no writer.
 #[test]
 fn a_signal_ends_a_member_that_is_still_starting() {
     let dir = tempfile::tempdir().unwrap();
@@ -58,7 +58,7 @@ fn a_signal_ends_a_member_that_is_still_starting() {
     }
 }
 
-/// An HTTP/2 connection with the head of a unary call, whose message never comes, and a ping behind it.
+/// An HTTP/2 connection with the headers of a unary call whose message never arrives, followed by a PING.
 const UNFINISHED_CALL: &[&[u8]] = &[
     b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     b"\0\0\0\x04\0\0\0\0\0",
@@ -72,7 +72,7 @@ const UNFINISHED_CALL: &[&[u8]] = &[
 fn a_second_signal_does_not_wait_for_clients() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(dir.path());
-    // Clients would be waited for longer than this test waits.
+    // This makes the shutdown grace period 105 s.
     command.args(["--election-timeout", "50000"]);
     let mut member = Member::start(command);
     let mut client = TcpStream::connect(member.address()).unwrap();
@@ -91,7 +91,7 @@ fn a_second_signal_does_not_wait_for_clients() {
     assert!(!member.log().contains("closed etcd server"), "{}", member.log());
 }
 
-/// In a container the member is the first process, which no signal ends by itself.
+/// In a container the member is PID 1, which the default action of a signal does not terminate.
 #[test]
 fn the_first_process_of_a_container_ends_with_success() {
     let dir = tempfile::tempdir().unwrap();

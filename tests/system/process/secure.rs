@@ -1,4 +1,4 @@
-//! TLS and unix sockets, as the flags switch them on.
+//! The flags that enable TLS and unix sockets.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ use test_support::http;
 
 use crate::member::{Member, graven};
 
-/// For somebody who knows no certificate, as users of `--auto-tls`.
+/// A client that does not verify the certificate, as is usual with `--auto-tls`.
 fn under_tls(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
     let mut config = tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
     config.alpn_protocols.clear();
@@ -48,7 +48,7 @@ fn a_member_makes_a_certificate_once_and_serves_with_tls_and_without() {
         let certificate = fs::read(made.join("cert.pem")).unwrap();
         assert!(first.is_empty() || first == certificate);
         first = certificate;
-        // Leaves its socket behind, which does not keep the next one from starting.
+        // SIGKILL leaves the unix socket file behind, which must not prevent the next start.
         member.kill().unwrap();
     }
     assert_eq!(fs::metadata(made.join("key.pem")).unwrap().permissions().mode() & 0o777, 0o600);

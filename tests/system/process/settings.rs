@@ -1,4 +1,4 @@
-//! A member that has its settings from a file, and where its log goes.
+//! Settings from a configuration file, and log outputs.
 
 use std::fs;
 use std::path::Path;
@@ -46,7 +46,7 @@ fn a_file_has_all_settings_and_the_log_goes_to_several_places() {
     );
 }
 
-/// Whether the system permits it depends on who runs this: either it is done, or the member says why it does not start.
+/// The permission to lock memory depends on the user who runs the test, so both outcomes are accepted.
 #[test]
 fn the_database_stays_in_memory_or_the_member_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
@@ -62,7 +62,7 @@ fn the_database_stays_in_memory_or_the_member_does_not_start() {
     assert_ne!(member.proc_status("VmLck"), "0 kB");
 }
 
-/// There is no Go runtime to look into, but a command line that was written for etcd has to work.
+/// There is no Go runtime to profile, but a command line written for etcd must work.
 #[test]
 fn a_member_starts_with_enable_pprof() {
     let dir = tempfile::tempdir().unwrap();

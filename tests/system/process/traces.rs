@@ -1,4 +1,4 @@
-//! What a collector of traces gets to hear, and that nobody has to wait for it.
+//! The spans that an OpenTelemetry collector receives. No request waits for the collector.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -17,7 +17,7 @@ use crate::member::{Member, graven};
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
-/// Field numbers are those of opentelemetry-proto's trace.proto.
+/// A decoded span. The field numbers are those of opentelemetry-proto's trace.proto.
 #[derive(Debug)]
 struct Told {
     name: String,
@@ -28,7 +28,7 @@ struct Told {
     times: [u64; 2],
     attributes: BTreeMap<String, String>,
     events: Vec<String>,
-    /// That of a failure.
+    /// The message of an error status.
     status: Option<String>,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// A message of protobuf, field by field.
+/// Splits a protobuf message into its fields.
 fn fields(mut bytes: &[u8]) -> Vec<(u64, Field<'_>)> {
     fn varint(bytes: &mut &[u8]) -> u64 {
         let length = 1 + bytes.iter().position(|byte| byte & 0x80 == 0).unwrap();
@@ -94,7 +94,7 @@ fn fields(mut bytes: &[u8]) -> Vec<(u64, Field<'_>)> {
     found
 }
 
-/// The fields of that number.
+/// All fields with this number.
 fn all<'a>(message: &'a [u8], number: u64) -> impl Iterator<Item = Field<'a>> {
     fields(message).into_iter().filter(move |(found, _)| *found == number).map(|(_, field)| field)
 }
@@ -136,7 +136,7 @@ fn told(span: &[u8]) -> Told {
     }
 }
 
-/// A collector: every request that it is sent, without its gRPC prefix.
+/// Starts a collector. The receiver yields each export request without its gRPC prefix.
 fn collect() -> (SocketAddr, Receiver<Bytes>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -166,7 +166,7 @@ fn collect() -> (SocketAddr, Receiver<Bytes>) {
                     let status =
                         http::HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
                     answer.send_trailers(status).unwrap();
-                    // Nobody listens any more once the test has seen enough.
+                    // The test may have dropped the receiver.
                     let _ = send.send(Bytes::from(message.split_off(5)));
                 });
             }
@@ -183,7 +183,7 @@ fn traced(data: &Path, collector: SocketAddr) -> Member {
     Member::start(command)
 }
 
-/// Has a client of its own at work, which is gone afterwards: a member that stops waits for those that are connected.
+/// Runs `work` with a client and then disconnects it, because a member's shutdown waits for connected clients.
 fn with_client(member: &mut Member, work: impl AsyncFnOnce(KvClient<Channel>)) {
     let address = format!("http://{}", member.address());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -192,7 +192,7 @@ fn with_client(member: &mut Member, work: impl AsyncFnOnce(KvClient<Channel>)) {
     });
 }
 
-/// A request of a client that follows its own trace, or does not.
+/// Adds a `traceparent` header. The flags `01` mean sampled, `00` not sampled.
 fn followed<T>(request: T, flags: &str) -> Request<T> {
     let mut request = Request::new(request);
     let parent = format!("00-{TRACE}-{CALLER}-{flags}");
@@ -204,7 +204,7 @@ fn put(key: &'static [u8]) -> PutRequest {
     PutRequest { key: key.into(), value: "v".into(), ..PutRequest::default() }
 }
 
-/// Stops the member, which sends what it still has.
+/// Stops the member, which flushes its spans, and returns all exported spans.
 fn spans_at_the_end(member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
@@ -238,7 +238,7 @@ fn s22_no_password_token_or_value_reaches_the_collector() {
     let [.., login] = ["auth/user/add", "auth/user/grant", "auth/enable", "auth/authenticate"]
         .map(|path| post(address, path, &[("traceparent", &parent)], root));
     let token = login.split_once(r#""token":""#).expect(&login).1.trim_end_matches(['"', '}']);
-    // The value is "canary" too.
+    // The value is "canary" in base64.
     post(
         address,
         "kv/put",
@@ -276,7 +276,7 @@ fn a_put_is_told_as_a_part_of_its_callers_trace() {
     let (address, requests) = collect();
     let mut member = traced(dir.path(), address);
     with_client(&mut member, async |mut kv| {
-        // At a rate of 0 those of nobody and those that their caller does not follow are left out.
+        // At sampling rate 0, requests without a sampled parent are not traced.
         kv.put(put(b"silent")).await.unwrap();
         kv.put(followed(put(b"silent"), "00")).await.unwrap();
         kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
@@ -302,7 +302,7 @@ fn a_put_is_told_as_a_part_of_its_callers_trace() {
     assert!(calls.iter().all(|call| call.status.is_none()), "the caller is to blame: {calls:#?}");
 }
 
-/// There are more spans than may wait, and the collector hangs up each time.
+/// The member has more spans than its queue holds, and the collector closes every connection.
 #[test]
 fn a_collector_that_fails_costs_spans_and_no_call() {
     let dir = tempfile::tempdir().unwrap();

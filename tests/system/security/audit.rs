@@ -1,4 +1,4 @@
-//! What the log says of users: who was refused, and who changed whose rights.
+//! The audit log: which user was rejected, and who changed whose permissions.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Calls of etcd's API over any stream, with whatever of the answer a test looks at.
+//! A minimal gRPC client over any stream.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use tokio_rustls::client::TlsStream;
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// A connection for calls.
+/// One HTTP/2 connection.
 #[derive(Clone)]
 pub(crate) struct Client(SendRequest<Bytes>);
 
-/// Why there is no answer: the code and text of gRPC, or what happened below it.
+/// The gRPC code and message of a failed call, or the transport error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused(pub(crate) String);
 
@@ -52,7 +52,7 @@ impl Client {
         Client::with_window(stream, 4 << 20).await
     }
 
-    /// Takes so much of each answer before it is read, and four times that of all together.
+    /// Sets the flow-control window of each stream. The connection window is four times as large.
     pub(crate) async fn with_window(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         window: u32,
@@ -64,7 +64,7 @@ impl Client {
         Ok(Client(send))
     }
 
-    /// One message, one answer.
+    /// A unary call.
     pub(crate) async fn call<A: Message + Default>(
         &self,
         path: &str,
@@ -74,7 +74,7 @@ impl Client {
         Ok(A::decode(answer).unwrap())
     }
 
-    /// The bytes as they are, whatever the method makes of them.
+    /// Sends `body` unchanged and returns the first response message.
     pub(crate) async fn send(
         &self,
         path: &str,
@@ -113,14 +113,14 @@ impl Client {
     }
 }
 
-/// A message with gRPC's five bytes before it.
+/// Encodes a message with gRPC's five-byte prefix.
 pub(crate) fn framed(message: &impl Message) -> Bytes {
     let message = message.encode_to_vec();
     let length = u32::try_from(message.len()).unwrap().to_be_bytes();
     [&[0][..], &length, &message].concat().into()
 }
 
-/// What comes back on one stream.
+/// The response messages of one stream.
 pub(crate) struct Messages {
     response: Option<h2::client::ResponseFuture>,
     body: Option<RecvStream>,
@@ -128,7 +128,7 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// `None` after the last one of a call that went well.
+    /// Returns `None` after the last message of a successful call.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
         if let Some(response) = self.response.take() {
             let response = within(response).await?;
@@ -170,7 +170,7 @@ fn verdict(headers: &HeaderMap) -> Result<(), Refused> {
     }
 }
 
-/// A connection under TLS.
+/// Connects and completes a TLS handshake.
 pub(crate) async fn shake(
     address: SocketAddr,
     config: Arc<ClientConfig>,

@@ -1,4 +1,4 @@
-//! Who may read what a member stores, and a member that may do little itself.
+//! File modes, and a member without privileges.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use test_support::Signal;
 use super::client::{Client, RANGE};
 use crate::member::{Member, graven, wrapped};
 
-/// Whatever lies below a folder, with its mode.
+/// The mode of a path and of everything below it.
 fn modes(folder: &Path) -> Vec<(PathBuf, u32)> {
     let mut found = vec![(folder.to_owned(), fs::metadata(folder).unwrap().permissions().mode() & 0o7777)];
     if folder.is_dir() {
@@ -32,7 +32,7 @@ async fn s24_only_the_owner_reads_what_is_stored() {
     let mut plain = graven(&data);
     plain.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
     plain.arg("--wal-dir").arg(&wal);
-    // Whoever starts it cares for no modes.
+    // The most permissive umask.
     let mut member = Member::start(wrapped(&["sh", "-c", "umask 0 && exec \"$@\"", "sh"], &plain));
     Client::connect(member.address()).await.put("k", "v").await.unwrap();
     member.signal(Signal::TERM).unwrap();
@@ -40,7 +40,7 @@ async fn s24_only_the_owner_reads_what_is_stored() {
     for (path, mode) in [&data, &wal].into_iter().flat_map(|path| modes(path)) {
         let expected = match path.is_dir() {
             true => 0o700,
-            // A certificate is for everybody.
+            // A certificate is public.
             false if path.ends_with("cert.pem") => 0o644,
             false => 0o600,
         };
@@ -52,9 +52,9 @@ async fn s24_only_the_owner_reads_what_is_stored() {
     assert!(member.line("open to group or others").contains("\"mode\":\"0755\""));
 }
 
-/// `nobody`, where there is one.
+/// The uid and gid of the user `nobody`.
 const NOBODY: u32 = 65534;
-/// `io_uring_setup`, the same on all architectures.
+/// The system call number, which is the same on all architectures.
 const IO_URING_SETUP: i64 = 425;
 const EPERM: u32 = 1;
 
@@ -66,7 +66,7 @@ async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();
     let plain = graven(&data);
-    // Where it was built others may not look.
+    // The build directory may not be accessible to other users.
     let program = dir.path().join("graven");
     // Not `fs::copy`: a child that another test forks would inherit the open file, and the start would fail with ETXTBSY.
     assert!(Command::new("cp").arg(plain.get_program()).arg(&program).status().unwrap().success());
@@ -88,7 +88,7 @@ async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
         seccompiler::apply_filter(&filter).unwrap();
         Member::start(command)
     };
-    // What a thread may not do, the processes that it starts may not either.
+    // A child process inherits the seccomp filter of the thread that starts it.
     let mut member = std::thread::spawn(start).join().unwrap();
     let client = Client::connect(member.address()).await;
     client.put("k", "v").await.unwrap();

@@ -1,5 +1,5 @@
-//! Frames that cost the sender nothing: the member ends the connection or works them off, within bounded memory, and
-//! answers others meanwhile.
+//! Floods of cheap HTTP/2 frames. The member closes the connection or processes them in bounded memory, and keeps
+//! serving other clients.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -25,13 +25,13 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A header that is not to be remembered.
+/// An HPACK literal header without indexing.
 fn literal(name: &str, value: &str) -> Vec<u8> {
     let length = |text: &str| u8::try_from(text.len()).ok().filter(|length| *length < 127).unwrap();
     [&[0, length(name)], name.as_bytes(), &[length(value)], value.as_bytes()].concat()
 }
 
-/// The head of a call, as HPACK has it.
+/// The HPACK header block of a call.
 fn head(path: &str) -> Vec<u8> {
     const POST_OVER_HTTP: [u8; 2] = [0x83, 0x86];
     let headers = [
@@ -46,10 +46,10 @@ fn head(path: &str) -> Vec<u8> {
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// A message that asks for the key `k`.
+/// A framed request for the key `k`.
 const KEY: &[u8] = b"\0\0\0\0\x03\x0a\x01k";
 
-/// A flood: its beginning, and its round for each stream number.
+/// `prelude` is sent once. `round` returns the frames for one stream id.
 struct Flood {
     name: &'static str,
     begins: Vec<u8>,
@@ -81,11 +81,11 @@ fn floods() -> Vec<Flood> {
         flood("unknown frames", Vec::new(), 200_000, |_| frame(0xbe, 0, 0, &[])),
         flood("empty data", open(WATCH), 200_000, |_| frame(DATA, 0, 1, &[])),
         flood("a byte of data at a time", open(WATCH), 200_000, |_| frame(DATA, 0, 1, &[0])),
-        // One header of 4,000 bytes is remembered, and then named by a byte each time.
+        // One header of 4,000 bytes enters the dynamic table, and each later byte refers to it.
         flood("heads that unpack to a hundred times their size", Vec::new(), 2_000, |stream| {
             let mut block = head(RANGE);
             if stream == 1 {
-                // A literal that is to be remembered: its name, and a value of 127 + 3873 bytes.
+                // A literal with indexing: its name, and a value of 127 + 3873 bytes.
                 block.extend([&[0x40, 1, b'x', 0x7f, 0xa1, 0x1e], &[b'y'; 4000][..]].concat());
             }
             block.extend([0xbe; 8_000]);
@@ -105,7 +105,7 @@ fn floods() -> Vec<Flood> {
     ]
 }
 
-/// How it ended: the member has closed the connection, takes no more of it, or has worked it all off.
+/// Whether the member closed the connection, stopped reading, or consumed the whole flood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Closed,
@@ -113,7 +113,7 @@ enum End {
     WorkedOff,
 }
 
-/// Sends a whole flood; its answers are read or left.
+/// Sends a flood. `reads` selects whether the client reads the responses.
 fn pour(address: SocketAddr, flood: &Flood, reads: bool) -> End {
     let mut socket = TcpStream::connect(address).unwrap();
     socket.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
@@ -137,7 +137,7 @@ fn pour(address: SocketAddr, flood: &Flood, reads: bool) -> End {
             break;
         }
     }
-    // An error means that the member has closed it before.
+    // This fails if the member has already closed the connection.
     let _ = socket.shutdown(std::net::Shutdown::Both);
     if let Some(reading) = reading {
         let _ = reading.join().unwrap();
@@ -167,11 +167,11 @@ async fn s15_floods_of_frames_stay_with_their_connection() {
             assert!(most < 300 << 20, "{name}: {} MiB more than before", most >> 20);
         }
     }
-    // New connections are served as ever.
+    // New connections are still served.
     Client::connect(address).await.put("k", "after").await.unwrap();
 }
 
-/// The paths that others compare with their rules are the paths that are served.
+/// A proxy that filters by path must see the same path that the member dispatches on.
 #[test]
 fn s06_a_path_without_its_slash_reaches_no_method() {
     let dir = tempfile::tempdir().unwrap();

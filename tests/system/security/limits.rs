@@ -1,4 +1,5 @@
-//! Limits where they lie: what just fits is taken, one more is refused in etcd's words, and nothing of it is kept.
+//! Limits at their boundaries: the largest valid input is accepted, and the next larger one is rejected with etcd's
+//! error.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +15,7 @@ use test_support::{TIMEOUT, http, wait_until};
 use super::client::{Client, PUT, RANGE, Refused, framed};
 use crate::member::{Member, graven, wrapped};
 
-/// `--max-request-bytes` and etcd's allowance for gRPC.
+/// The default of `--max-request-bytes`. The gRPC message limit adds etcd's allowance for overhead.
 const REQUEST: usize = 1536 << 10;
 const MESSAGE: usize = REQUEST + (512 << 10);
 
@@ -30,7 +31,7 @@ fn txn(puts: usize) -> TxnRequest {
     TxnRequest { success: (0..puts).map(put).collect(), ..TxnRequest::default() }
 }
 
-/// The largest size that passes, of those from `low`, which does, to `high`, which does not.
+/// Binary search for the largest size that passes. `low` must pass and `high` must fail.
 async fn largest(mut low: usize, mut high: usize, mut passes: impl AsyncFnMut(usize) -> bool) -> usize {
     while high - low > 1 {
         let middle = usize::midpoint(low, high);
@@ -45,7 +46,7 @@ async fn s16_requests_are_measured_to_the_byte() {
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
 
-    // A proposal is the request with a few bytes around it.
+    // A proposal adds a few bytes to the request.
     let too_large = Refused("3 etcdserver: request is too large".to_owned());
     let fits = largest(REQUEST - 100, REQUEST, async |bytes| {
         let answer: Result<PutResponse, _> = client.call(PUT, &put(bytes)).await;
@@ -53,7 +54,7 @@ async fn s16_requests_are_measured_to_the_byte() {
     });
     assert!((REQUEST - 60..REQUEST - 10).contains(&fits.await));
 
-    // The message as a whole, before any of it is looked at.
+    // The gRPC limit applies to the whole message, before it is decoded.
     let around = put(MESSAGE - 100).encoded_len() - (MESSAGE - 100);
     let answer: Result<PutResponse, _> = client.call(PUT, &put(MESSAGE - around)).await;
     assert_eq!(answer.unwrap_err(), too_large);
@@ -73,7 +74,7 @@ async fn s16_requests_are_measured_to_the_byte() {
     }
 }
 
-/// Headers count as HTTP/2 counts them: 32 bytes for each besides name and value.
+/// HTTP/2 counts each header as its name, its value and 32 bytes.
 #[tokio::test]
 async fn s16_heads_of_calls_have_a_limit() {
     let dir = tempfile::tempdir().unwrap();
@@ -88,7 +89,7 @@ async fn s16_heads_of_calls_have_a_limit() {
     assert!(((63 << 10)..(64 << 10)).contains(&fits), "{fits}");
 }
 
-/// Sends what may be refused before all of it was read, and returns the status.
+/// Returns the status of a request that the member may reject before it has read all of it.
 fn status(address: SocketAddr, request: &[u8]) -> Option<u16> {
     http::Connection::open(address).unwrap().exchange(request).ok().map(|response| response.status)
 }
@@ -123,13 +124,13 @@ fn s16_heads_and_bodies_of_pages_have_a_limit() {
         let shown = request.len();
         assert_eq!(status(address, request.as_bytes()), Some(expected), "{shown} bytes");
     }
-    // Refused from its head alone: nobody sends the rest.
+    // The member rejects this by its head alone: the body is never sent.
     let (head, _) =
         body((8 << 20) + 1).split_once("\r\n\r\n").map(|(head, _)| (format!("{head}\r\n\r\n"), ())).unwrap();
     assert_eq!(status(address, head.as_bytes()), Some(413));
 }
 
-/// Clients can't take the descriptors that the log and the database need.
+/// Clients cannot use up the file descriptors that the WAL and the database need.
 #[tokio::test]
 async fn s16_connections_leave_descriptors_for_storage() {
     let dir = tempfile::tempdir().unwrap();
@@ -144,24 +145,24 @@ async fn s16_connections_leave_descriptors_for_storage() {
         client.put("meanwhile", &number.to_string()).await.unwrap();
     }
     assert!(member.open_files() < 200, "{}", member.open_files());
-    // The rest of them it turns away, as soon as it has got to them.
+    // The member closes the excess connections as it accepts them.
     while idle.iter().filter(|stream| is_ended(stream)).count() < 400 - (200 - 64) {
         client.put("meanwhile", "v").await.unwrap();
     }
     drop(idle);
-    // There is room again as soon as the member has noticed.
+    // Capacity returns as soon as the member notices the closed connections.
     wait_until("a new connection is served", || {
         status(address, b"GET /version HTTP/1.0\r\n\r\n") == Some(200)
     });
 }
 
-/// Whether the member has closed it. One that is open says nothing.
+/// Whether the member has closed the connection. An open one has nothing to read.
 fn is_ended(mut stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     !matches!(stream.read(&mut [0]), Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
-/// Many clients at once with the dearest requests that are allowed: memory stays within bounds, and others are served.
+/// Many clients send the most expensive valid requests at once. Memory stays bounded, and other clients are served.
 #[tokio::test]
 async fn s16_dear_transactions_do_not_add_up() {
     const CLIENTS: usize = 100;
@@ -173,7 +174,7 @@ async fn s16_dear_transactions_do_not_add_up() {
     other.put("k", &"v".repeat(1 << 20)).await.unwrap();
     let before = member.resident_bytes();
 
-    // The same megabyte eight times, and transactions in each other as deep as operations last.
+    // One txn reads the same MiB eight times. The other nests as deeply as the operation limit allows.
     let range = || Request::RequestRange(RangeRequest { key: "k".into(), ..RangeRequest::default() });
     let reads = (0..8).map(|_| RequestOp { request: Some(range()) }).collect();
     let reads = framed(&TxnRequest { success: reads, ..TxnRequest::default() });
@@ -190,7 +191,7 @@ async fn s16_dear_transactions_do_not_add_up() {
             for _ in 0..ROUNDS {
                 for request in [&reads, &deep] {
                     let answer = client.send("/etcdserverpb.KV/Txn", &[], request.clone()).await;
-                    // Or it is refused for now, in etcd's words.
+                    // A temporary rejection with an etcd error is acceptable.
                     let refused = answer.err().map(|refused| refused.0).unwrap_or_default();
                     assert!(refused.is_empty() || refused.contains(" etcdserver: "), "{refused}");
                 }
@@ -211,7 +212,8 @@ async fn s16_dear_transactions_do_not_add_up() {
     assert!(most < 2 << 30, "{} MiB more than before", most >> 20);
 }
 
-/// Clients that ask for everything and read nothing: what waits for them is bounded, and they are let go in the end.
+/// Clients request all keys and read nothing. Their buffered responses are bounded, and they are disconnected in the
+/// end.
 #[tokio::test]
 async fn s16_answers_that_nobody_reads_do_not_add_up() {
     const CLIENTS: usize = 60;
@@ -235,7 +237,7 @@ async fn s16_answers_that_nobody_reads_do_not_add_up() {
             sending.send_data(framed(&all), true).unwrap();
             greedy.push((client.clone(), answer));
         }
-        // Whoever asks for little is served meanwhile; whoever asks for much may be refused, in clear words.
+        // Small requests are still served. Large ones may be rejected, with a clear message.
         other.put("other", "1").await.unwrap();
         let answer: Result<RangeResponse, _> = other.call(RANGE, &all).await;
         match answer {
@@ -250,7 +252,7 @@ async fn s16_answers_that_nobody_reads_do_not_add_up() {
     println!("{} MiB more than before, {refused} of {CLIENTS} refused", most >> 20);
     assert!(refused > 0);
     assert!(most < 768 << 20, "{} MiB more than before", most >> 20);
-    // They are still there, and keep nobody from reading for long.
+    // The stalled clients have not left, but they do not block other reads for long.
     member.line("closing the connection of a client that does not read its answers");
     let begun = std::time::Instant::now();
     while other.call::<RangeResponse>(RANGE, &all).await.is_err() {
@@ -260,7 +262,7 @@ async fn s16_answers_that_nobody_reads_do_not_add_up() {
     drop(greedy);
 }
 
-/// One watcher costs little and a client may have many, but not so many that no memory is left.
+/// A client may create many watchers, so each must use little memory.
 #[tokio::test]
 async fn s16_a_stream_that_only_creates_watchers_is_answered_one_by_one() {
     const WATCHERS: i64 = 20_000;

@@ -1,4 +1,4 @@
-//! TLS: what is spoken, who gets in on each listener, and what the log says of those who don't.
+//! TLS: protocol versions and cipher suites, client authentication on each listener, and the log of rejected clients.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -17,7 +17,7 @@ use crate::member::{Member, address_in, graven};
 
 const REVOKED: u64 = 66;
 
-/// Each caller with what the log says of it; nothing of who gets in.
+/// Each client's description, its certificate, and the error that is logged for it (empty if it is accepted).
 fn callers(authority: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6] {
     const VERIFY: &str = "tls: failed to verify certificate: x509: certificate";
     let adjusted =
@@ -53,7 +53,7 @@ fn const_format(begin: &str, end: &str) -> &'static str {
     format!("{begin}{end}").leak()
 }
 
-/// A member that speaks TLS only, and only with callers that are allowed: for clients, their HTTP, metrics and peers.
+/// Starts a member that requires TLS and an allowed certificate on its gRPC, HTTP, metrics and peer listeners.
 fn guarded(dir: &Path, authority: &Authority) -> Member {
     authority.identity("server").write(dir, "server");
     fs::write(dir.join("ca.crt"), authority.pem()).unwrap();
@@ -75,7 +75,7 @@ fn guarded(dir: &Path, authority: &Authority) -> Member {
     Member::start(command)
 }
 
-/// Whether a caller gets an answer: gRPC's first frame, or a page.
+/// Whether a client gets a response: the SETTINGS frame if `path` is empty, otherwise status 200 for that path.
 async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Identity>, page: &str) -> bool {
     let mut config = config(&[authority], caller, DEFAULT_VERSIONS);
     let (protocol, says) = match page {
@@ -85,14 +85,14 @@ async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Ide
     config.alpn_protocols = vec![protocol.into()];
     let Ok(mut stream) = shake(address, Arc::new(config)).await else { return false };
     let mut answer = [0; 12];
-    // With TLS 1.3 a client hears that it was refused when it reads.
+    // With TLS 1.3 a client learns of its rejection only when it reads.
     let written = stream.write_all(says.as_bytes()).await;
     written.is_ok()
         && within(stream.read_exact(&mut answer)).await.is_ok()
         && (answer[3] == 4 || answer.ends_with(b" 200"))
 }
 
-/// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation holds on each of them.
+/// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation list applies to every listener.
 #[tokio::test]
 async fn s12_every_listener_asks_callers_for_the_same() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
@@ -135,7 +135,7 @@ async fn s23_the_log_says_who_was_refused_and_why() {
     );
 }
 
-/// A hello of TLS 1.2 and before, for one suite, with what goes with elliptic curves.
+/// A ClientHello of TLS 1.2 or older, with one cipher suite and the elliptic-curve extensions.
 fn hello(version: u16, suite: u16) -> Vec<u8> {
     const EXTENSIONS: &[u8] = b"\0\x0a\0\x04\0\x02\0\x1d\0\x0b\0\x02\x01\0\0\x0d\0\x04\0\x02\x04\x03";
     let sized = |bytes: &[u8]| [&u16::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();

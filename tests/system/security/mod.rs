@@ -1,8 +1,8 @@
-//! What a member holds against clients that are broken, slow or greedy, and what it never gives away.
+//! A member resists broken, slow and greedy clients, and does not leak secrets.
 //!
-//! Tests have the number of what they are about in their names: 06 paths, 10 and 12 TLS on every listener, 14 clients that
-//! say nothing, 15 floods of HTTP/2, 16 limits, 22 secrets, 23 what the log says of refusals, 24 modes of files, 25 and 26
-//! pages, 28 snapshots, 31 a member without privileges. Each one starts the members that it talks to, on free ports of loopback.
+//! A test's name begins with the number of its topic: 06 paths, 10 and 12 TLS on every listener, 14 silent clients, 15
+//! HTTP/2 floods, 16 limits, 22 secrets, 23 logging of rejections, 24 file modes, 25 and 26 HTTP endpoints, 28
+//! snapshots, 31 a member without privileges. Each test starts its own members on loopback.
 
 mod audit;
 mod client;

@@ -1,4 +1,4 @@
-//! Pages over HTTP: what is not there for everybody, and that looking at one changes nothing.
+//! HTTP endpoints: debug endpoints are absent, and cross-origin requests have no effect.
 
 use std::net::SocketAddr;
 
@@ -28,7 +28,7 @@ fn s25_what_helps_to_debug_is_not_served_unasked() {
     }
 }
 
-/// A page of somebody else, open in a browser on the same machine, may send requests here.
+/// A foreign web page in a browser on the same machine can send requests to the member.
 #[tokio::test]
 async fn s26_no_page_changes_anything_or_lets_others_read_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -48,7 +48,7 @@ async fn s26_no_page_changes_anything_or_lets_others_read_it() {
     let allowed = [("Host", "x"), ("Origin", "http://console.example:80")];
     let response = http::call(addresses[0], "GET", "/health", &allowed, "").unwrap();
     assert_eq!(response.header("access-control-allow-origin"), Some("http://console.example:80"));
-    // A name that somebody else's DNS server lets point here.
+    // DNS rebinding: a foreign host name that resolves to this address.
     let rebound = http::call(addresses[0], "POST", "/v3/kv/put", &[("Host", "rebound.example")], "").unwrap();
     assert_eq!(rebound.status, 421, "{rebound:?}");
 
@@ -57,7 +57,7 @@ async fn s26_no_page_changes_anything_or_lets_others_read_it() {
     assert_eq!(after.header.unwrap().revision, put);
 }
 
-/// Only the exact path is served, so that whoever compares paths before the member sees what it will do.
+/// Only the exact path is served, so that a proxy that filters by path cannot be bypassed.
 #[tokio::test]
 async fn s06_paths_that_resemble_a_method_reach_none() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Certificates, keys, the authority and the revocation list are replaced under load, and no call fails.
+//! Certificates, keys, the CA and the revocation list are replaced under load, and no call fails.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -19,10 +19,10 @@ use tls::testing::{Authority, Identity, config};
 use super::client::{Client, RANGE, framed, shake};
 use crate::member::{Member, graven};
 
-/// Clients that connect anew for every few calls.
+/// The number of clients that reconnect after every few calls.
 const COMERS: usize = 6;
 
-/// Replaced as programs do it that mind readers: whole or not at all.
+/// Replaces a file atomically.
 fn replace(path: &Path, contents: impl AsRef<[u8]>) {
     let new = path.with_extension("new");
     fs::write(&new, contents).unwrap();
@@ -51,10 +51,10 @@ impl Files {
     }
 }
 
-/// What all clients share.
+/// The state that all clients share.
 struct Load {
     address: SocketAddr,
-    /// Whom newcomers trust, and what they show.
+    /// The trusted CAs and the client certificate for new connections.
     config: Mutex<Arc<ClientConfig>>,
     rounds: [AtomicUsize; COMERS],
     is_over: AtomicBool,
@@ -66,7 +66,7 @@ impl Load {
         Client::over(shake(self.address, config).await.unwrap()).await.unwrap()
     }
 
-    /// Comes, puts, gets and goes.
+    /// Connects, puts, gets and disconnects in a loop.
     async fn come_and_go(self: Arc<Load>, number: usize) {
         while !self.is_over.load(Ordering::SeqCst) {
             let client = self.connect().await;
@@ -80,7 +80,8 @@ impl Load {
         }
     }
 
-    /// Every newcomer has come twice since now, so that none is on its way with what was valid before.
+    /// Waits until each reconnecting client has finished two more rounds, so that none still uses the old
+    /// configuration.
     async fn turn_over(&self) {
         for rounds in &self.rounds {
             let now = rounds.load(Ordering::SeqCst);
@@ -97,7 +98,7 @@ impl Load {
     }
 }
 
-/// One connection from the beginning to the end: puts, and a watch that must show each of them.
+/// Uses one connection for the whole test: puts, and a watch that must report each of them.
 async fn stay(load: Arc<Load>, client: Client) {
     let (mut events, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
     let create = WatchCreateRequest { key: "stayer".into(), ..WatchCreateRequest::default() };
@@ -111,14 +112,14 @@ async fn stay(load: Arc<Load>, client: Client) {
     }
 }
 
-/// The certificate that the member shows, to a client whose identity and trust are those of the load.
+/// The certificate that the member presents to a new connection of the load.
 async fn shown(load: &Load) -> CertificateDer<'static> {
     let config = Arc::clone(&load.config.lock().unwrap());
     let stream = shake(load.address, config).await.unwrap();
     stream.get_ref().1.peer_certificates().unwrap()[0].clone().into_owned()
 }
 
-/// Whether a client that shows this is served.
+/// Whether a client with this certificate is served.
 async fn is_served(load: &Load, trusted: &Authority, identity: &Identity) -> bool {
     let config = config(&[trusted], Some(identity), DEFAULT_VERSIONS);
     let Ok(stream) = shake(load.address, Arc::new(config)).await else { return false };
@@ -155,10 +156,10 @@ async fn everything_is_replaced_under_load_and_no_call_fails() {
     }
     load.turn_over().await;
 
-    // The member trusts both authorities, and so do its clients, who have new certificates.
+    // The member and its clients trust both CAs, and the clients have new certificates.
     replace(&files.path("ca.crt"), old.pem() + &new.pem());
     load.switch(config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
-    // Certificate and key are two files: between them nothing fits, and the old ones serve.
+    // Certificate and key are two files. While they do not match, the member keeps using the old pair.
     replace(&files.path("server.crt"), &new_server.certificate);
     load.turn_over().await;
     assert_eq!(
@@ -171,7 +172,7 @@ async fn everything_is_replaced_under_load_and_no_call_fails() {
         CertificateDer::from_pem_slice(new_server.certificate.as_bytes()).unwrap()
     );
     load.switch(config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
-    // What was valid before is revoked, and then its authority is gone.
+    // The old client certificate is revoked, and then its CA is removed.
     assert!(is_served(&load, &new, &old_client).await);
     replace(&files.path("crl"), old.revocations(&[1, OLD]));
     assert!(!is_served(&load, &new, &old_client).await);
@@ -187,7 +188,7 @@ async fn everything_is_replaced_under_load_and_no_call_fails() {
     }
 }
 
-/// How a second connection begins, of a client that remembers the first.
+/// The kind of the second handshake of a client that caches sessions.
 async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Option<HandshakeKind> {
     config.resumption = Resumption::in_memory_sessions(8);
     let config = Arc::new(config);
@@ -195,14 +196,14 @@ async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Opti
     for _ in 0..2 {
         let stream = shake(address, Arc::clone(&config)).await.ok()?;
         kind = stream.get_ref().1.handshake_kind();
-        // The ticket comes with the first bytes.
+        // The session ticket arrives with the first application data.
         Client::over(stream).await.ok()?.put("k", "v").await.ok()?;
     }
     kind
 }
 
-/// Where nobody shows a certificate there is nothing to check again, and clients that come back are let in sooner. Where
-/// certificates count, each connection shows one.
+/// Without client certificates there is nothing to verify again, so resumption is safe. With them, each connection must
+/// present one.
 #[tokio::test]
 async fn sessions_are_resumed_only_where_no_certificate_is_asked_for() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
@@ -225,7 +226,7 @@ async fn sessions_are_resumed_only_where_no_certificate_is_asked_for() {
             "{version:?}"
         );
     }
-    // With another certificate nothing of before counts.
+    // A new server certificate invalidates the old sessions.
     let mut remembering = config(&[&authority], None, DEFAULT_VERSIONS);
     remembering.resumption = Resumption::in_memory_sessions(8);
     let remembering = Arc::new(remembering);

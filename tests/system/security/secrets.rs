@@ -1,4 +1,4 @@
-//! Secrets that a member is given are planted here, and then looked for wherever it writes.
+//! Gives a member known secrets, and searches for them in everything that it writes.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use tls::testing::{Authority, config};
 use super::client::{Client, framed, shake};
 use crate::member::{Member, address_in, graven};
 
-/// The files below a folder that hold one of the secrets.
+/// The files below a directory that contain one of the secrets.
 fn leaks(folder: &Path, secrets: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -39,13 +39,13 @@ async fn s22_secrets_are_written_nowhere() {
     command
         .args(["--listen-client-urls", "https://127.0.0.1:0", "--log-level", "debug"])
         .args(["--wal-segment-bytes", "4194304"])
-        // Every request is too slow, and is described.
+        // Every request counts as slow, so every request is logged.
         .args(["--warning-apply-duration", "1ns", "--warning-unary-request-duration", "1ns"])
         .arg("--cert-file")
         .arg(dir.path().join("server.crt"))
         .arg("--key-file")
         .arg(dir.path().join("server.key"))
-        // What images and tools around etcd have in their environment.
+        // Container images and tools for etcd set this variable.
         .env("ETCD_ROOT_PASSWORD", PASSWORD);
     let mut member = Member::start(command);
     let address = address_in(&member.line("serving client traffic securely"));
@@ -65,11 +65,11 @@ async fn s22_secrets_are_written_nowhere() {
         ("Authenticate", framed(&AuthenticateRequest { name, password })),
         ("UserChangePassword", framed(&change)),
     ] {
-        // Refused or not: what was said must not be repeated.
+        // The member must not log these secrets, whether it accepts or rejects the request.
         let _ = client.send(&format!("/etcdserverpb.Auth/{method}"), &headers, message).await;
     }
     client.put("k", VALUE).await.unwrap();
-    // The put is described, by the size of its value.
+    // The put is logged with the size of its value.
     member.line("value_size");
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
@@ -80,11 +80,11 @@ async fn s22_secrets_are_written_nowhere() {
     }
     let secrets = [&of_key[..], &[PASSWORD, TOKEN]].concat();
     assert_eq!(leaks(&dir.path().join("data"), &secrets), [] as [String; 0]);
-    // The search finds what is there.
+    // The search does find a text that is stored.
     assert!(!leaks(&dir.path().join("data"), &[VALUE]).is_empty());
 }
 
-/// Settings that are refused are shown, but for the secrets in them.
+/// The error for an invalid setting shows its value without the password.
 #[test]
 fn s22_refusals_of_settings_keep_passwords() {
     const PASSWORD: &str = "planted-password";

@@ -1,5 +1,5 @@
-//! Clients that connect and then say nothing, or too little, or don't read: they cost little, they are let go, and
-//! nobody else notices them.
+//! Clients that connect and then send too little or do not read. They use little memory, are disconnected, and do not
+//! affect other clients.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -11,17 +11,17 @@ use socket2::{Domain, Socket, Type};
 use super::client::Client;
 use crate::member::{Member, address_in, graven};
 
-/// As many as one member has to stand. What it has no descriptors for, it turns away.
+/// The number of connections that one member must withstand. It rejects those for which it has no file descriptors.
 const SILENT: usize = 20_000;
-/// Connections of one client process: fewer than the usual limit of descriptors.
+/// Below the usual limit of file descriptors.
 const A_CROWD: usize = 1000;
-/// Makes this test program such a process; holds the member's addresses.
+/// This variable turns the test executable into a client process. It holds the member's addresses.
 const CROWD: &str = "GRAVEN_TEST_CROWD";
 const CONNECTED: &str = "all are connected";
-/// Clients that take no answer hold a whole buffer of the kernel each.
+/// Each client that does not read fills a whole socket buffer in the kernel.
 const UNREAD: usize = 50;
 
-/// Ports of one address don't suffice, and others on this machine need them too: loopback has many addresses.
+/// Connects from one of many loopback addresses, because one address has too few ports and other tests need them too.
 fn connect(number: usize, to: SocketAddr) -> TcpStream {
     let from = Ipv4Addr::new(127, 0, 14, 1 + (number % 200) as u8);
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -30,7 +30,7 @@ fn connect(number: usize, to: SocketAddr) -> TcpStream {
     socket.into()
 }
 
-/// How a client begins, and stops.
+/// The bytes that a client sends before it goes silent.
 #[derive(Clone, Copy, Debug)]
 struct Beginning {
     under_tls: bool,
@@ -40,17 +40,17 @@ struct Beginning {
 const BEGINNINGS: [Beginning; 7] = [
     Beginning { under_tls: false, says: b"" },
     Beginning { under_tls: true, says: b"" },
-    // The first half of a record with a hello.
+    // The start of a record with a ClientHello.
     Beginning { under_tls: true, says: b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" },
     Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n" },
-    // The preface, and no settings.
+    // The preface without SETTINGS.
     Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
     Beginning { under_tls: false, says: b"GET /health HTTP/1.1\r\nHost: x\r\nX-" },
-    // A body that never comes.
+    // A body that never arrives.
     Beginning { under_tls: false, says: b"POST /health HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n" },
 ];
 
-/// A process whose connections are all made, and stay until its stdin is closed.
+/// Starts a client process and waits until it has connected. It keeps its connections until its stdin is closed.
 fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["s14_silent_connections", "--nocapture"]).env(CROWD, format!("{plain} {secure}"));
@@ -66,7 +66,7 @@ fn be_a_crowd(addresses: &str) {
     let begin = |number: usize| {
         let Beginning { under_tls, says } = BEGINNINGS[number % BEGINNINGS.len()];
         let mut client = connect(number, if under_tls { secure } else { plain }.parse().unwrap());
-        // It may have been turned away already.
+        // The member may have closed the connection already.
         let _ = client.write_all(says);
         client
     };
@@ -75,7 +75,7 @@ fn be_a_crowd(addresses: &str) {
     std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
 }
 
-/// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a handshake has a deadline too.
+/// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a TLS handshake also has a deadline.
 #[tokio::test]
 async fn s14_silent_connections_cost_little_and_are_let_go() {
     if let Ok(addresses) = std::env::var(CROWD) {
@@ -101,7 +101,7 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
     println!("{most} of {SILENT} connections at once, in {} MiB", more >> 20);
     assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
 
-    // The member ends them all by itself, and serves meanwhile.
+    // The member closes all of them, and keeps serving meanwhile.
     while member.open_files() > files + 5 {
         good.put("k", "meanwhile").await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -112,7 +112,7 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
     good.put("k", "after").await.unwrap();
 }
 
-/// A byte now and then does not keep a connection, and neither does asking for answers without reading them.
+/// Neither an occasional byte nor requests with unread responses keep a connection open.
 #[tokio::test]
 async fn s14_slow_heads_and_unread_answers_are_let_go() {
     super::raise_open_file_limit();
@@ -133,13 +133,13 @@ async fn s14_slow_heads_and_unread_answers_are_let_go() {
     let mut said = head.iter().chain(std::iter::repeat(&b'x'));
     while member.open_files() > files + 5 {
         let byte = [*said.next().unwrap()];
-        // An error is what they wait for.
+        // A write fails once the member has closed the connection.
         slow.retain_mut(|client| client.write_all(&byte).is_ok());
         good.put("k", "meanwhile").await.unwrap();
         assert!(member.resident_bytes().saturating_sub(held) < 200 << 20);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    // What was sent before the end is still there to be read.
+    // The responses sent before the close can still be read.
     for mut client in unread {
         let mut first = [0; 12];
         client.read_exact(&mut first).unwrap();

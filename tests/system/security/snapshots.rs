@@ -1,4 +1,4 @@
-//! Clients that ask for snapshots and do not take them.
+//! Clients that request snapshots and do not read them.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::member::{Member, graven};
 
 const MOST_SNAPSHOTS: usize = 64;
 
-/// A snapshot of which the first message was taken.
+/// Requests a snapshot and reads only its first message.
 async fn begun(address: std::net::SocketAddr) -> Result<Messages, Refused> {
     let client = Client::with_window(TcpStream::connect(address).await.unwrap(), 65_535).await?;
     let (mut messages, mut sending) = client.open("/etcdserverpb.Maintenance/Snapshot", &[]).await?;

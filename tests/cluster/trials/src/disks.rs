@@ -1,4 +1,4 @@
-//! A file system for each member, which can run full.
+//! A separate file system for each member, which a trial can fill.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,18 +10,18 @@ use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use cluster_tests::{Member, eventually};
 use tokio::time::timeout;
 
-/// Of each, in memory that is taken as it is needed.
+/// The size of each tmpfs. Memory is allocated only as it is used.
 const SIZE: &str = "size=2g";
 
-/// More than the segments that Graven keeps ready in the trials.
+/// More than the WAL segments that Graven preallocates in the trials.
 const BALLAST_MIB: usize = 24;
 
-/// The mounted ones. They are unmounted when this is dropped.
+/// The mount points. They are unmounted on drop.
 #[derive(Default)]
 pub(crate) struct Disks(Vec<PathBuf>);
 
 impl Disks {
-    /// Before the member's first start.
+    /// Must be called before the member's first start.
     pub(crate) fn mount(&mut self, member: &Member) -> anyhow::Result<()> {
         mount(member, SIZE)
             .context("--full-disks needs a mount namespace: unshare --map-root-user --mount")?;
@@ -29,16 +29,16 @@ impl Disks {
         Ok(())
     }
 
-    /// Shrinks the disk to what it holds, and uses up the room that the log has set aside.
+    /// Shrinks the file system to its contents, and uses up the preallocated WAL space.
     pub(crate) async fn fill(&self, member: &Member) -> anyhow::Result<()> {
         assert!(self.0.contains(&member.dir()), "only a disk of our own is filled");
-        // Refused if the member has written more in between.
+        // The remount fails if the member has written more in between.
         eventually("a disk shrinks", async || {
             let disk = rustix::fs::statvfs(member.dir())?;
             mount(member, &format!("remount,nr_blocks={}", (disk.f_blocks - disk.f_bfree).max(1)))
         })
         .await?;
-        // In the branch that is not taken, so that the history need not know.
+        // The put is in the branch that is not taken, so it does not appear in the history.
         let put = PutRequest { key: "ballast".into(), value: vec![0; 1 << 20].into(), ..Default::default() };
         let txn = TxnRequest {
             failure: vec![RequestOp { request: Some(Request::RequestPut(put)) }],

@@ -1,4 +1,4 @@
-//! Faults that overlap: each begins while the one before it is still there, so the quorum comes and goes.
+//! Overlapping faults: each begins while the previous one is still active, so the quorum is lost and regained.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use crate::traffic::Traffic;
 pub(crate) struct Options {
     #[command(flatten)]
     members: Members,
-    /// Faults in a run. Every kind comes once before any comes again
+    /// Faults in a run. Every kind occurs once before any is repeated
     #[arg(long, default_value_t = 10)]
     faults: usize,
-    /// Calls offered a second
+    /// Offered calls per second
     #[arg(long, default_value_t = 500)]
     rate: u32,
-    /// Kinds to leave out
+    /// Kinds of faults to skip
     #[arg(long, value_delimiter = ',')]
     without: Vec<Kind>,
-    /// Members get a tmpfs each, which may run full. Run under `unshare --map-root-user --mount`
+    /// Gives each member a tmpfs that may be filled. Run under `unshare --map-root-user --mount`
     #[arg(long)]
     full_disks: bool,
 }
@@ -42,11 +42,11 @@ enum Kind {
     Partition,
     /// A member is cut off from one other
     Bridge,
-    /// Nothing gets to a member, or nothing from it
+    /// A member cannot receive, or cannot send
     OneWay,
-    /// Members are killed and started in quick succession, then all at once
+    /// Members are killed and restarted in quick succession, then all at once
     Storm,
-    /// A member dies, and a new one takes its place
+    /// A member is killed and replaced by a new one
     Replace,
     /// A member starts on an empty disk under its old name, and is replaced later
     Wipe,
@@ -54,7 +54,7 @@ enum Kind {
     FullDisk,
 }
 
-/// A fault that has begun. A member is the victim of one at a time.
+/// An active fault. A member is the victim of at most one.
 struct Fault {
     kind: Kind,
     victim: usize,
@@ -68,7 +68,7 @@ struct Run<'r> {
     traffic: Traffic,
     disks: Disks,
     cluster: Cluster,
-    /// Who belongs to the cluster now.
+    /// The current members of the cluster.
     voters: Vec<usize>,
     /// Oldest first.
     faults: Vec<Fault>,
@@ -129,7 +129,7 @@ impl Run<'_> {
         sleep(Duration::from_millis(self.dice.between(least_ms, most_ms).unsigned_abs())).await;
     }
 
-    /// The members that are nobody's victim. They must be running.
+    /// The members without an active fault. Fails if one of them is not running.
     fn spared(&self) -> anyhow::Result<Vec<usize>> {
         let mut spared = self.voters.clone();
         spared.retain(|n| self.faults.iter().all(|fault| fault.victim != *n));
@@ -192,14 +192,15 @@ impl Run<'_> {
     fn wipe(&mut self, victim: usize) -> anyhow::Result<()> {
         let member = &mut self.cluster[victim];
         member.wipe()?;
-        // An etcd would vote as if it had never acknowledged anything.
+        // etcd would vote as if it had never acknowledged any entry.
         if self.options.members.program_of(member).is_graven() {
             member.start()?;
         }
         Ok(())
     }
 
-    /// The oldest; but a member can be replaced only when all others are well.
+    /// Ends the oldest fault. If that replaces a member, it ends all, because the other members must be healthy for
+    /// that.
     async fn end_one(&mut self) -> anyhow::Result<()> {
         if self.faults[0].kind.loses_member() { self.end_all().await } else { self.end_first().await }
     }
@@ -230,7 +231,7 @@ impl Run<'_> {
             Kind::Replace | Kind::Wipe => self.replace(victim).await?,
             Kind::FullDisk => {
                 self.disks.free(&self.cluster[victim])?;
-                // A member may end for want of space, and may be about to.
+                // A member may exit for lack of space, and may be just about to.
                 self.wait(1000, 1000).await;
                 if !self.cluster[victim].is_running() {
                     println!("m{victim} has ended on its full disk, and is started again");
@@ -243,7 +244,7 @@ impl Run<'_> {
 
     async fn replace(&mut self, old: usize) -> anyhow::Result<()> {
         self.traffic.exclude(old);
-        // A wiped member is still there while the others choose their leader.
+        // The wiped member keeps running while the others elect a leader.
         self.cluster.leader().await?;
         self.cluster[old].wipe()?;
         self.cluster.remove(old).await?;

@@ -1,4 +1,4 @@
-//! What the clients of one run asked and heard: plain data, written by `traffic` and judged by `check`.
+//! The requests and responses of one run: plain data, recorded by `traffic` and verified by `check`.
 
 use std::time::Duration;
 
@@ -6,39 +6,39 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 
-/// Time since the run began, on the one clock that all clients share.
+/// Time since the start of the run, on one clock that all clients share.
 pub(crate) type Moment = Duration;
 
 /// The revision of an empty store.
 pub(crate) const EMPTY: i64 = 1;
 
-/// The name of the lock. Keys below it are written by the lock service, not by calls of the history.
+/// The name of the lock. Keys with this prefix are written by the lock service, not by recorded calls.
 pub(crate) const LOCK: &str = "/lock";
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// The changes of each revision after [`EMPTY`], as one watcher was told. It is a claim to be checked.
+    /// The changes of each revision after [`EMPTY`], as one watcher received them. The checkers verify this log too.
     pub(crate) log: Vec<Vec<Change>>,
     pub(crate) calls: Vec<Call>,
     pub(crate) watches: Vec<Watch>,
     pub(crate) leases: Vec<Lease>,
-    /// The key and the revision with which the lock service said that somebody has the lock.
+    /// The key and the revision of each successful Lock call.
     pub(crate) holds: Vec<(Bytes, i64)>,
-    /// When compaction was asked for, and up to which revision.
+    /// When each compaction was requested, and its revision.
     pub(crate) compactions: Vec<(Moment, i64)>,
     pub(crate) hashes: Vec<Hash>,
-    /// All that each member had at the end, after the last lease had run out.
+    /// The keys of each member at the end, after the last lease expired.
     pub(crate) contents: Vec<(usize, Vec<KeyValue>)>,
 }
 
 impl History {
-    /// Whether the state at `revision` may have been forgotten by then.
+    /// Whether `revision` may have been compacted by this time.
     pub(crate) fn may_be_compacted(&self, revision: i64, by: Moment) -> bool {
         self.compactions.iter().any(|(asked, up_to)| *asked <= by && revision < *up_to)
     }
 }
 
-/// A key as a revision left it. One that was deleted has only its name and `mod_revision`.
+/// The state of a key after a revision. A deleted key has only its name and `mod_revision`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Change {
     pub(crate) kv: KeyValue,
@@ -63,7 +63,7 @@ impl From<Event> for Change {
     }
 }
 
-/// One key, or all that begin alike.
+/// One key, or all keys with a prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Span {
     Key(Bytes),
@@ -80,7 +80,7 @@ impl Span {
         }
     }
 
-    /// As `range_end`. All keys are ASCII.
+    /// The `range_end`. All keys are ASCII.
     pub(crate) fn end(&self) -> Bytes {
         match self {
             Self::Key(_) => Bytes::new(),
@@ -98,7 +98,7 @@ impl Span {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Op {
-    /// A `revision` of 0 is the newest, a `limit` of 0 none.
+    /// `revision` 0 means the newest revision, and `limit` 0 means no limit.
     Get {
         span: Span,
         revision: i64,
@@ -118,10 +118,10 @@ impl Op {
     }
 }
 
-/// A txn, or a single operation. No operation touches what one before it in its branch has written.
+/// A txn or a single operation. No operation touches a key that an earlier one in its branch has written.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Request {
-    /// A key, and the `mod_revision` that it must have for `then` to be chosen.
+    /// A key, and the `mod_revision` that it must have for the `then` branch to run.
     pub(crate) guard: Option<(Bytes, i64)>,
     pub(crate) then: Vec<Op>,
     pub(crate) otherwise: Vec<Op>,
@@ -145,18 +145,18 @@ impl From<Op> for Request {
 pub(crate) struct Answer {
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
-    /// For each operation what it read, replaced or deleted.
+    /// For each operation, the keys that it read, replaced or deleted.
     pub(crate) found: Vec<Vec<KeyValue>>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Answered(Answer),
-    /// An error which says that nothing was done.
+    /// An error that guarantees that the request had no effect.
     Refused,
-    /// The revision to read at is said to be compacted.
+    /// The requested revision is reported as compacted.
     Compacted,
-    /// It may have been carried out, or may yet be.
+    /// The request may have been applied, or may be applied later.
     Unknown,
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The answer, if it says that the call made its revision.
+    /// The response, if it shows that this call created its revision.
     pub(crate) fn written(&self) -> Option<&Answer> {
         let Outcome::Answered(answer) = &self.outcome else { return None };
         let mut ops = self.request.branch(answer.succeeded).iter().zip(&answer.found);
@@ -183,7 +183,7 @@ impl Call {
     }
 }
 
-/// What a watcher asks for.
+/// The options of a watcher.
 #[derive(Clone, Debug)]
 pub(crate) struct Interest {
     pub(crate) span: Span,
@@ -211,7 +211,7 @@ pub(crate) enum Notice {
     Changes(Vec<Change>),
     /// Everything up to this revision has been sent.
     Progress(i64),
-    /// The watcher is canceled, for history begins at this revision.
+    /// The watcher is canceled because history now begins at this revision.
     Compacted(i64),
 }
 
@@ -226,20 +226,20 @@ impl Notice {
     }
 }
 
-/// A lease that was granted. Its keys are written once each, and go with it.
+/// A granted lease. Each of its keys is written once and is deleted with the lease.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     pub(crate) id: i64,
     pub(crate) ttl: Duration,
-    /// When the last grant or keep-alive that succeeded was sent.
+    /// When the last successful grant or keep-alive was sent.
     pub(crate) renewed: Moment,
-    /// When its owner first asked for it or its keys to go.
+    /// When its owner first sent a revoke or an unlock.
     pub(crate) released: Option<Moment>,
-    /// When its owner first heard that it is gone.
+    /// When its owner first learned that it no longer exists.
     pub(crate) missed: Option<Moment>,
 }
 
-/// An answer to HashKV.
+/// A HashKV response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hash {
     pub(crate) member: usize,

@@ -1,4 +1,4 @@
-//! Seeded trials of clusters of real processes: `docs/CLUSTER-TESTS.md`.
+//! Seeded trials of clusters of real processes. See `docs/CLUSTER-TESTS.md`.
 
 #![expect(clippy::print_stdout, reason = "a program's report")]
 
@@ -18,7 +18,7 @@ use tests::Dice;
 /// Runs clusters of Graven, of etcd or of both on loopback, and checks what their clients see.
 #[derive(Parser)]
 struct Arguments {
-    /// Decides faults and requests, but not their timing. By default from the clock
+    /// Determines faults and requests, but not their timing. Taken from the clock by default
     #[arg(long, global = true)]
     seed: Option<u64>,
     /// Repeats the trial with the following seeds
@@ -32,15 +32,15 @@ struct Arguments {
 enum Trial {
     /// Overlapping faults under checked traffic
     Faults(faults::Options),
-    /// Random requests to members of different programs, which must stay equal
+    /// Random requests to a mix of Graven and etcd members, which must stay equal
     Mixed(mixed::Options),
-    /// From one program to another and back, member by member, under checked traffic
+    /// Migrates from one binary to another and back, member by member, under checked traffic
     Migration(migration::Options),
-    /// Kills the leader again and again, and measures the gap for writes
+    /// Kills the leader repeatedly, and measures how long writes are unavailable
     Failover(drills::failover::Options),
-    /// Stops the leader for longer than a TTL, under checked traffic
+    /// Pauses the leader for longer than a lease TTL, under checked traffic
     Pause(drills::pause::Options),
-    /// Damages files of leader, follower and learner, which must repair themselves
+    /// Corrupts the files of leader, follower and learner, which must repair themselves
     Damage(drills::damage::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),

@@ -1,4 +1,4 @@
-//! A cluster of etcd becomes one of Graven and one of etcd again, while its clients go on.
+//! Migrates a cluster from etcd to Graven and back while its clients keep working.
 
 use anyhow::bail;
 use tests::Dice;
@@ -8,11 +8,11 @@ use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// What the cluster runs at the beginning and at the end
+    /// The binary at the beginning and at the end
     from: Program,
-    /// What it runs in between
+    /// The binary in between
     to: Program,
-    /// Calls offered a second
+    /// Offered calls per second
     #[arg(long, default_value_t = 500)]
     rate: u32,
 }

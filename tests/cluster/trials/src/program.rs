@@ -1,4 +1,4 @@
-//! The programs on trial, and how each spells the settings that the trials want.
+//! The binaries under test, and the flags that each needs in the trials.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::str::FromStr;
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role};
 
-/// Graven, or an etcd from 3.5 on.
+/// Graven, or etcd 3.5 or later.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     pub(crate) path: PathBuf,
@@ -35,7 +35,7 @@ impl Program {
         self.etcd_version.is_none()
     }
 
-    /// Whether it is an etcd of a release such as `3.5`.
+    /// Whether this is etcd of the given minor release, such as `3.5`.
     pub(crate) fn is_etcd(&self, release: &str) -> bool {
         self.etcd_version
             .as_ref()
@@ -43,8 +43,8 @@ impl Program {
             .is_some_and(|(own, _)| own == release)
     }
 
-    /// A short log, so that whoever was away needs a snapshot, and frequent checks for corruption. Beside an etcd,
-    /// Graven reports that one's version.
+    /// Sets a short log, so that a member that was down needs a snapshot, and frequent corruption checks. In a mixed
+    /// cluster Graven reports the oldest etcd version.
     fn tune(&self, member: &mut Member, all: &[Program]) {
         let is_old = self.is_etcd("3.5");
         let prefix = if is_old { "--experimental-" } else { "--" };
@@ -68,7 +68,7 @@ impl Program {
         }
     }
 
-    /// Adds a learner of this program to a cluster of `all`, without starting it.
+    /// Adds a learner with this binary to a cluster of `all`, without starting it.
     pub(crate) async fn add_to(&self, cluster: &mut Cluster, all: &[Program]) -> anyhow::Result<usize> {
         let new = cluster.add(&self.path, Role::Learner).await?;
         self.tune(&mut cluster[new], all);
@@ -76,10 +76,10 @@ impl Program {
     }
 }
 
-/// The members that a trial begins with.
+/// The initial members of a trial.
 #[derive(clap::Args)]
 pub(crate) struct Members {
-    /// The program of each member. A single one stands for three
+    /// The binary of each member. A single binary means three members
     #[arg(required = true)]
     pub(crate) programs: Vec<Program>,
     /// Mutual TLS between peers
@@ -92,7 +92,7 @@ impl Members {
         Self { programs: vec![program.clone()], peer_tls: false }
     }
 
-    /// With the programs' default settings.
+    /// A plan with default settings.
     pub(crate) fn plan(&self) -> anyhow::Result<Plan> {
         ensure!(self.programs.len() != 2, "two members cannot spare one: name one program, or three or more");
         let programs = self.programs.iter().cycle().take(self.programs.len().max(3));
@@ -100,7 +100,7 @@ impl Members {
         Ok(if self.peer_tls { plan.peer_tls() } else { plan })
     }
 
-    /// With the settings for trials, behind proxies, and not started.
+    /// A cluster with the trial settings, behind proxies, not yet started.
     pub(crate) fn prepare(&self) -> anyhow::Result<Cluster> {
         let mut cluster = self.plan()?.proxied().prepare()?;
         cluster.iter_mut().for_each(|member| self.program_of(member).tune(member, &self.programs));
@@ -121,7 +121,7 @@ impl Members {
     }
 }
 
-/// Ends a trial that has passed, unless a member has ended by itself or Graven has panicked.
+/// Stops the cluster after a trial. Fails if a member has exited on its own or Graven has panicked.
 pub(crate) fn conclude(cluster: Cluster) -> anyhow::Result<()> {
     for member in cluster.iter() {
         ensure!(member.exit_status().is_none(), "{} has ended by itself", member.name());

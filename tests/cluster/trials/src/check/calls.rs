@@ -6,7 +6,7 @@ use super::store::Store;
 use super::{Verdict, require};
 use crate::history::{Answer, Call, EMPTY, History, LOCK, Op, Outcome};
 
-/// Every answer fits the log and the clock.
+/// Checks every response against the log and against real time.
 pub(super) fn answers(history: &History, store: &Store<'_>) -> Verdict {
     for call in &history.calls {
         match &call.outcome {
@@ -42,7 +42,7 @@ fn fits(call: &Call, answer: &Answer, store: &Store<'_>) -> Verdict {
     Ok(())
 }
 
-/// Every revision has an author of its own.
+/// Checks that every revision was written by its own request.
 pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
     let mut claimed = BTreeSet::new();
     for answer in history.calls.iter().filter_map(Call::written) {
@@ -75,7 +75,8 @@ pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
     Ok(())
 }
 
-/// Gives revisions to calls without an answer. Values tell puts apart, but several deletions can have the same effect.
+/// Assigns revisions to calls with an unknown outcome. Puts have unique values, but several deletes can have the same
+/// effect.
 #[derive(Default)]
 struct Matching {
     candidates: BTreeMap<i64, Vec<usize>>,
@@ -83,7 +84,7 @@ struct Matching {
 }
 
 impl Matching {
-    /// Finds a free call, or frees one by giving its revision to another.
+    /// Finds an unassigned call, or frees one by reassigning its revision (bipartite matching).
     fn assign(&mut self, revision: i64, tried: &mut BTreeSet<usize>) -> bool {
         for call in self.candidates[&revision].clone() {
             if tried.insert(call)

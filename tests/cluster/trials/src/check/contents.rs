@@ -1,4 +1,4 @@
-//! All members hold the same, on the way and at the end.
+//! All members have the same data, during the run and at its end.
 
 use std::collections::BTreeMap;
 

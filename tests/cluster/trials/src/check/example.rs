@@ -1,6 +1,6 @@
-//! Good histories, from a store that shares no code with the checkers' own.
+//! Valid histories, produced by a store that shares no code with the checkers' model.
 //!
-//! One thing happens each second. Calls reach up to three seconds to both sides of it, so that they overlap.
+//! One operation takes effect each second. Calls extend up to three seconds before and after it, so that they overlap.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::history::*;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-/// Its first watch has every revision in a response of its own; its first lease ran out; it ends with a put of two
-/// new keys and a read, both answered.
+/// A valid history. Its first watch gets each revision in a separate response, and its first lease expires. It ends
+/// with a txn that puts two new keys and with a read, and both succeed.
 pub(super) fn good(seed: u64) -> History {
     let mut world = World {
         dice: Dice::new(seed),
@@ -49,7 +49,7 @@ struct World {
     dice: Dice,
     now: Moment,
     keys: BTreeMap<Bytes, KeyValue>,
-    /// Each revision with its time and the previous values.
+    /// Each revision's time and its changes, with the previous values.
     told: Vec<(Moment, Vec<Change>)>,
     history: History,
 }
@@ -82,13 +82,13 @@ impl World {
         match self.dice.below(8) {
             0 => _ = self.record(request, Outcome::Refused),
             1 => _ = self.record(request, Outcome::Unknown),
-            // Carried out after its client has given up.
+            // Applied after its client has timed out.
             2 | 3 => {
                 let call = self.call(request);
                 (call.began, call.ended, call.outcome) =
                     (now - 9 * SECOND, now - 8 * SECOND, Outcome::Unknown);
             }
-            // Answered by a member that is far behind.
+            // Served by a member that lags far behind.
             _ if request.serializable => {
                 let call = self.call(request);
                 (call.began, call.ended) = (now + 20 * SECOND, now + 21 * SECOND);
@@ -174,7 +174,7 @@ impl World {
         self.history.leases.push(lease);
     }
 
-    /// Two queue up, and have it in turn.
+    /// Two clients queue for the lock and hold it one after the other.
     fn lock(&mut self, lease: i64) {
         let keys = [lease + 1, lease].map(|lease| (format!("{LOCK}/{lease}"), lease));
         for (key, lease) in &keys {
@@ -211,7 +211,7 @@ impl World {
         self.history.watches.push(Watch { member: 0, interest, start, notices });
     }
 
-    /// A compaction, who comes too late for it, and what the members hold.
+    /// Adds a compaction, a watch and a read of a compacted revision, and the members' final contents.
     fn end(mut self) -> History {
         self.now += 10 * SECOND;
         self.history.compactions.push((self.now, 10));

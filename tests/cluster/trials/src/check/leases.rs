@@ -1,7 +1,7 @@
-//! Leases, and the locks that stand on them.
+//! Leases, and the locks that depend on them.
 //!
-//! A TTL is counted from when the renewal was sent to when the end was heard of, so a slow machine can only make a
-//! lease look longer than it was.
+//! A lease's lifetime is measured from sending its keep-alive to observing its end, so a slow machine can only
+//! overestimate it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::history::{EMPTY, History, LOCK, Moment, Span};
 pub(super) fn lives(history: &History, store: &Store<'_>) -> Verdict {
     let mut ends = BTreeMap::new();
     for revision in EMPTY + 1..=store.newest() {
-        // Unlocking takes the key and leaves the lease.
+        // An unlock deletes the key but not the lease.
         for change in
             store.changes(revision).iter().filter(|change| !change.kv.key.starts_with(LOCK.as_bytes()))
         {
@@ -37,7 +37,8 @@ pub(super) fn lives(history: &History, store: &Store<'_>) -> Verdict {
     Ok(())
 }
 
-/// With `lives` this is mutual exclusion: the holder's key goes only when it lets go or its TTL is over.
+/// Together with `lifetimes` this proves mutual exclusion: the holder's key is deleted only by an unlock or after its
+/// TTL.
 pub(super) fn locks(history: &History, store: &Store<'_>) -> Verdict {
     for (key, revision) in &history.holds {
         let oldest = store.range(&Span::Prefix(LOCK), *revision).min_by_key(|kv| kv.create_revision);

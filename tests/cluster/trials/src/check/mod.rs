@@ -1,10 +1,10 @@
-//! Judges a history.
+//! Checks a history.
 //!
-//! Deciding linearizability needs a search when the order of writes is unknown. Here answers carry revisions, and a
-//! watcher has been told what each revision changed. That log is taken as a witness and not trusted: every revision must
-//! be what exactly one request does to the state before it, every answer must be what its request finds at its
-//! revision, and nobody may have heard of a later state before the request was sent. If so, the order of revisions is a
-//! linearization. Watches, leases, locks and the members' contents are then held against the same log.
+//! Checking linearizability needs a search if the order of writes is unknown. Here responses carry revisions, and a
+//! watcher has recorded the changes of each revision. That log is a witness, which is verified in turn: each revision
+//! must be the effect of exactly one request on the previous state, each response must match the state at its revision,
+//! and no client may have observed a later state before the request was sent. Then the order of revisions is a
+//! linearization. Watches, leases, locks and the members' contents are checked against the same log.
 
 mod calls;
 mod contents;
@@ -19,44 +19,44 @@ mod watches;
 use crate::history::History;
 use store::Store;
 
-/// A promise to clients.
+/// A guarantee to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// An acknowledged write is in the log, at its revision.
     Durable,
-    /// An answer is what the request finds at its revision.
+    /// A response matches the state at its revision.
     Consistent,
-    /// A request sees all that anybody had heard of when it was sent.
+    /// A request sees every revision that any client had observed when it was sent.
     RealTime,
-    /// Each revision is the work of one request that was not refused, and no request makes two.
+    /// Each revision comes from one request that was not rejected, and no request creates two.
     Once,
-    /// A watcher gets only what it asked for.
+    /// A watcher receives only the events that it requested.
     Filtered,
-    /// Events come by revision.
+    /// Events arrive in revision order.
     Ordered,
-    /// No event comes twice.
+    /// No event arrives twice.
     Unique,
-    /// The events of a revision come in one response.
+    /// The events of a revision arrive in one response.
     Atomic,
-    /// No event is left out or altered.
+    /// No event is dropped or altered.
     Reliable,
-    /// A watcher begins exactly at its revision, unless that is compacted.
+    /// A watcher begins exactly at its start revision, unless that is compacted.
     Resumable,
     /// A progress notification follows all events up to its revision.
     Bookmarkable,
-    /// `prev_kv` is the key as it was.
+    /// `prev_kv` is the previous state of the key.
     Previous,
-    /// An event shows a creation exactly if the key did not exist.
+    /// An event is a creation if and only if the key did not exist.
     Creation,
-    /// A lease lasts for its TTL after each renewal.
+    /// A lease lasts for its TTL after each keep-alive.
     LeaseLasts,
-    /// A lease that has ended stays so.
+    /// An expired or revoked lease never returns.
     LeaseStaysDead,
-    /// A lease that nobody renews ends.
+    /// A lease without keep-alives expires.
     LeaseEnds,
-    /// The lock is given only to the oldest key.
+    /// The lock is granted only to the oldest key.
     Exclusive,
-    /// All members hold the same.
+    /// All members have the same data.
     Equal,
 }
 

@@ -1,4 +1,4 @@
-//! The store as the log describes it, at every revision, and what a request would do to it.
+//! A model of the store at every revision, built from the log.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::history::{Answer, Change, EMPTY, History, Moment, Op, Outcome, Reques
 pub(super) struct Store<'h> {
     log: &'h [Vec<Change>],
     keys: BTreeMap<Bytes, Vec<&'h Change>>,
-    /// By revision: when a client first heard of it or of a later one.
+    /// For each revision, when a client first observed it or a later one.
     heard: BTreeMap<i64, Moment>,
 }
 
@@ -40,12 +40,12 @@ impl<'h> Store<'h> {
         EMPTY + self.log.len() as i64
     }
 
-    /// Nothing, for a revision outside the log.
+    /// Empty for a revision outside the log.
     pub(super) fn changes(&self, revision: i64) -> &'h [Change] {
         usize::try_from(revision - EMPTY - 1).ok().and_then(|at| self.log.get(at)).map_or(&[], Vec::as_slice)
     }
 
-    /// The moment by which a revision is known to have existed.
+    /// The time by which a revision is known to have existed.
     pub(super) fn heard_of(&self, revision: i64) -> Moment {
         self.heard.range(revision..).next().map_or(Moment::MAX, |(_, at)| *at)
     }
@@ -59,7 +59,7 @@ impl<'h> Store<'h> {
         keys.filter_map(move |(_, changes)| as_of(changes, revision))
     }
 
-    /// What a request answers and changes if it meets the store at revision `at`.
+    /// The response and the changes of a request that is executed at revision `at`.
     pub(super) fn execute(&self, request: &Request, at: i64) -> (Answer, Vec<Change>) {
         let modified = |key: &Bytes| self.get(key, at).map_or(0, |kv| kv.mod_revision);
         let succeeded = request.guard.as_ref().is_none_or(|(key, wanted)| modified(key) == *wanted);
@@ -93,7 +93,7 @@ impl<'h> Store<'h> {
         }
     }
 
-    /// The lease whose keys a revision deletes, all of them, and nothing else.
+    /// The lease whose end explains this revision: it deletes all keys of that lease and nothing else.
     pub(super) fn lease_ended_by(&self, revision: i64) -> Option<i64> {
         let changes = self.changes(revision);
         let first = changes.first().filter(|first| first.deletes)?;

@@ -1,4 +1,4 @@
-//! The checkers accept good histories, and name the broken rule in spoilt ones.
+//! The checkers accept valid histories, and name the violated rule in faulty ones.
 
 use super::Rule::{self, *};
 use super::example::{SECOND, good};

@@ -16,7 +16,7 @@ pub(super) fn check(history: &History, store: &Store<'_>) -> Verdict {
     })
 }
 
-/// What can be told from the responses alone.
+/// The checks that need only the responses.
 fn shape(watch: &Watch) -> Verdict {
     let mut seen = BTreeSet::new();
     let (mut newest, mut bookmark) = (0, 0);
@@ -82,7 +82,7 @@ fn against_log(watch: &Watch, history: &History, store: &Store<'_>) -> Verdict {
     Ok(())
 }
 
-/// What an event says of the key before it.
+/// Checks what an event reports about the previous state of its key.
 fn past(change: &Change, at: Moment, watch: &Watch, history: &History, store: &Store<'_>) -> Verdict {
     let revision = change.kv.mod_revision;
     let old = store.get(&change.kv.key, revision - 1);

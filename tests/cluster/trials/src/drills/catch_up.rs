@@ -1,4 +1,4 @@
-//! A follower was down while much was written: the time from its start until it has the last key.
+//! A follower is down during many writes. Measures the time from its restart until it has the last key.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,13 @@ use crate::program::{Members, Program, conclude};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// A cluster of each in turn, with default settings
+    /// Measures one cluster of each binary, with default settings
     #[arg(required = true)]
     programs: Vec<Program>,
-    /// What is written meanwhile
+    /// MiB written while the follower is down
     #[arg(long, default_value_t = 1024)]
     mib: usize,
-    /// Of each value
+    /// Size of each value
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     value_bytes: u32,
 }
@@ -53,7 +53,7 @@ async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyho
     conclude(cluster).map(|()| took)
 }
 
-/// Until the members have stored what they took: here they share the follower's disk.
+/// Waits until the members have flushed their writes, because they share the follower's disk here.
 async fn rest(cluster: &Cluster) -> anyhow::Result<()> {
     let written =
         || cluster.iter().filter_map(|member| member.pid()).map(bytes_written).sum::<anyhow::Result<u64>>();

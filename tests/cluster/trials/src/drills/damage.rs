@@ -1,4 +1,4 @@
-//! A member is killed, its database or its log is damaged, and it is started again. Nobody helps it.
+//! A member is killed, its database or WAL is corrupted, and it is restarted. It must recover on its own.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -14,7 +14,7 @@ use crate::program::{Members, Program, conclude};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Graven
+    /// The Graven binary
     program: Program,
     /// Size of the store
     #[arg(long, default_value_t = 1024)]
@@ -27,7 +27,7 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
     super::fill(&cluster, dice, options.mib, 16_000).await?;
     let learner = cluster.join(&options.program.path, Role::Learner).await?;
     for kind in ["db", "wal"] {
-        // Each twice: a member repairs itself only three times an hour.
+        // Each member is corrupted only twice, because it repairs itself at most three times an hour.
         for (role, victim) in [("leader", 0), ("follower", 1), ("learner", learner)] {
             cluster.converged().await?;
             cluster.move_leader(0).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
             println!("{kind} of the {role}: serves {} MiB again after {:.1?}", options.mib, began.elapsed());
         }
     }
-    // A learner tells no hash.
+    // A learner does not serve HashKV.
     cluster.promote(learner).await?;
     cluster.converged().await?;
     conclude(cluster)
@@ -54,7 +54,7 @@ fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// Overwrites some bytes of each page but the first.
+/// Overwrites a few bytes in every page except the first.
 fn spoil(path: &Path) -> anyhow::Result<()> {
     let file = File::options().write(true).open(path)?;
     for page in 1..file.metadata()?.len() / 4096 {

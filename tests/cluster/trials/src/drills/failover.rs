@@ -1,7 +1,7 @@
-//! The gap for writes when the leader is killed.
+//! Measures how long writes are unavailable after the leader is killed.
 //!
-//! A client of each follower writes without a break, so it has a write under way at the kill, and it waits for that
-//! write's answer or error. The gap ends when both have an acknowledgment for a write sent after the kill.
+//! A client of each follower writes continuously, so it has a write in flight at the kill and waits for its response or
+//! error. The gap ends when both clients have an acknowledgment for a write sent after the kill.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -19,13 +19,13 @@ use crate::traffic::is_outage;
 pub(crate) struct Options {
     #[command(flatten)]
     members: Members,
-    /// How often
+    /// Number of kills
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     kills: u32,
-    /// In milliseconds; the heartbeat is a tenth of it
+    /// In milliseconds; the heartbeat interval is a tenth of it
     #[arg(long, default_value_t = 1000)]
     election_timeout: u64,
-    /// Fails if the 99th percentile is more than so many election timeouts
+    /// Fails if the 99th percentile exceeds this many election timeouts
     #[arg(long)]
     limit: Option<f64>,
 }

@@ -1,4 +1,4 @@
-//! One kind of trouble at a time, and how long it takes to get over it.
+//! One kind of failure at a time, and the time to recover from it.
 
 pub(crate) mod catch_up;
 pub(crate) mod damage;
@@ -14,13 +14,13 @@ use tests::Dice;
 
 const WRITERS: usize = 32;
 const MIB: usize = 1 << 20;
-/// A GiB is then more entries than any leader keeps.
+/// With this size, one GiB is more entries than any leader retains.
 const TXN_BYTES: usize = 64 << 10;
 const TXN_PUTS: usize = 128;
 
-/// Puts so many MiB under new keys, in values that do not compress.
+/// Writes `mib` MiB of incompressible values under new keys.
 async fn fill(cluster: &Cluster, dice: &mut Dice, mib: usize, value_bytes: usize) -> anyhow::Result<()> {
-    // More than a compressor looks back.
+    // Larger than a compressor's window.
     let noise = Bytes::from(dice.bytes(mib.clamp(2, 64) * MIB));
     let client = cluster[cluster.leader().await?].client();
     let put = |n: usize| {

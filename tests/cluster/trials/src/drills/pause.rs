@@ -1,4 +1,5 @@
-//! A leader sleeps through the TTL of all leases, and wakes up believing that it leads and that they have run out.
+//! A leader is paused for longer than the TTL of all leases. When it resumes, it believes that it leads and that they
+//! have expired.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::traffic::{TTL, Traffic};
 pub(crate) struct Options {
     #[command(flatten)]
     members: Members,
-    /// How often
+    /// Number of pauses
     #[arg(long, default_value_t = 10)]
     pauses: usize,
 }

@@ -1,8 +1,8 @@
-//! Members of different programs apply the same log, and must come to the same state.
+//! Graven and etcd members apply the same log, and must reach the same state.
 //!
-//! Each round has another leader. Several clients send the twin run's requests to any member, while rights change and an
-//! alarm comes and goes, so that requests are refused when they are applied. In some rounds a member is down, and needs
-//! a snapshot afterwards. Then all members are compared, before and after a compaction.
+//! Each round has a different leader. Several clients send the twin run's requests to any member while permissions
+//! change and an alarm is raised and cleared, so that some requests are rejected at apply time. In some rounds a member
+//! is down and needs a snapshot afterwards. Then all members are compared, before and after a compaction.
 
 mod requests;
 mod state;
@@ -20,14 +20,14 @@ use crate::program::{Members, conclude};
 
 const CLIENTS: usize = 10;
 
-/// For whom the trial raises alarms. Those that a check for corruption raises are for others, and stay.
+/// The member id in the trial's own alarms. Alarms from a corruption check name real members and are not cleared.
 const NOBODY: u64 = 5;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
     members: Members,
-    /// Requests in all
+    /// Total number of requests
     #[arg(long, default_value_t = 100_000)]
     requests: usize,
     /// Requests between two compactions
@@ -82,7 +82,7 @@ impl Run<'_> {
         let tenth = requests / 10;
         self.send(&callers, root, requests - 3 * tenth).await;
         tokio::join!(self.send(&callers, root, tenth), alarm(root, AlarmAction::Activate, kind)).1?;
-        // Its snapshot has the alarm, and the rights that the entries after it depend on.
+        // The member's snapshot contains the alarm, and the permissions that the following entries depend on.
         if let Some(n) = absent {
             self.cluster[n].start()?;
             users::reachable(&self.cluster[n].client()).await?;

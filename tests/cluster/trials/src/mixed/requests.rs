@@ -1,4 +1,4 @@
-//! One client of a mixed cluster. Its answers are not judged: the twin run does that.
+//! One client of a mixed cluster. Its responses are not checked: the twin run does that.
 
 use api::etcdserverpb::range_request::SortTarget;
 use api::etcdserverpb::request_op::Request as Op;
@@ -9,30 +9,31 @@ use tests::twin::Request;
 
 use super::users;
 
-/// Leaves out what makes members of etcd 3.5 and 3.6 end, or differ from each other or from 3.7.
+/// Filters out requests that crash etcd 3.5 and 3.6, or make them diverge from each other or from 3.7.
 pub(super) fn for_old_etcd(mut request: Request) -> Option<Request> {
     match &mut request {
         Request::Range(range) if has_unknown_sort(range) => return None,
         Request::Txn(txn) if has_odd_range(txn) => return None,
-        // Only the member that was asked looks at these reads, so only that one refuses the txn if one fails.
+        // Only the member that received the txn executes these reads, so only that member rejects it if a read fails.
         Request::Txn(txn) => {
             for branch in [&mut txn.success, &mut txn.failure] {
                 branch.retain(|op| !matches!(op.request, Some(Op::RequestRange(_))));
             }
         }
-        // This lease is forgotten at each start.
+        // These versions lose this lease at every restart.
         Request::LeaseGrant(grant) if grant.id == i64::MAX => return None,
         _ => {}
     }
     Some(request)
 }
 
-/// etcd 3.5 dies of it.
+/// This crashes etcd 3.5.
 fn has_unknown_sort(range: &RangeRequest) -> bool {
     SortTarget::try_from(range.sort_target).is_err()
 }
 
-/// With an unknown sort, or backward: who may name that depends on the shape of a tree, which changed in 3.7.
+/// An unknown sort target, or a reversed range. The permission check for the latter depends on the shape of etcd's
+/// interval tree, which changed in 3.7.
 fn has_odd_range(txn: &TxnRequest) -> bool {
     let is_backward = |key: &[u8], end: &[u8]| !matches!(end, [] | [0]) && end <= key;
     txn.compare.iter().any(|compare| is_backward(&compare.key, &compare.range_end))
@@ -46,7 +47,8 @@ fn has_odd_range(txn: &TxnRequest) -> bool {
         })
 }
 
-/// Sends `count` requests, each as any of the `callers`, or as `root` to change rights. Returns how many were accepted.
+/// Sends `count` requests, each as a random one of `callers`, or as `root` to change permissions. Returns how many were
+/// accepted.
 pub(super) async fn send(
     drawn: impl Iterator<Item = Request>,
     count: usize,

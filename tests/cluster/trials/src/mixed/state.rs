@@ -1,4 +1,4 @@
-//! Compares members: `HashKV`, and what that does not cover.
+//! Compares members by `HashKV` and by the state that it does not cover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +18,11 @@ struct State {
     roles: BTreeMap<String, Vec<Permission>>,
 }
 
-/// With auth off and no client at work. Returns the revision at which hashes were equal.
+/// Auth must be disabled and all clients idle. Returns the revision at which the hashes were equal.
 pub(super) async fn compare(cluster: &Cluster) -> anyhow::Result<i64> {
     ensure!(cluster.iter().all(Member::is_running), "a member has ended");
     let clients: Vec<_> = cluster.iter().map(Member::client).collect();
-    // Listing alarms goes through the log, so each member has applied all before it.
+    // Listing alarms goes through the raft log, so each member has then applied all earlier entries.
     let (alarms, revision, hashes) = eventually("members tell their hashes", async || {
         let (mut alarms, mut revision, mut hashes) = (Vec::new(), i64::MAX, Vec::new());
         for client in &clients {
@@ -42,7 +42,7 @@ pub(super) async fn compare(cluster: &Cluster) -> anyhow::Result<i64> {
         );
     }
     ensure!(alarms.is_empty(), "VIOLATION: members have raised {alarms:?}");
-    // Leases go on running out.
+    // Leases keep expiring meanwhile.
     eventually("members have the same leases, users and roles", async || {
         let states = try_join_all(clients.iter().map(state)).await?;
         all_equal(&states).then_some(revision).with_context(|| format!("VIOLATION: they have {states:?}"))
@@ -54,7 +54,7 @@ fn all_equal<T: PartialEq>(all: &[T]) -> bool {
     all.iter().all(|one| *one == all[0])
 }
 
-/// The revision of the last compaction, and the hash from there.
+/// The compact revision and the hash of the history since then.
 async fn hash(client: &Client, revision: i64) -> anyhow::Result<(i64, u32)> {
     let told = client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner();
     Ok((told.compact_revision, told.hash))
@@ -69,7 +69,7 @@ async fn state(client: &Client) -> anyhow::Result<State> {
     for role in auth.role_list(AuthRoleListRequest {}).await?.into_inner().roles {
         roles.insert(role.clone(), auth.role_get(AuthRoleGetRequest { role }).await?.into_inner().perm);
     }
-    // Root may do everything; only some versions say so.
+    // Root has all permissions, but only some versions list them.
     roles.remove(NAMES[0]);
     let auth_revision = auth.auth_status(AuthStatusRequest {}).await?.into_inner().auth_revision;
     let leases = client.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases;

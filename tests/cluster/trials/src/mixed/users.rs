@@ -1,4 +1,4 @@
-//! Three users, each with a role and a password of the same name, and rights that change all the time.
+//! Three users, each with a role and a password of the same name. Their permissions change constantly.
 
 use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb::*;
@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 /// Root is the first.
 pub(super) const NAMES: [&str; 3] = ["root", "ann", "bob"];
 
-/// Over the keys of the twin run.
+/// These cover the keys of the twin run.
 const RANGES: [(&str, &str); 6] =
     [("\0", "\0"), ("a", ""), ("a", "c"), ("b", "\0"), ("key/", "key0"), ("c", "key/4")];
 
@@ -31,14 +31,15 @@ pub(super) async fn create(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An attempt that timed out may have worked.
+/// Ignores "already exists", because an attempt that timed out may have succeeded.
 fn unless_done<T>(result: Result<T, Status>) -> Result<(), Status> {
     result
         .map(drop)
         .or_else(|status| if status.code() == Code::FailedPrecondition { Ok(()) } else { Err(status) })
 }
 
-/// Root with a fresh token, for a snapshot ends the old ones; anybody while auth is off.
+/// Logs in as root again, because a snapshot invalidates old tokens. Returns an anonymous client while auth is
+/// disabled.
 pub(super) async fn as_root(client: &Client) -> anyhow::Result<Client> {
     match client.login(NAMES[0], NAMES[0]).await {
         Err(error) if error.to_string().contains("authentication is not enabled") => Ok(client.clone()),
@@ -46,7 +47,7 @@ pub(super) async fn as_root(client: &Client) -> anyhow::Result<Client> {
     }
 }
 
-/// Switches auth on, and logs all users in.
+/// Enables auth and logs in all users.
 pub(super) async fn enable(client: &Client) -> anyhow::Result<Vec<Client>> {
     eventually("auth is enabled", async || {
         as_root(client).await?.auth().auth_enable(AuthEnableRequest {}).await?;
@@ -67,12 +68,12 @@ pub(super) async fn disable(client: &Client) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until a member has caught up, with auth on or off.
+/// Waits until a member has caught up, with auth enabled or disabled.
 pub(super) async fn reachable(client: &Client) -> anyhow::Result<()> {
     eventually("a member catches up", async || Ok(as_root(client).await?.members().await?)).await.map(drop)
 }
 
-/// Changes some right of somebody other than root. Returns whether that was accepted.
+/// Makes a random change to a user or role other than root. Returns whether it was accepted.
 pub(super) async fn change(root: &Client, dice: &mut Dice) -> bool {
     let [user, role] = [(); 2].map(|()| dice.pick(&NAMES[1..]).to_string());
     let (key, range_end) = *dice.pick(&RANGES);

@@ -1,4 +1,4 @@
-//! What errors mean, and how many there were of each.
+//! Classifies and counts errors.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::history::Outcome;
 
-/// What etcd's clients hear while its members restart, besides broken connections.
+/// The errors that etcd's clients receive while members restart, apart from broken connections.
 const OUTAGES: [&str; 9] = [
     "etcdserver: request timed out",
     "etcdserver: leader changed",
@@ -23,12 +23,12 @@ const OUTAGES: [&str; 9] = [
 const COMPACTED: &str = "required revision has been compacted";
 const NO_LEASE: &str = "requested lease not found";
 
-/// Whether a rolling restart of etcd gives this error as well.
+/// Whether a rolling restart of etcd also causes this error.
 pub(crate) fn is_outage(status: &Status) -> bool {
     status.source().is_some() || status.code() == Code::DeadlineExceeded || says(status, &OUTAGES)
 }
 
-/// What an error tells of the request's effect. A put that exceeds the quota fails and is carried out all the same.
+/// What an error implies about the request's effect. A put that exceeds the quota fails but is still applied.
 pub(super) fn outcome(status: &Status) -> Outcome {
     if says(status, &[COMPACTED]) {
         Outcome::Compacted

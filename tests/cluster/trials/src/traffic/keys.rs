@@ -1,4 +1,4 @@
-//! Clients of plain keys, and the one that compacts.
+//! The key-value clients and the compacting client.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::history::{Hash, Op, Request, Span};
 pub(super) const REGISTERS: &str = "/register/";
 pub(super) const PODS: &str = "/registry/pods/";
 
-/// Everything at once on ten keys.
+/// Contends on ten keys with all kinds of operations.
 pub(super) async fn registers(mut session: Session) {
     while session.goes_on() {
         let first = session.dice.below(10);
@@ -33,7 +33,8 @@ pub(super) async fn registers(mut session: Session) {
     }
 }
 
-/// As an API server: creates, updates and deletes objects if they are unchanged, and lists at one revision.
+/// Imitates a Kubernetes API server: creates, updates and deletes objects if they are unchanged, and lists at a fixed
+/// revision.
 pub(super) async fn kubernetes(mut session: Session) {
     while session.goes_on() {
         if session.dice.once_in(10) {
@@ -55,7 +56,7 @@ pub(super) async fn kubernetes(mut session: Session) {
     }
 }
 
-/// Asks every member for its hash, and compacts. It stays behind the log, which must miss nothing.
+/// Records every member's hash, and compacts. It never compacts past the recorded log, which must be complete.
 pub(super) async fn compactions(mut session: Session) {
     let mut compacted = 1;
     while session.goes_on() {

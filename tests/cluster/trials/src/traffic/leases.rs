@@ -9,10 +9,10 @@ use tokio::time::sleep;
 use super::session::Session;
 use crate::history::{LOCK, Lease, Op, Request, Span};
 
-/// Seconds that leases are asked for. A member may grant more.
+/// The requested TTL in seconds. A member may grant more.
 pub(crate) const TTL: i64 = 4;
 
-/// Keeps a lease with some keys alive for a while, and then revokes it or lets it run out.
+/// Keeps a lease with a few keys alive for a while, then revokes it or lets it expire.
 pub(super) async fn leases(mut session: Session) {
     while session.goes_on() {
         let Some(mut lease) = grant(&mut session, TTL).await else { continue };
@@ -22,7 +22,7 @@ pub(super) async fn leases(mut session: Session) {
         }
         for _ in 0..*session.dice.pick(&[0, 1, 3, 40]) {
             if session.goes_on() {
-                // Now and then at about the last moment.
+                // Occasionally at about the time of expiry.
                 let tenths = if session.dice.once_in(20) { session.dice.between(7, 11) } else { 1 };
                 sleep(lease.ttl * tenths as u32 / 10).await;
                 renew(&mut session, &mut lease).await;
@@ -30,7 +30,7 @@ pub(super) async fn leases(mut session: Session) {
         }
         if session.dice.once_in(2) {
             revoke(&mut session, &mut lease).await;
-            // A leader of etcd's renews a lease until it has applied the revocation itself.
+            // An etcd leader accepts keep-alives until it has applied the revocation itself.
             if !session.shared.has_etcd {
                 session.move_on();
                 renew(&mut session, &mut lease).await;
@@ -40,7 +40,8 @@ pub(super) async fn leases(mut session: Session) {
     }
 }
 
-/// Renews a longer lease so late that the leader has recorded how little is left, which the next one must not go by.
+/// Renews a longer lease so late that the leader has checkpointed a small remaining TTL. The next leader must not use
+/// that checkpoint.
 pub(super) async fn late(mut session: Session) {
     while session.goes_on() {
         let Some(mut lease) = grant(&mut session, 2 * TTL).await else { continue };
@@ -57,7 +58,7 @@ pub(super) async fn late(mut session: Session) {
     }
 }
 
-/// Takes the lock, writes behind its key as a fence, and lets go.
+/// Acquires the lock, writes with its key as a fencing guard, and unlocks.
 pub(super) async fn locks(mut session: Session) {
     while session.goes_on() {
         let Some(mut lease) = grant(&mut session, TTL).await else { continue };
@@ -77,7 +78,7 @@ pub(super) async fn locks(mut session: Session) {
             lease.released = Some(session.now());
             _ = session.hear(client.lock().unlock(UnlockRequest { key: held.key })).await;
         } else {
-            // The service takes back the key of a call that fails.
+            // The lock service deletes the key of a failed call.
             lease.released = Some(asked);
         }
         revoke(&mut session, &mut lease).await;

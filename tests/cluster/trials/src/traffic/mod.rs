@@ -1,4 +1,4 @@
-//! Clients that keep a cluster busy and write down all that they ask and hear.
+//! Clients that keep a cluster busy and record all requests and responses.
 
 mod errors;
 mod keys;
@@ -28,13 +28,13 @@ pub(crate) use leases::TTL;
 use session::Session;
 use test_support::TIMEOUT;
 
-/// Calls a second that one client of keys makes, at most.
+/// The maximum calls per second of one client.
 const CLIENT_RATE: u32 = 50;
 const LEASE_CLIENTS: usize = 8;
 const LATE_CLIENTS: usize = 6;
 const LOCK_CLIENTS: usize = 3;
 
-/// What all clients share. They run on one thread.
+/// The state that all clients share. They run on one thread.
 struct Shared {
     began: Instant,
     has_etcd: bool,
@@ -42,7 +42,7 @@ struct Shared {
     history: RefCell<History>,
     errors: RefCell<errors::Errors>,
     stopping: Cell<bool>,
-    /// The last revision, once there is one: watchers go on until they have it.
+    /// The final revision, once it is known. Watchers continue until they reach it.
     last: Cell<i64>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Offers about `rate` calls a second to an empty cluster of these programs.
+    /// Offers about `rate` calls per second to an empty cluster of these binaries.
     pub(crate) fn start(cluster: &Cluster, programs: &[Program], dice: &mut Dice, rate: u32) -> Self {
         let shared = Rc::new(Shared {
             began: Instant::now(),
@@ -111,7 +111,7 @@ impl Traffic {
         .await
     }
 
-    /// Ends the traffic on a cluster that is whole again, and judges it. Returns the errors that clients met.
+    /// Stops the traffic on a healthy cluster and checks the history. Returns the errors that the clients received.
     pub(crate) async fn judge(mut self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
         self.flows().await?;
         self.shared.stopping.set(true);
@@ -136,12 +136,12 @@ impl Traffic {
     }
 }
 
-/// Waits until nothing changes any more. Returns the last revision.
+/// Waits until the store no longer changes. Returns the final revision.
 async fn settle(cluster: &Cluster) -> anyhow::Result<i64> {
     for n in cluster.up() {
         let client = cluster[n].client();
         eventually(&format!("all leases run out on m{n}"), async || {
-            // A write that changes nothing, behind whatever this member has yet to forward.
+            // A write without effect, ordered after all proposals that this member has yet to forward.
             wire::send(&client, &Op::Delete(Span::Key("nothing".into())).into()).await?;
             let left = client.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases;
             ensure!(left.is_empty(), "there are {left:?}");

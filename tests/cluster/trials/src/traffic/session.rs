@@ -1,4 +1,4 @@
-//! One client: it stays with a member for a while, turns to another after an error, and never repeats a request.
+//! One client. It uses one member for a while, switches after an error, and never retries a request.
 
 use std::cell::RefMut;
 use std::rc::Rc;
@@ -15,13 +15,13 @@ use crate::history::{Answer, Call, EMPTY, History, Moment, Op, Outcome, Request}
 
 pub(super) const SHORT_WAIT: Duration = Duration::from_secs(1);
 
-/// Some calls wait for longer than a fault lasts: what a deposed leader answers at last matters most.
+/// Some calls wait longer than a fault lasts, because the late response of a deposed leader matters most.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
 pub(super) struct Session {
     pub(super) shared: Rc<Shared>,
     pub(super) dice: Dice,
-    /// Whom it asked last.
+    /// The member that received the last call.
     pub(super) member: usize,
     has_failed: bool,
     pace: Interval,
@@ -46,23 +46,23 @@ impl Session {
         self.shared.history.borrow_mut()
     }
 
-    /// The newest revision in the log.
+    /// The newest revision in the recorded log.
     pub(super) fn logged(&self) -> i64 {
         EMPTY + self.history().log.len() as i64
     }
 
-    /// A put of a value that no other has.
+    /// A put of a unique value.
     pub(super) fn put(&mut self, key: &Bytes, lease: i64) -> Op {
         let repeats = if self.dice.once_in(50) { 300 } else { 1 };
         Op::Put { key: key.clone(), value: format!("{:016x}", self.dice.any()).repeat(repeats).into(), lease }
     }
 
-    /// Chooses a member anew for the next call.
+    /// Makes the next call choose a member again.
     pub(super) fn move_on(&mut self) {
         self.has_failed = true;
     }
 
-    /// Waits until the next call is due, and says where it goes.
+    /// Waits until the next call is due, and returns the client to send it with.
     pub(super) async fn turn(&mut self) -> Client {
         self.pace.tick().await;
         let members = self.shared.members.borrow();
@@ -75,7 +75,7 @@ impl Session {
         members[&self.member].clone()
     }
 
-    /// Waits for an answer, but not for ever.
+    /// Awaits a call with a timeout, and counts its error.
     pub(super) async fn hear<T>(
         &mut self,
         call: impl Future<Output = Result<T, Status>>,
@@ -90,7 +90,7 @@ impl Session {
         })
     }
 
-    /// Sends a request and writes it down.
+    /// Sends a request and records it.
     pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Answer> {
         let (request, client) = (request.into(), self.turn().await);
         let began = self.now();

@@ -1,4 +1,4 @@
-//! Watchers: one that writes the log, some that stay with their member through every fault, and some that roam.
+//! Watchers: one records the log, some stay with their member through every fault, and some switch members often.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::history::{Change, EMPTY, Interest, Moment, Notice, Span, Watch};
 
 const QUIET: Duration = Duration::from_millis(300);
 
-/// Writes down every revision, from one member after the other.
+/// Records every revision, switching between members.
 pub(super) async fn log(mut session: Session) {
     let interest = Interest { span: Span::ALL, with_previous: false, without_deletes: false };
     let shared = session.shared.clone();
     let write_down = |change: &Change| {
         let log = &mut shared.history.borrow_mut().log;
-        // What is left out or sent twice shows as a revision that no request explains.
+        // A dropped or duplicated event shows up as a revision that no request explains.
         let at = usize::try_from(change.kv.mod_revision - EMPTY - 1).unwrap_or(0);
         log.resize(log.len().max(at + 1), Vec::new());
         log[at].push(change.clone());
@@ -34,7 +34,7 @@ pub(super) async fn log(mut session: Session) {
     }
 }
 
-/// Resumes only when its stream ends, so that a watcher which a member forgets is found out.
+/// Resumes only when its stream ends, so that a member that loses a watcher is detected.
 pub(super) async fn steady(mut session: Session) {
     let interest = any_interest(&mut session);
     let mut next = EMPTY + 1;
@@ -43,7 +43,7 @@ pub(super) async fn steady(mut session: Session) {
     }
 }
 
-/// Begins in the past, at the last compaction or in the future.
+/// Starts short watches in the past, at the last compaction or in the future.
 pub(super) async fn restless(mut session: Session) {
     while session.goes_on() {
         let interest = any_interest(&mut session);
@@ -69,7 +69,7 @@ fn any_interest(session: &mut Session) -> Interest {
     }
 }
 
-/// One watcher on any member. Returns the revision to resume at.
+/// Runs one watcher on a random member. Returns the revision to resume at.
 async fn watch(
     session: &mut Session,
     interest: &Interest,

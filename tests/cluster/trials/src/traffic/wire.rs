@@ -1,4 +1,4 @@
-//! Requests of the history as RPCs, and their answers.
+//! Converts recorded requests to RPCs, and RPC responses to recorded ones.
 
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request as Asked;
@@ -73,7 +73,7 @@ fn decode(told: Told) -> Answer {
     Answer { revision: header.unwrap_or_default().revision, succeeded, found }
 }
 
-/// Copies, so that the history does not keep the receive buffer of every call.
+/// Copies the bytes, so that the history does not retain the receive buffer of every call.
 fn detach(kvs: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
     let copy = Bytes::copy_from_slice;
     kvs.into_iter().map(|kv| KeyValue { key: copy(&kv.key), value: copy(&kv.value), ..kv }).collect()
