@@ -3,15 +3,15 @@
 //! All of it uses only etcd's public API, so it works against Graven and against etcd.
 
 mod clients;
-mod dice;
-mod picture;
+mod dir_contents;
+mod maintenance_loop;
 pub mod raw;
-mod seen;
+mod rng;
 pub mod twin;
-mod upkeep;
+mod visible_state;
 
 pub use clients::{Clients, connect};
-pub use dice::Dice;
-pub use picture::picture;
-pub use seen::{Seen, enable_auth, seen};
-pub use upkeep::{BUSY, Upkeep};
+pub use dir_contents::dir_contents;
+pub use maintenance_loop::{FREQUENT_CHECKPOINTS, MaintenanceLoop};
+pub use rng::SeededRng;
+pub use visible_state::{VisibleState, enable_auth, visible_state};

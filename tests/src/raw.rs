@@ -11,24 +11,24 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 #[derive(Clone, Copy, Debug, Default)]
-struct AsItIs;
+struct RawCodec;
 
-impl Codec for AsItIs {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = AsItIs;
-    type Decoder = AsItIs;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
 
-    fn encoder(&mut self) -> AsItIs {
-        AsItIs
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
     }
 
-    fn decoder(&mut self) -> AsItIs {
-        AsItIs
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
     }
 }
 
-impl Encoder for AsItIs {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -38,7 +38,7 @@ impl Encoder for AsItIs {
     }
 }
 
-impl Decoder for AsItIs {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -48,7 +48,7 @@ impl Decoder for AsItIs {
 }
 
 /// Sends one request to a unary or streaming method, with an optional auth token. Returns the first response message.
-pub async fn ask(
+pub async fn call(
     channel: &Channel,
     path: &'static str,
     request: Bytes,
@@ -61,10 +61,10 @@ pub async fn ask(
         let token = MetadataValue::try_from(token).map_err(|error| Status::internal(error.to_string()))?;
         request.metadata_mut().insert("token", token);
     }
-    let answer = async {
+    let response = async {
         let path = PathAndQuery::from_static(path);
-        let mut answers = grpc.streaming(request, path, AsItIs).await?.into_inner();
-        answers.message().await?.ok_or_else(|| Status::internal("the call ended without an answer"))
+        let mut responses = grpc.streaming(request, path, RawCodec).await?.into_inner();
+        responses.message().await?.ok_or_else(|| Status::internal("the call ended without an answer"))
     };
-    tokio::time::timeout(TIMEOUT, answer).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
+    tokio::time::timeout(TIMEOUT, response).await.unwrap_or_else(|_| Err(Status::internal("no answer")))
 }

@@ -33,7 +33,7 @@ fn put(key: &str, value: &[u8]) -> PutRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_disk_is_watched_and_read_again_as_the_flags_say() {
+async fn flags_enable_stall_warnings_scrubbing_and_slow_request_logs() {
     let flags = [
         "--wal-sync-method=fdatasync",
         "--disk-stall-warning=1us",
@@ -84,7 +84,7 @@ async fn the_disk_is_watched_and_read_again_as_the_flags_say() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn nothing_of_it_is_done_where_the_flags_say_no() {
+async fn flags_disable_stall_warnings_scrubbing_and_auto_defragmentation() {
     let flags = ["--disk-stall-warning=0", "--scrub-interval=0", "--auto-defragment=false"];
     let server = start(&flags);
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
@@ -104,7 +104,7 @@ async fn nothing_of_it_is_done_where_the_flags_say_no() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_file_full_of_holes_gets_smaller_by_itself() {
+async fn a_fragmented_database_is_defragmented_automatically() {
     let server = start(&["--checkpoint-bytes=1048576"]);
     let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
     for number in 0..60 {

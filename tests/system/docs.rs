@@ -122,7 +122,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 /// Why a link on the page `from` is broken, if it is.
-fn fault(root: &Path, from: &str, target: &str) -> Option<String> {
+fn link_error(root: &Path, from: &str, target: &str) -> Option<String> {
     if target.starts_with("https://") || target.starts_with("http://") {
         return None;
     }
@@ -143,7 +143,9 @@ fn links_lead_to_files_and_headings() {
     for (name, text) in pages() {
         for (line, target) in links(&text) {
             followed += 1;
-            broken.extend(fault(&root(), &name, target).map(|fault| format!("{name}:{line}: {fault}")));
+            broken.extend(
+                link_error(&root(), &name, target).map(|link_error| format!("{name}:{line}: {link_error}")),
+            );
         }
     }
     assert!(followed > 10, "only {followed} links were found");
@@ -208,7 +210,7 @@ fn missing(text: &str, packages: &BTreeMap<String, BTreeSet<String>>) -> Vec<Str
 }
 
 #[test]
-fn commands_and_paths_name_what_is_there() {
+fn documented_commands_and_paths_exist() {
     let packages = packages();
     for (page, text) in pages() {
         assert_eq!(missing(&text, &packages), [] as [String; 0], "{page}");
@@ -217,7 +219,7 @@ fn commands_and_paths_name_what_is_there() {
 
 /// Each of the checks above detects a planted error.
 #[test]
-fn what_is_wrong_is_found() {
+fn each_check_detects_a_planted_error() {
     let text = "# A page: `x`, twice\n| `--a` | 1 |\n## Flags\n\n| flag |\n|---|\n| `--b` | `--c` |\n\
                 ```sh\n# no heading `d`\n```\n| `--e` |\n## Flags\n| `--f` |\n";
     assert_eq!(rows(text, "## Flags"), ["--b", "--e"].map(str::to_owned).into());
@@ -232,10 +234,10 @@ fn what_is_wrong_is_found() {
     fs::create_dir(dir.path().join("docs")).unwrap();
     fs::write(dir.path().join("docs/ONE.md"), text).unwrap();
     for target in ["ONE.md", "ONE.md#flags-1", "#flags", "https://example.com/nothing"] {
-        assert_eq!(fault(dir.path(), "docs/ONE.md", target), None, "{target}");
+        assert_eq!(link_error(dir.path(), "docs/ONE.md", target), None, "{target}");
     }
     for target in ["TWO.md", "docs/ONE.md", "ONE.md#no-heading-d", "#flags-2"] {
-        assert!(fault(dir.path(), "docs/ONE.md", target).is_some(), "{target}");
+        assert!(link_error(dir.path(), "docs/ONE.md", target).is_some(), "{target}");
     }
     assert_eq!(links("[a](b) and ![c](d#e)\n```\n[f](g)\n```\n"), [(1, "b"), (1, "d#e")]);
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use test_support::{Server, binary, server_binary};
-use tests::twin::{difference, work};
-use tests::{enable_auth, picture, seen};
+use tests::twin::{difference, populate};
+use tests::{dir_contents, enable_auth, visible_state};
 
 use crate::member::LONG_TIMEOUTS;
 
@@ -29,51 +29,54 @@ fn export(from: &Path, to: &Path) -> (String, bool) {
 }
 
 #[tokio::test]
-async fn data_is_the_same_as_etcds_files_and_back() {
+async fn export_and_import_preserve_the_data() {
     let dir = tempfile::tempdir().unwrap();
     let first = Server::start(&[LONG_TIMEOUTS]).unwrap();
-    work(&first.endpoint(), SEED, 400).await.unwrap();
+    populate(&first.endpoint(), SEED, 400).await.unwrap();
     enable_auth(&first.endpoint()).await.unwrap();
-    let was = seen(&first.endpoint()).await.unwrap();
-    assert!(was.history.len() > 50 && was.auth && !was.leases.is_empty(), "seed {SEED} did too little");
+    let expected = visible_state(&first.endpoint()).await.unwrap();
+    assert!(
+        expected.history.len() > 50 && expected.auth && !expected.leases.is_empty(),
+        "seed {SEED} did too little"
+    );
     let etcds = dir.path().join("etcd");
-    let (said, exported) = export(&first.data_dir(), &etcds);
-    assert!(!exported && said.contains("is in use by") && !etcds.exists(), "{said}");
+    let (stderr, exported) = export(&first.data_dir(), &etcds);
+    assert!(!exported && stderr.contains("is in use by") && !etcds.exists(), "{stderr}");
     first.kill().unwrap();
-    let before = picture(&first.data_dir());
-    let (said, exported) = export(&first.data_dir(), &etcds);
-    assert!(exported, "{said}");
-    assert!(picture(&first.data_dir()) == before, "the export has changed what it read");
+    let before = dir_contents(&first.data_dir());
+    let (stderr, exported) = export(&first.data_dir(), &etcds);
+    assert!(exported, "{stderr}");
+    assert!(dir_contents(&first.data_dir()) == before, "the export has changed what it read");
 
-    let before = picture(&etcds);
+    let before = dir_contents(&etcds);
     let second = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
-        let (said, imported) = import(&etcds, data_dir);
-        anyhow::ensure!(imported, "{said}");
+        let (stderr, imported) = import(&etcds, data_dir);
+        anyhow::ensure!(imported, "{stderr}");
         Ok(())
     });
-    let is = seen(&second.unwrap().endpoint()).await.unwrap();
-    assert_eq!(difference(&was, &is), None, "seed {SEED}");
-    assert!(picture(&etcds) == before, "the import has changed what it read");
+    let actual = visible_state(&second.unwrap().endpoint()).await.unwrap();
+    assert_eq!(difference(&expected, &actual), None, "seed {SEED}");
+    assert!(dir_contents(&etcds) == before, "the import has changed what it read");
 
     // The WAL of an imported member does not contain the imported data, so it must not start as empty without its
     // database.
-    let robbed = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
-        let (said, imported) = import(&etcds, data_dir);
-        anyhow::ensure!(imported, "{said}");
+    let without_database = Server::start_prepared(server_binary(), &[LONG_TIMEOUTS], |data_dir| {
+        let (stderr, imported) = import(&etcds, data_dir);
+        anyhow::ensure!(imported, "{stderr}");
         Ok(fs::remove_file(data_dir.join("member/db"))?)
     });
-    let refused = format!("{:#}", robbed.unwrap_err());
-    assert!(refused.contains("restore it again, or put the database back"), "{refused}");
+    let rejected = format!("{:#}", without_database.unwrap_err());
+    assert!(rejected.contains("restore it again, or put the database back"), "{rejected}");
 }
 
 #[test]
-fn what_is_refused_leaves_nothing() {
+fn a_failed_import_or_export_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (full, new) = (dir.path().join("full"), dir.path().join("new"));
     fs::create_dir(&full).unwrap();
     fs::write(full.join("letter"), "dear diary").unwrap();
-    let before = picture(dir.path());
-    for ((said, succeeded), expected) in [
+    let before = dir_contents(dir.path());
+    for ((stderr, succeeded), expected) in [
         (import(&full, &new), "it is no data directory of etcd's"),
         (import(&new, &full), "it is no data directory of etcd's"),
         (export(&full, &new), "holds letter and no GRAVEN file"),
@@ -84,7 +87,7 @@ fn what_is_refused_leaves_nothing() {
             "--etcd-version must be one of 3.5, 3.6, 3.7",
         ),
     ] {
-        assert!(!succeeded && said.contains(expected), "{expected}: {said}");
-        assert!(picture(dir.path()) == before, "{expected}: something was left behind");
+        assert!(!succeeded && stderr.contains(expected), "{expected}: {stderr}");
+        assert!(dir_contents(dir.path()) == before, "{expected}: something was left behind");
     }
 }

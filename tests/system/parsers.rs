@@ -5,15 +5,15 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use fuzz::{ALL, Body};
-use tests::Dice;
+use fuzz::{ALL, Target};
+use tests::SeededRng;
 
 /// No parser here needs longer input.
-const MOST_BYTES: usize = 8 << 10;
+const MAX_INPUT_BYTES: usize = 8 << 10;
 
 /// Applies one to four mutations that imitate corruption, typing errors and malicious input.
-fn change(dice: &mut Dice, input: &mut Vec<u8>, others: &[Vec<u8>]) {
-    const TELLING: [&[u8]; 12] = [
+fn mutate(rng: &mut SeededRng, input: &mut Vec<u8>, others: &[Vec<u8>]) {
+    const SPECIAL_BYTES: [&[u8]; 12] = [
         b"\0",
         b"\xff",
         b"\x7f",
@@ -27,50 +27,50 @@ fn change(dice: &mut Dice, input: &mut Vec<u8>, others: &[Vec<u8>]) {
         b"\0\0\0\0",
         b"\xc3\xa9",
     ];
-    for _ in 0..=dice.below(4) {
-        let at = dice.below(input.len() + 1);
-        let end = at + dice.below(input.len() - at + 1).min(dice.below(40));
-        match dice.below(7) {
-            0 if at < input.len() => input[at] ^= 1 << dice.below(8),
-            1 if at < input.len() => input[at] = dice.any().to_le_bytes()[0],
+    for _ in 0..=rng.below(4) {
+        let at = rng.below(input.len() + 1);
+        let end = at + rng.below(input.len() - at + 1).min(rng.below(40));
+        match rng.below(7) {
+            0 if at < input.len() => input[at] ^= 1 << rng.below(8),
+            1 if at < input.len() => input[at] = rng.next_u64().to_le_bytes()[0],
             2 => drop(input.drain(at..end)),
             3 => drop(input.splice(at..at, input[at..end].to_vec())),
-            4 => drop(input.splice(at..end, dice.pick(&TELLING).to_vec())),
+            4 => drop(input.splice(at..end, rng.pick(&SPECIAL_BYTES).to_vec())),
             5 => {
-                let other = dice.pick(others);
-                let from = dice.below(other.len() + 1);
+                let other = rng.pick(others);
+                let from = rng.below(other.len() + 1);
                 drop(input.splice(at.., other[from..].to_vec()));
             }
             _ => {
-                let length = dice.below(9);
-                drop(input.splice(at..at, dice.bytes(length)));
+                let length = rng.below(9);
+                drop(input.splice(at..at, rng.bytes(length)));
             }
         }
     }
-    input.truncate(MOST_BYTES);
+    input.truncate(MAX_INPUT_BYTES);
 }
 
 /// Mutations accumulate for eight rounds, then start again from an example.
-fn feed(body: &Body, seed: u64, times: u32) -> Result<(), String> {
-    let (mut dice, examples) = (Dice::new(seed), (body.examples)());
+fn feed(target: &Target, seed: u64, times: u32) -> Result<(), String> {
+    let (mut rng, examples) = (SeededRng::new(seed), (target.examples)());
     let try_one = |input: &[u8]| {
-        catch_unwind(AssertUnwindSafe(|| (body.feed)(input)))
-            .map_err(|_| format!("{}, seed {seed}: b\"{}\"", body.name, input.escape_ascii()))
+        catch_unwind(AssertUnwindSafe(|| (target.feed)(input)))
+            .map_err(|_| format!("{}, seed {seed}: b\"{}\"", target.name, input.escape_ascii()))
     };
     examples.iter().try_for_each(|example| try_one(example))?;
     let mut input = Vec::new();
-    for round in 0..body.rounds * times {
+    for round in 0..target.rounds * times {
         if round % 8 == 0 {
-            input.clone_from(dice.pick(&examples));
+            input.clone_from(rng.pick(&examples));
         }
-        change(&mut dice, &mut input, &examples);
+        mutate(&mut rng, &mut input, &examples);
         try_one(&input)?;
     }
     Ok(())
 }
 
 #[test]
-fn no_parser_fails_whatever_it_is_fed() {
+fn no_parser_panics_on_mutated_input() {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let seed = number("GRAVEN_PARSERS_SEED", 27);
     let times = u32::try_from(number("GRAVEN_PARSERS_ROUNDS", 1)).unwrap();
@@ -81,7 +81,7 @@ fn no_parser_fails_whatever_it_is_fed() {
                 ALL.iter()
                     .skip(from)
                     .step_by(2)
-                    .filter_map(|body| feed(body, seed, times).err())
+                    .filter_map(|target| feed(target, seed, times).err())
                     .collect::<Vec<_>>()
             }
         };
@@ -93,10 +93,10 @@ fn no_parser_fails_whatever_it_is_fed() {
 
 /// The search finds a bug that only mutated input triggers.
 #[test]
-fn a_parser_that_fails_is_found() {
-    let weak = Body {
+fn finds_a_parser_that_panics() {
+    let weak = Target {
         name: "weak",
-        feed: |input| assert!(!input.contains(&0xff), "it can't take this"),
+        feed: |input| assert!(!input.contains(&0xff), "planted bug"),
         examples: || vec![b"harmless".to_vec()],
         rounds: 1000,
     };

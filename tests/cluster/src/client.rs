@@ -57,7 +57,8 @@ macro_rules! services {
 
 impl Client {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address makes a URL");
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .expect("a socket address is a valid URL authority");
         Self { channel: endpoint.timeout(CALL_TIMEOUT).connect_lazy(), token: Token::default() }
     }
 
@@ -103,8 +104,8 @@ impl Client {
     /// Sends one keep-alive. Returns the TTL, which is 0 or less if the lease does not exist.
     pub async fn keep_alive(&self, id: i64) -> Result<i64, Status> {
         let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-        let answer = self.lease().lease_keep_alive(request).await?.into_inner().message().await?;
-        answer.map(|answer| answer.ttl).ok_or_else(|| Status::unavailable("the stream ended"))
+        let response = self.lease().lease_keep_alive(request).await?.into_inner().message().await?;
+        response.map(|response| response.ttl).ok_or_else(|| Status::unavailable("the stream ended"))
     }
 
     /// Calls `Maintenance.Status`.

@@ -18,11 +18,11 @@ use crate::{Member, Network, Plan, eventually};
 const LOG_LINES_SHOWN: usize = 30;
 
 /// One round of the leader search skips a member that does not respond within this time.
-const GLANCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state that the members share.
 #[derive(Debug)]
-pub(crate) struct Site {
+pub(crate) struct Shared {
     pub(crate) plan: Plan,
     pub(crate) reaper: Reaper,
     pub(crate) network: Network,
@@ -33,7 +33,7 @@ pub(crate) struct Site {
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
-    site: Arc<Site>,
+    shared: Arc<Shared>,
 }
 
 impl Cluster {
@@ -41,11 +41,11 @@ impl Cluster {
         let keep = std::env::var_os("GRAVEN_KEEP").is_some();
         let dir = tempfile::Builder::new().prefix("graven-cluster-").disable_cleanup(keep).tempdir()?;
         if plan.peer_tls {
-            plan.flags.splice(..0, certify(dir.path())?);
+            plan.flags.splice(..0, write_certificates(dir.path())?);
         }
-        let site = Arc::new(Site { plan, reaper: Reaper::start()?, network: Network::default(), dir });
-        let mut cluster = Self { members: Vec::new(), site: site.clone() };
-        for program in &site.plan.programs {
+        let shared = Arc::new(Shared { plan, reaper: Reaper::start()?, network: Network::default(), dir });
+        let mut cluster = Self { members: Vec::new(), shared: shared.clone() };
+        for program in &shared.plan.programs {
             cluster.prepare_member(program)?;
         }
         let flag = format!("--initial-cluster={}", cluster.initial_cluster(0..cluster.len()));
@@ -55,7 +55,7 @@ impl Cluster {
 
     /// Creates one more member and returns its number. It is not started, not added and has no `--initial-cluster`.
     pub fn prepare_member(&mut self, program: &Path) -> anyhow::Result<usize> {
-        self.members.push(Member::new(self.site.clone(), self.len(), program)?);
+        self.members.push(Member::new(self.shared.clone(), self.len(), program)?);
         Ok(self.len() - 1)
     }
 
@@ -76,7 +76,7 @@ impl Cluster {
 
     /// The cluster's private directory. Tests may put files there.
     pub fn dir(&self) -> &Path {
-        self.site.dir.path()
+        self.shared.dir.path()
     }
 
     /// The links between the members.
@@ -84,8 +84,8 @@ impl Cluster {
     /// # Panics
     /// Without [`Plan::proxied`].
     pub fn network(&self) -> &Network {
-        assert!(self.site.plan.proxied, "this cluster has no proxies");
-        &self.site.network
+        assert!(self.shared.plan.proxied, "this cluster has no proxies");
+        &self.shared.network
     }
 
     /// The members that are running and not paused.
@@ -95,13 +95,13 @@ impl Cluster {
 
     /// Waits for a leader that a quorum confirms.
     pub async fn leader(&self) -> anyhow::Result<usize> {
-        eventually("a member leads", async || {
+        eventually("a leader is elected", async || {
             for n in self.up() {
-                if let Ok(Ok(true)) = timeout(GLANCE, leads(&self[n])).await {
+                if let Ok(Ok(true)) = timeout(STATUS_TIMEOUT, is_leader(&self[n])).await {
                     return Ok(n);
                 }
             }
-            bail!("none of {:?} does", self.up())
+            bail!("none of {:?} is the leader", self.up())
         })
         .await
     }
@@ -115,7 +115,7 @@ impl Cluster {
     /// Transfers leadership to a member.
     pub async fn move_leader(&self, to: usize) -> anyhow::Result<()> {
         let request = MoveLeaderRequest { target_id: self[to].id().await? };
-        eventually(&format!("m{to} takes the lead"), async || {
+        eventually(&format!("m{to} becomes the leader"), async || {
             self[self.leader().await?].client().maintenance().move_leader(request).await?;
             Ok(())
         })
@@ -130,7 +130,7 @@ impl Cluster {
     /// Waits until all members that are up have the same revision, and the voters the same hash. Returns the revision.
     pub async fn converged(&self) -> anyhow::Result<i64> {
         let clients: Vec<_> = self.up().into_iter().map(|n| self[n].client()).collect();
-        eventually("the members hold the same", async || {
+        eventually("the members converge", async || {
             let (mut revisions, mut hashes) = (Vec::new(), Vec::new());
             for client in &clients {
                 let status = client.status().await?;
@@ -157,17 +157,17 @@ impl Cluster {
     }
 }
 
-async fn leads(member: &Member) -> anyhow::Result<bool> {
+async fn is_leader(member: &Member) -> anyhow::Result<bool> {
     let client = member.client();
     let status = client.status().await?;
     Ok(status.leader == status.header.unwrap_or_default().member_id && client.members().await.is_ok())
 }
 
 /// Writes peer certificates and returns their flags.
-fn certify(dir: &Path) -> anyhow::Result<[String; 4]> {
-    let authority = Authority::new();
-    fs::write(dir.join("ca.crt"), authority.pem())?;
-    authority.identity("peer").write(dir, "peer");
+fn write_certificates(dir: &Path) -> anyhow::Result<[String; 4]> {
+    let ca = Authority::new();
+    fs::write(dir.join("ca.crt"), ca.pem())?;
+    ca.identity("peer").write(dir, "peer");
     let dir = dir.display();
     Ok([
         format!("--peer-trusted-ca-file={dir}/ca.crt"),
@@ -197,12 +197,12 @@ impl Drop for Cluster {
         for member in &self.members {
             let log = member.log();
             let lines: Vec<_> = log.lines().collect();
-            let ended = member.exit_status().map(|status| format!(", ended by itself: {status}"));
+            let exited = member.exit_status().map(|status| format!(", exited on its own: {status}"));
             eprintln!(
                 "--- {} in {}{}",
                 member.program.display(),
                 member.dir().display(),
-                ended.unwrap_or_default()
+                exited.unwrap_or_default()
             );
             eprintln!("{}", lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n"));
         }

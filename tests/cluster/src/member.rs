@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use test_support::{Port, Process, Signal};
 
-use crate::cluster::Site;
+use crate::cluster::Shared;
 use crate::{Client, eventually};
 
 /// A member of a [`Cluster`](crate::Cluster), running or not.
@@ -25,15 +25,16 @@ pub struct Member {
     _peer_port: Port,
     process: Option<Process>,
     paused: bool,
-    site: Arc<Site>,
+    shared: Arc<Shared>,
 }
 
 impl Member {
-    pub(crate) fn new(site: Arc<Site>, number: usize, program: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn new(shared: Arc<Shared>, number: usize, program: &Path) -> anyhow::Result<Self> {
         let (client_port, peer_port) = (Port::reserve()?, Port::reserve()?);
-        let scheme = if site.plan.peer_tls { "https" } else { "http" };
+        let scheme = if shared.plan.peer_tls { "https" } else { "http" };
         let listening = peer_port.address();
-        let advertised = if site.plan.proxied { site.network.proxy(number, listening)? } else { listening };
+        let advertised =
+            if shared.plan.proxied { shared.network.proxy(number, listening)? } else { listening };
         let mut member = Self {
             program: program.to_owned(),
             environment: Vec::new(),
@@ -44,7 +45,7 @@ impl Member {
             _peer_port: peer_port,
             process: None,
             paused: false,
-            site: site.clone(),
+            shared: shared.clone(),
         };
         member.flags = vec![
             format!("--name={}", member.name()),
@@ -54,7 +55,7 @@ impl Member {
             format!("--listen-peer-urls={scheme}://{listening}"),
             format!("--initial-advertise-peer-urls={}", member.peer_url),
         ];
-        site.plan.flags.iter().for_each(|flag| member.set_flag(flag));
+        shared.plan.flags.iter().for_each(|flag| member.set_flag(flag));
         fs::create_dir(member.dir())?;
         Ok(member)
     }
@@ -81,7 +82,7 @@ impl Member {
 
     /// The directory that contains its data directory.
     pub fn dir(&self) -> PathBuf {
-        self.site.dir.path().join(self.name())
+        self.shared.dir.path().join(self.name())
     }
 
     /// The data directory, which the first start creates.
@@ -97,7 +98,7 @@ impl Member {
     /// The member id. The member must be running.
     pub async fn id(&self) -> anyhow::Result<u64> {
         let client = self.client();
-        let status = eventually("a member tells its id", async || Ok(client.status().await?)).await?;
+        let status = eventually("a member reports its id", async || Ok(client.status().await?)).await?;
         Ok(status.header.unwrap_or_default().member_id)
     }
 
@@ -114,12 +115,12 @@ impl Member {
 
     /// Starts the process without waiting, because it may need other members to become [`ready`](Self::ready).
     pub fn start(&mut self) -> anyhow::Result<()> {
-        ensure!(!self.is_running(), "{} still runs", self.name());
+        ensure!(!self.is_running(), "{} is still running", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::new(&self.program);
         command.args(&self.flags).envs(self.environment.clone());
-        let process = Process::spawn_with_log(self.site.reaper.adopt(&mut command), log)?;
-        self.site.network.register(self.number, process.pid());
+        let process = Process::spawn_with_log(self.shared.reaper.adopt(&mut command), log)?;
+        self.shared.network.register(self.number, process.pid());
         self.process = Some(process);
         self.paused = false;
         Ok(())
@@ -129,11 +130,11 @@ impl Member {
     pub async fn ready(&self) -> anyhow::Result<()> {
         let client = self.client();
         eventually(&format!("{} is ready", self.name()), async || {
-            ensure!(!self.is_running() || client.status().await?.leader != 0, "it knows no leader");
+            ensure!(!self.is_running() || client.status().await?.leader != 0, "it has no leader");
             Ok(())
         })
         .await?;
-        ensure!(self.is_running(), "{} does not run: {:?}", self.name(), self.exit_status());
+        ensure!(self.is_running(), "{} is not running: {:?}", self.name(), self.exit_status());
         Ok(())
     }
 
@@ -146,14 +147,14 @@ impl Member {
     pub async fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         self.resume()?;
         self.signal(Signal::TERM)?;
-        let status = self.ended().await?;
+        let status = self.exited().await?;
         self.process = None;
         Ok(status)
     }
 
     /// Waits until the process exits on its own.
-    pub async fn ended(&self) -> anyhow::Result<ExitStatus> {
-        eventually(&format!("{} ends", self.name()), async || self.exit_status().context("it has not")).await
+    pub async fn exited(&self) -> anyhow::Result<ExitStatus> {
+        eventually(&format!("{} exits", self.name()), async || self.exit_status().context("not yet")).await
     }
 
     /// Sends SIGSTOP.
@@ -203,9 +204,9 @@ impl Member {
     }
 
     /// Waits until the log contains `text`.
-    pub async fn says(&self, text: &str) -> anyhow::Result<()> {
-        let what = format!("{} says {text:?}", self.name());
-        eventually(&what, async || self.log().contains(text).then_some(()).context("it has not")).await
+    pub async fn logs(&self, text: &str) -> anyhow::Result<()> {
+        let what = format!("{} logs {text:?}", self.name());
+        eventually(&what, async || self.log().contains(text).then_some(()).context("not yet")).await
     }
 
     fn log_path(&self) -> PathBuf {

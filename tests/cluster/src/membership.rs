@@ -40,7 +40,7 @@ impl Cluster {
         let initial = self.initial_cluster((0..self.len()).filter(is_listed));
         self[new].set_flag(&format!("--initial-cluster={initial}"));
         self[new].set_flag("--initial-cluster-state=existing");
-        self.spread().await?;
+        self.wait_until_applied().await?;
         Ok(new)
     }
 
@@ -48,14 +48,14 @@ impl Cluster {
     pub async fn promote(&self, n: usize) -> anyhow::Result<()> {
         eventually(&format!("m{n} is promoted"), async || {
             let (leader, listed) = self.look_up(n).await?;
-            let listed = listed.context("it is no member")?;
+            let listed = listed.context("it is not a member")?;
             if listed.is_learner {
                 leader.cluster().member_promote(MemberPromoteRequest { id: listed.id }).await?;
             }
             Ok(())
         })
         .await?;
-        self.spread().await
+        self.wait_until_applied().await
     }
 
     /// Removes a member. Its process is left to exit on its own.
@@ -79,17 +79,17 @@ impl Cluster {
 
     /// Waits until every member that has a leader has applied the latest entry. A new member fetches the member list
     /// from any of them, and exits if it is not listed.
-    async fn spread(&self) -> anyhow::Result<()> {
+    async fn wait_until_applied(&self) -> anyhow::Result<()> {
         let mut wanted = None;
-        eventually("all members know of the change", async || {
+        eventually("all members apply the change", async || {
             let mut statuses = Vec::new();
             for n in self.up() {
                 statuses.extend(self[n].client().status().await);
             }
             let wanted =
                 *wanted.get_or_insert_with(|| statuses.iter().map(|own| own.raft_index).max().unwrap_or(0));
-            let know = statuses.iter().all(|own| own.leader == 0 || own.raft_applied_index >= wanted);
-            know.then_some(()).with_context(|| format!("one has not applied entry {wanted}"))
+            let has_applied = statuses.iter().all(|own| own.leader == 0 || own.raft_applied_index >= wanted);
+            has_applied.then_some(()).with_context(|| format!("a member has not applied entry {wanted}"))
         })
         .await
     }

@@ -16,7 +16,7 @@ pub struct Network(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    mended: Condvar,
+    healed: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -35,13 +35,13 @@ struct Link {
     caller: OnceLock<Option<usize>>,
     callee: usize,
     accepted: TcpStream,
-    onward: TcpStream,
+    upstream: TcpStream,
 }
 
 #[derive(Clone, Copy)]
 enum Direction {
     Request,
-    Answer,
+    Response,
 }
 
 impl Network {
@@ -59,15 +59,15 @@ impl Network {
     }
 
     /// Removes one cut.
-    pub fn mend(&self, from: usize, to: usize) {
+    pub fn uncut(&self, from: usize, to: usize) {
         self.0.state().cuts.remove(&(from, to));
-        self.0.mended.notify_all();
+        self.0.healed.notify_all();
     }
 
     /// Removes all cuts. The delayed bytes are delivered.
     pub fn heal(&self) {
         self.0.state().cuts.clear();
-        self.0.mended.notify_all();
+        self.0.healed.notify_all();
     }
 
     /// Closes every connection between members. The delayed bytes are lost.
@@ -87,8 +87,8 @@ impl Network {
         let shared = self.0.clone();
         thread::spawn(move || {
             while let Ok((accepted, _)) = listener.accept() {
-                if let Ok(onward) = TcpStream::connect(target) {
-                    shared.open(Link { caller: OnceLock::new(), callee, accepted, onward });
+                if let Ok(upstream) = TcpStream::connect(target) {
+                    shared.open(Link { caller: OnceLock::new(), callee, accepted, upstream });
                 }
             }
         });
@@ -109,32 +109,32 @@ impl Drop for Network {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics with the links in hand")
+        self.state.lock().expect("no thread panics while it holds the lock")
     }
 
     fn open(self: &Arc<Self>, link: Link) {
         let link = Arc::new(link);
         self.state().links.push(Arc::downgrade(&link));
-        for direction in [Direction::Request, Direction::Answer] {
+        for direction in [Direction::Request, Direction::Response] {
             let (shared, link) = (self.clone(), link.clone());
             thread::spawn(move || {
-                if shared.carry(&link, direction).is_err() {
+                if shared.forward(&link, direction).is_err() {
                     link.close();
                 }
             });
         }
     }
 
-    fn carry(&self, link: &Link, direction: Direction) -> io::Result<()> {
+    fn forward(&self, link: &Link, direction: Direction) -> io::Result<()> {
         let (mut from, mut to) = match direction {
-            Direction::Request => (&link.accepted, &link.onward),
-            Direction::Answer => (&link.onward, &link.accepted),
+            Direction::Request => (&link.accepted, &link.upstream),
+            Direction::Response => (&link.upstream, &link.accepted),
         };
         to.set_nodelay(true)?;
         let mut buffer = vec![0; 64 << 10];
         loop {
             let length = from.read(&mut buffer)?;
-            drop(self.mended.wait_while(self.state(), |state| state.holds(link, direction)));
+            drop(self.healed.wait_while(self.state(), |state| state.is_blocked(link, direction)));
             if length == 0 {
                 return to.shutdown(Shutdown::Write);
             }
@@ -144,11 +144,11 @@ impl Shared {
 }
 
 impl State {
-    fn holds(&self, link: &Link, direction: Direction) -> bool {
+    fn is_blocked(&self, link: &Link, direction: Direction) -> bool {
         self.cuts.iter().any(|&(from, to)| {
             let (caller, callee) = match direction {
                 Direction::Request => (from, to),
-                Direction::Answer => (to, from),
+                Direction::Response => (to, from),
             };
             callee == link.callee
                 && link.caller.get_or_init(|| self.caller_of(&link.accepted)).is_none_or(|own| own == caller)
@@ -178,6 +178,6 @@ impl State {
 impl Link {
     fn close(&self) {
         _ = self.accepted.shutdown(Shutdown::Both);
-        _ = self.onward.shutdown(Shutdown::Both);
+        _ = self.upstream.shutdown(Shutdown::Both);
     }
 }

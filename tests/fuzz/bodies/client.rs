@@ -6,7 +6,7 @@ fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream][..], payload].concat()
 }
 
-pub(super) fn answers() -> Vec<Vec<u8>> {
+pub(super) fn responses() -> Vec<Vec<u8>> {
     let settings = frame(4, 0, 0, &[0, 3, 0, 0, 0, 9, 0, 4, 0, 0, 0xff, 0xff]);
     // :status 200, then grpc-status 0 as a literal.
     let head = frame(1, 4, 1, &[0x88]);

@@ -31,7 +31,7 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("db");
         let file = OsFile::open(&path).expect("a file");
         let options = Options { grow_bytes: 64 << 10, ..Options::default() };
@@ -47,7 +47,7 @@ impl Base {
             write.finish().expect("a write");
         }
         store.publish();
-        let checkpoint = store.begin_checkpoint().expect("something to write");
+        let checkpoint = store.begin_checkpoint().expect("there are dirty pages");
         checkpoint.run(&mut |_| {}).expect("a checkpoint");
         drop(store);
         Base::of(std::fs::read(path).expect("the file"))
@@ -62,12 +62,12 @@ impl Base {
         let mut pending: Vec<(usize, usize)> =
             roots.map(|at| (u32_at(&bytes, meta + at), meta + at + 4)).collect();
         pending.push((u32_at(&bytes, meta + 32), meta + 36));
-        while let Some((page, place)) = pending.pop() {
+        while let Some((page, checksum_offset)) = pending.pop() {
             if page == 0 {
                 continue;
             }
             let at = page * PAGE;
-            found.insert((bytes[at + 6], page), place);
+            found.insert((bytes[at + 6], page), checksum_offset);
             if bytes[at + 4] == BRANCH {
                 let slots = at + 24 + u16_at(&bytes, at + 18);
                 for slot in 0..u16_at(&bytes, at + 16) {
@@ -76,13 +76,17 @@ impl Base {
                 }
             }
         }
-        assert!(found.keys().any(|(level, _)| *level > 0), "there is a branch");
-        assert!(found.keys().any(|(_, page)| bytes[page * PAGE + 4] == LEAF), "and a leaf");
-        Base { bytes, meta, pages: found.into_iter().map(|((_, page), place)| (page, place)).collect() }
+        assert!(found.keys().any(|(level, _)| *level > 0), "the database has a branch page");
+        assert!(found.keys().any(|(_, page)| bytes[page * PAGE + 4] == LEAF), "the database has a leaf page");
+        Base {
+            bytes,
+            meta,
+            pages: found.into_iter().map(|((_, page), checksum_offset)| (page, checksum_offset)).collect(),
+        }
     }
 
     /// Applies the edits and recomputes all checksums.
-    fn spoil(&self, edits: &[u8]) -> Vec<u8> {
+    fn corrupt(&self, edits: &[u8]) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         for edit in edits.chunks_exact(5) {
             let offset = u16_at(edit, 1) % PAGE;
@@ -91,14 +95,14 @@ impl Base {
             let at = page.map_or(self.meta, |(page, _)| page * PAGE) + offset;
             bytes[at] = if edit[3] % 2 == 0 { edit[4] } else { bytes[at] ^ 1 << (edit[4] % 8) };
         }
-        for (page, place) in &self.pages {
+        for (page, checksum_offset) in &self.pages {
             let at = page * PAGE;
             let seed = u32::try_from(*page).expect("a small file") ^ 0x6772_766e;
             let mut hasher = crc32fast::Hasher::new_with_initial(seed);
             hasher.update(&bytes[at + 4..at + PAGE]);
             let sum = hasher.finalize().to_le_bytes();
             bytes[at..at + 4].copy_from_slice(&sum);
-            bytes[*place..*place + 4].copy_from_slice(&sum);
+            bytes[*checksum_offset..*checksum_offset + 4].copy_from_slice(&sum);
         }
         seal_meta(&mut bytes[self.meta..][..PAGE], u32::from(self.meta > 0));
         bytes
@@ -132,11 +136,11 @@ pub(super) fn pages(edits: &[u8]) {
     static BASE: LazyLock<Base> = LazyLock::new(Base::make);
     static FILE: LazyLock<Mutex<tempfile::NamedTempFile>> =
         LazyLock::new(|| Mutex::new(tempfile::NamedTempFile::new().expect("a file")));
-    let file = FILE.lock().expect("whoever panics is the last");
-    let bytes = BASE.spoil(edits);
+    let file = FILE.lock().expect("no input runs after a panic");
+    let bytes = BASE.corrupt(edits);
     file.as_file().set_len(bytes.len() as u64).expect("a length");
-    file.as_file().write_all_at(&bytes, 0).expect("written");
-    let open = || OsFile::open(file.path()).expect("it is there");
+    file.as_file().write_all_at(&bytes, 0).expect("the write succeeds");
+    let open = || OsFile::open(file.path()).expect("the file exists");
     let verdict = engine::inspect(&open());
     let audit = engine::audit(Arc::new(open()));
     if edits.len() < 5 {

@@ -20,12 +20,13 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
-        [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a folder"));
-        let layout = bolt::Sizes::new().finish().expect("nothing has a length");
-        let writer = bolt::Writer::begin(Vec::new(), layout).expect("memory");
-        fs::write(snap.join("db"), writer.finish().expect("memory")).expect("written");
+        [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a temporary directory"));
+        let layout = bolt::Sizes::new().finish().expect("an empty layout is valid");
+        let writer = bolt::Writer::begin(Vec::new(), layout).expect("a write to memory succeeds");
+        fs::write(snap.join("db"), writer.finish().expect("a write to memory succeeds"))
+            .expect("the write succeeds");
         let member =
             Member { id: 7, peer_urls: vec!["http://a:1".into()], name: "a".into(), ..Member::default() };
         let beginning = Beginning {
@@ -34,16 +35,16 @@ impl Base {
             version: "3.5.0".into(),
             at: Position { index: 1, term: 1 },
         };
-        let mut log = NewLog::begin(&snap, &wal, &beginning).expect("nothing is there");
+        let mut log = NewLog::begin(&snap, &wal, &beginning).expect("the directory is empty");
         // A put, an empty entry, and the member's name in the encodings of 3.5 and of later versions.
         let v2 = [&b"\x08\x01\x12\x03PUT\x1a\x17/0/members/7/attributes"[..], b"\x22\x02{}"].concat();
         let put = &b"\x22\x06\x0a\x01k\x12\x01v"[..];
         for (index, entry) in (2..).zip([put, b"", &v2, b"\xaa\x51\x07\x08\x07\x12\x03\x0a\x01a"]) {
-            log.add_entry(Position { index, term: 1 }, entry.to_vec().into()).expect("the disk takes it");
+            log.add_entry(Position { index, term: 1 }, entry.to_vec().into()).expect("the write succeeds");
         }
-        log.finish().expect("the disk takes it");
+        log.finish().expect("the write succeeds");
         // As if the member had received a snapshot and not yet installed it.
-        fs::copy(snap.join("db"), snap.join("0000000000000001.snap.db")).expect("copied");
+        fs::copy(snap.join("db"), snap.join("0000000000000001.snap.db")).expect("the copy succeeds");
         Base {
             log: wal.join("0000000000000000-0000000000000000.wal"),
             snapshot: snap.join("0000000000000001-0000000000000001.snap"),
@@ -67,7 +68,7 @@ fn varint(out: &mut Vec<u8>, mut number: u64) {
 }
 
 fn number(bytes: &mut &[u8]) -> u64 {
-    let end = bytes.iter().position(|byte| byte & 0x80 == 0).expect("it ends") + 1;
+    let end = bytes.iter().position(|byte| byte & 0x80 == 0).expect("a complete varint") + 1;
     let number = bytes[..end].iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
     *bytes = &bytes[end..];
     number
@@ -76,13 +77,13 @@ fn number(bytes: &mut &[u8]) -> u64 {
 /// Sequences of records. Each is its type (one byte), its length (two bytes) and its data.
 pub(super) fn records() -> Vec<Vec<u8>> {
     let base = Base::make();
-    assert_eq!(base.read(), Some(1), "it is sound");
+    assert_eq!(base.read(), Some(1), "the example is valid");
     let file = fs::read(&base.log).expect("the log");
     let (mut rest, mut records) = (file.as_slice(), Vec::new());
-    while let Some((length, behind)) = rest.split_first_chunk() {
+    while let Some((length, tail)) = rest.split_first_chunk() {
         let length = u64::from_le_bytes(*length);
         let (mark, length) = (length >> 56, (length & (u64::MAX >> 8)) as usize);
-        let mut record = &behind[1..length];
+        let mut record = &tail[1..length];
         let kind = number(&mut record) as u8;
         record = &record[1..];
         number(&mut record);
@@ -93,14 +94,14 @@ pub(super) fn records() -> Vec<Vec<u8>> {
             records.extend((bytes as u16).to_le_bytes());
             records.extend(record);
         }
-        rest = &behind[length + (mark & 7) as usize..];
+        rest = &tail[length + (mark & 7) as usize..];
     }
     vec![records, vec![ENTRY, 2, 0, 0x18, 1], vec![]]
 }
 
 pub(super) fn log(mut records: &[u8]) {
     static BASE: LazyLock<Mutex<Base>> = LazyLock::new(|| Mutex::new(Base::make()));
-    let base = BASE.lock().expect("whoever panics is the last");
+    let base = BASE.lock().expect("no input runs after a panic");
     let (mut file, mut crc) = (Vec::new(), 0);
     let mut add = |kind: u8, crc: u32, data: Option<&[u8]>| {
         let mut record = vec![0x08, kind & 0x7f, 0x10];
@@ -123,7 +124,7 @@ pub(super) fn log(mut records: &[u8]) {
         add(*kind, crc, Some(data));
         records = rest;
     }
-    fs::write(&base.log, file).expect("written");
+    fs::write(&base.log, file).expect("the write succeeds");
     base.read();
 }
 
@@ -136,11 +137,11 @@ pub(super) fn snapshots() -> Vec<Vec<u8>> {
     number(&mut rest);
     // Removes the thousand unused events of the v2 store.
     let find = |text: &[u8]| rest.windows(text.len()).position(|part| part == text);
-    let events = find(b"null,null,").expect("they are there");
-    let end = find(b"null]").expect("they are there");
+    let events = find(b"null,null,").expect("the snapshot has events");
+    let end = find(b"null]").expect("the snapshot has events");
     let mut short = rest.to_vec();
     short.drain(events..end);
-    let head = 1 + short[1..].iter().position(|byte| byte & 0x80 == 0).expect("it ends") + 1;
+    let head = 1 + short[1..].iter().position(|byte| byte & 0x80 == 0).expect("a complete varint") + 1;
     let bytes = number(&mut &rest[1..]) - (end - events) as u64;
     let mut length = vec![short[0]];
     varint(&mut length, bytes);
@@ -150,20 +151,20 @@ pub(super) fn snapshots() -> Vec<Vec<u8>> {
 
 pub(super) fn snapshot(data: &[u8]) {
     static BASE: LazyLock<Mutex<Base>> = LazyLock::new(|| Mutex::new(Base::make()));
-    let base = BASE.lock().expect("whoever panics is the last");
+    let base = BASE.lock().expect("no input runs after a panic");
     let mut file = vec![0x08];
     varint(&mut file, crc32c::crc32c(data).into());
     file.push(0x12);
     varint(&mut file, data.len() as u64);
     file.extend(data);
-    fs::write(&base.snapshot, file).expect("written");
+    fs::write(&base.snapshot, file).expect("the write succeeds");
     let found = base.read();
-    if data == snapshots_first() {
-        assert_eq!(found, Some(1), "it is sound");
+    if data == first_snapshot() {
+        assert_eq!(found, Some(1), "the example is valid");
     }
 }
 
-fn snapshots_first() -> &'static [u8] {
+fn first_snapshot() -> &'static [u8] {
     static FIRST: LazyLock<Vec<u8>> = LazyLock::new(|| snapshots().swap_remove(0));
     &FIRST
 }

@@ -26,9 +26,9 @@ pub(super) fn head(bytes: &[u8]) {
 }
 
 /// A service that accepts every path and is never called.
-struct Nobody;
+struct NullServices;
 
-impl Services for Nobody {
+impl Services for NullServices {
     fn unary(&self, _: Call<'_>, _: bytes::Bytes) -> Outcome {
         Status::OK.into()
     }
@@ -64,26 +64,26 @@ pub(super) fn call(bytes: &[u8]) {
     }
     // The HTTP/2 layer passes on only requests that can be built.
     if let Ok(request) = request.body(()) {
-        let services = Arc::new(Nobody);
+        let services = Arc::new(NullServices);
         let _ = parsers::grpc_head(&request.into_parts().0, &*services);
     }
 }
 
 pub(super) fn streams() -> Vec<Vec<u8>> {
-    let packed = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\xcbH\xcd\xc9\xc9\x07\0\x86\xa6\x106\x05\0\0\0";
+    let gzipped = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\xcbH\xcd\xc9\xc9\x07\0\x86\xa6\x106\x05\0\0\0";
     vec![
         b"\x05\0\0\0\0\0\x05hello\0\0\0\0\0\0\0\0\0\x03abc".to_vec(),
-        [&[0x87, 1, 0, 0, 0, packed.len() as u8][..], packed, b"\0\0\0\0\x01x"].concat(),
+        [&[0x87, 1, 0, 0, 0, gzipped.len() as u8][..], gzipped, b"\0\0\0\0\x01x"].concat(),
     ]
 }
 
 /// A stream yields the same messages in any chunking. The first byte is the chunk size, and its top bit allows
 /// compression.
 pub(super) fn messages(bytes: &[u8]) {
-    const MOST: usize = 1000;
-    let Some((how, stream)) = bytes.split_first() else { return };
-    let (is_packed, size) = (how & 0x80 != 0, usize::from(how & 0x7f).max(1));
-    let whole = parsers::grpc_messages([stream], is_packed, MOST);
-    assert_eq!(parsers::grpc_messages(stream.chunks(size), is_packed, MOST), whole);
-    assert!(whole.0.iter().all(|message| message.len() <= MOST));
+    const MAX_BYTES: usize = 1000;
+    let Some((mode, stream)) = bytes.split_first() else { return };
+    let (is_compressed, size) = (mode & 0x80 != 0, usize::from(mode & 0x7f).max(1));
+    let whole = parsers::grpc_messages([stream], is_compressed, MAX_BYTES);
+    assert_eq!(parsers::grpc_messages(stream.chunks(size), is_compressed, MAX_BYTES), whole);
+    assert!(whole.0.iter().all(|message| message.len() <= MAX_BYTES));
 }

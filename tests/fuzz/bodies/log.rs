@@ -24,7 +24,7 @@ struct Base {
 
 impl Base {
     fn make() -> Base {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let io = Arc::new(OsIo::new());
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
         let mut log = Wal::create(dir.path(), io.clone(), Metadata("m".into()), Start::default(), options)
@@ -51,7 +51,7 @@ impl Base {
     }
 
     /// Edits the last frame, and recomputes its checksums for the length that it then declares.
-    fn spoil(&self, edits: &[u8]) -> Vec<u8> {
+    fn corrupt(&self, edits: &[u8]) -> Vec<u8> {
         let mut lanes: Vec<u8> =
             self.bytes.chunks(SECTOR).flat_map(|sector| &sector[..LANE]).copied().collect();
         let frame = &mut lanes[self.position..];
@@ -59,7 +59,7 @@ impl Base {
             let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % 400;
             frame[at] = edit[2];
         }
-        let seed = place_seed(self.segment, self.position as u64);
+        let seed = position_seed(self.segment, self.position as u64);
         let sum = |parts: &[&[u8]]| {
             let mut hasher = crc32fast::Hasher::new();
             parts.iter().for_each(|part| hasher.update(part));
@@ -82,7 +82,7 @@ impl Base {
 }
 
 /// The seed that ties a header's checksum to its position.
-fn place_seed(segment: u64, position: u64) -> [u8; 8] {
+fn position_seed(segment: u64, position: u64) -> [u8; 8] {
     let mut x = segment.rotate_left(32).wrapping_mul(0x9e37_79b9_7f4a_7c15)
         ^ position.wrapping_mul(0xd1b5_4a32_d192_ed03);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -98,9 +98,9 @@ pub(super) fn edits() -> Vec<Vec<u8>> {
 /// Each edit is three bytes: the offset in the frame (two bytes) and a value.
 pub(super) fn frame(edits: &[u8]) {
     static BASE: LazyLock<Mutex<Base>> = LazyLock::new(|| Mutex::new(Base::make()));
-    let base = BASE.lock().expect("whoever panics is the last");
-    std::fs::write(&base.file, base.spoil(edits)).expect("written");
-    let found = wal::inspect(base.dir.path(), Arc::new(OsIo::new())).expect("a folder");
+    let base = BASE.lock().expect("no input runs after a panic");
+    std::fs::write(&base.file, base.corrupt(edits)).expect("the write succeeds");
+    let found = wal::inspect(base.dir.path(), Arc::new(OsIo::new())).expect("a temporary directory");
     if edits.len() < 3 {
         assert!(found.rest.verdict.is_ok(), "{:?}", found.rest.verdict);
     }

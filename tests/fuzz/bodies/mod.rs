@@ -20,7 +20,7 @@ mod tls;
 mod traces;
 
 /// The fuzz target of one parser.
-pub struct Body {
+pub struct Target {
     /// The name that `tests/fuzz/run` accepts.
     pub name: &'static str,
     /// Runs the parser on one input.
@@ -32,27 +32,32 @@ pub struct Body {
 }
 
 /// All fuzz targets.
-pub const ALL: &[Body] = &[
-    Body { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
-    Body { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
-    Body { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
-    Body { name: "peer_stream", feed: peers::stream, examples: peers::streams, rounds: 100_000 },
-    Body { name: "peer_snapshot", feed: peers::head, examples: peers::heads, rounds: 100_000 },
-    Body { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
-    Body { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
-    Body { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
-    Body { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },
-    Body { name: "config_file", feed: settings::file, examples: settings::files, rounds: 20_000 },
-    Body { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
-    Body { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
-    Body { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
-    Body { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
-    Body { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
-    Body { name: "backup", feed: backup::parsers::feed, examples: backup::parsers::examples, rounds: 30_000 },
-    Body { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
-    Body { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
-    Body { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
-    Body { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
-    Body { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
-    Body { name: "lean_client", feed: client::frames, examples: client::answers, rounds: 100_000 },
+pub const ALL: &[Target] = &[
+    Target { name: "http_head", feed: http::head, examples: http::heads, rounds: 200_000 },
+    Target { name: "grpc_head", feed: http::call, examples: http::calls, rounds: 100_000 },
+    Target { name: "grpc_messages", feed: http::messages, examples: http::streams, rounds: 100_000 },
+    Target { name: "peer_stream", feed: peers::stream, examples: peers::streams, rounds: 100_000 },
+    Target { name: "peer_snapshot", feed: peers::head, examples: peers::heads, rounds: 100_000 },
+    Target { name: "certificate", feed: tls::certificate, examples: tls::certificates, rounds: 200_000 },
+    Target { name: "revocations", feed: tls::revocations, examples: tls::lists, rounds: 200_000 },
+    Target { name: "trace_parent", feed: traces::parent, examples: traces::parents, rounds: 50_000 },
+    Target { name: "pem", feed: tls::pem, examples: tls::texts, rounds: 50_000 },
+    Target { name: "config_file", feed: settings::file, examples: settings::files, rounds: 20_000 },
+    Target { name: "settings", feed: settings::values, examples: settings::lines, rounds: 20_000 },
+    Target { name: "log_rotation", feed: settings::rotation, examples: settings::rotations, rounds: 20_000 },
+    Target { name: "go_text", feed: text::numbers, examples: text::words, rounds: 200_000 },
+    Target { name: "dns", feed: dns::read, examples: dns::examples, rounds: 100_000 },
+    Target { name: "scripts", feed: scripts::lines, examples: scripts::scripts, rounds: 50_000 },
+    Target {
+        name: "backup",
+        feed: backup::parsers::feed,
+        examples: backup::parsers::examples,
+        rounds: 30_000,
+    },
+    Target { name: "log_frame", feed: log::frame, examples: log::edits, rounds: 4_000 },
+    Target { name: "entry", feed: entry::request, examples: entry::requests, rounds: 100_000 },
+    Target { name: "database_page", feed: database::pages, examples: database::edits, rounds: 4_000 },
+    Target { name: "etcd_log", feed: etcd::log, examples: etcd::records, rounds: 4_000 },
+    Target { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
+    Target { name: "lean_client", feed: client::frames, examples: client::responses, rounds: 100_000 },
 ];

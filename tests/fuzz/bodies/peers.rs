@@ -21,16 +21,16 @@ pub(super) fn streams() -> Vec<Vec<u8>> {
     };
     let messages =
         [append(7, EntryKind::Proposal), append(8, EntryKind::Membership), append(3, EntryKind::Proposal)];
-    (0..4).map(|how| [&[how][..], &encoded(KINDS[usize::from(how & 1)], &messages)].concat()).collect()
+    (0..4).map(|mode| [&[mode][..], &encoded(KINDS[usize::from(mode & 1)], &messages)].concat()).collect()
 }
 
 /// A stream yields the same messages in any chunking, and they survive re-encoding. The first byte selects the stream
 /// type and the chunk size.
 pub(super) fn stream(bytes: &[u8]) {
-    let Some((how, bytes)) = bytes.split_first() else { return };
-    let kind = KINDS[usize::from(how & 1)];
+    let Some((mode, bytes)) = bytes.split_first() else { return };
+    let kind = KINDS[usize::from(mode & 1)];
     let whole = decoded(kind, bytes, usize::MAX);
-    assert_eq!(decoded(kind, bytes, usize::from(how >> 1) + 1), whole);
+    assert_eq!(decoded(kind, bytes, usize::from(mode >> 1) + 1), whole);
     if kind == StreamKind::Messages {
         assert_eq!(decoded(kind, &encoded(kind, &whole.0), usize::MAX), (whole.0, None));
     }
@@ -43,10 +43,10 @@ fn encoded(kind: StreamKind, messages: &[Message]) -> BytesMut {
     out
 }
 
-fn decoded(kind: StreamKind, bytes: &[u8], piece: usize) -> (Vec<Message>, Option<Malformed>) {
+fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> (Vec<Message>, Option<Malformed>) {
     let (mut decoder, mut messages) = (Decoder::new(kind, 64 << 20), Vec::new());
-    for piece in bytes.chunks(piece) {
-        decoder.feed(piece);
+    for chunk in bytes.chunks(chunk) {
+        decoder.feed(chunk);
         while let Some(next) = decoder.decode().transpose() {
             match next {
                 Ok(message) => messages.push(message),

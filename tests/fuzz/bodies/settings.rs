@@ -7,7 +7,7 @@ use server::flag_table::FLAGS;
 use server::{Config, FlagError, Flags, Logging, Parsed};
 
 /// All that the server does with its settings before it starts.
-fn settle(parsed: Result<Parsed, FlagError>) {
+fn validate(parsed: Result<Parsed, FlagError>) {
     match parsed {
         Ok(Parsed::Run(flags)) => {
             let _ = Logging::from_flags(&flags).map_err(|error| error.to_string());
@@ -31,10 +31,11 @@ pub(super) fn files() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn file(bytes: &[u8]) {
-    static PLACE: LazyLock<tempfile::TempDir> = LazyLock::new(|| tempfile::tempdir().expect("a folder"));
-    let path = PLACE.path().join(format!("{:?}", std::thread::current().id()));
+    static DIR: LazyLock<tempfile::TempDir> =
+        LazyLock::new(|| tempfile::tempdir().expect("a temporary directory"));
+    let path = DIR.path().join(format!("{:?}", std::thread::current().id()));
     fs::write(&path, bytes).expect("a file");
-    settle(Flags::parse(["--config-file".to_owned(), path.display().to_string()], []));
+    validate(Flags::parse(["--config-file".to_owned(), path.display().to_string()], []));
 }
 
 /// The index of a flag in the table, which is the first byte of an input line.
@@ -68,9 +69,9 @@ pub(super) fn values(bytes: &[u8]) {
         (name != "config-file").then(|| (name, String::from_utf8_lossy(value).into_owned()))
     });
     let lines: Vec<_> = lines.collect();
-    settle(Flags::parse(lines.iter().map(|(name, value)| format!("--{name}={value}")), []));
+    validate(Flags::parse(lines.iter().map(|(name, value)| format!("--{name}={value}")), []));
     let variable = |name: &str| format!("ETCD_{}", name.to_ascii_uppercase().replace('-', "_"));
-    settle(Flags::parse([], lines.into_iter().map(|(name, value)| (variable(name), value))));
+    validate(Flags::parse([], lines.into_iter().map(|(name, value)| (variable(name), value))));
 }
 
 pub(super) fn rotations() -> Vec<Vec<u8>> {
@@ -85,5 +86,5 @@ pub(super) fn rotations() -> Vec<Vec<u8>> {
 pub(super) fn rotation(bytes: &[u8]) {
     let json = String::from_utf8_lossy(bytes);
     let words = ["--enable-log-rotation", "--log-outputs=/x", &format!("--log-rotation-config-json={json}")];
-    settle(Flags::parse(words.map(str::to_owned), []));
+    validate(Flags::parse(words.map(str::to_owned), []));
 }

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use ::tls::testing::Authority;
 use ::tls::{Certificate, revoked};
 
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::new);
+static CA: LazyLock<Authority> = LazyLock::new(Authority::new);
 
 pub(super) fn certificates() -> Vec<Vec<u8>> {
-    let somebody = AUTHORITY.identity("somebody").certificate;
-    let somebody = ::tls::certificates(somebody.as_bytes()).expect("a certificate");
-    vec![AUTHORITY.der().to_vec(), somebody[0].to_vec()]
+    let identity = CA.identity("somebody").certificate;
+    let identity = ::tls::certificates(identity.as_bytes()).expect("a certificate");
+    vec![CA.der().to_vec(), identity[0].to_vec()]
 }
 
 pub(super) fn certificate(bytes: &[u8]) {
@@ -20,7 +20,7 @@ pub(super) fn certificate(bytes: &[u8]) {
 }
 
 pub(super) fn lists() -> Vec<Vec<u8>> {
-    vec![AUTHORITY.revocations(&[66, 700])]
+    vec![CA.revocations(&[66, 700])]
 }
 
 pub(super) fn revocations(bytes: &[u8]) {
@@ -30,10 +30,10 @@ pub(super) fn revocations(bytes: &[u8]) {
 }
 
 pub(super) fn texts() -> Vec<Vec<u8>> {
-    let (text, somebody) = (AUTHORITY.pem(), AUTHORITY.identity("somebody"));
+    let (text, identity) = (CA.pem(), CA.identity("somebody"));
     vec![
         format!("{text}\n{}", text.replace('\n', "\r\n")).into_bytes(),
-        [somebody.certificate, somebody.key].concat().into_bytes(),
+        [identity.certificate, identity.key].concat().into_bytes(),
     ]
 }
 

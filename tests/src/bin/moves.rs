@@ -6,8 +6,8 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use test_support::Server;
-use tests::twin::{difference, work};
-use tests::{Dice, Seen, enable_auth, seen};
+use tests::twin::{difference, populate};
+use tests::{SeededRng, VisibleState, enable_auth, visible_state};
 
 #[derive(Parser)]
 #[command(about)]
@@ -31,7 +31,7 @@ struct Flags {
 
 /// How a server exits before its data is moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum Exit {
     Stopped,
     Killed,
 }
@@ -46,13 +46,13 @@ struct Moves {
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { graven, utl, etcds, seed, requests } = Flags::parse();
-    let seed = seed.unwrap_or_else(|| Dice::seed("GRAVEN_MOVES_SEED"));
+    let seed = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_MOVES_SEED"));
     println!("moves: seed {seed}, {requests} requests");
     let moves = Moves { graven, utl, requests };
-    for (number, end) in [End::Stopped, End::Killed].into_iter().enumerate() {
+    for (number, exit) in [Exit::Stopped, Exit::Killed].into_iter().enumerate() {
         for (from, to) in [(0, 1), (1, 0)] {
-            let text = format!("etcd {}, {end:?}, to Graven and on to etcd {}", etcds[from], etcds[to]);
-            match moves.there_and_back(&etcds[from], &etcds[to], end, seed + number as u64).await {
+            let text = format!("etcd {}, {exit:?}, to Graven and on to etcd {}", etcds[from], etcds[to]);
+            match moves.round_trip(&etcds[from], &etcds[to], exit, seed + number as u64).await {
                 Ok(revisions) => println!("moves: {text}: {revisions} revisions are the same"),
                 Err(error) => {
                     eprintln!("moves: DIFFERENCE (seed {seed}) {text}\n{error:#}");
@@ -66,28 +66,28 @@ async fn main() -> ExitCode {
 
 impl Moves {
     /// Returns how many revisions were compared.
-    async fn there_and_back(&self, from: &str, to: &str, end: End, seed: u64) -> anyhow::Result<usize> {
+    async fn round_trip(&self, from: &str, to: &str, exit: Exit, seed: u64) -> anyhow::Result<usize> {
         let (_, from) = from.split_once('=').context("VERSION=PROGRAM")?;
         let (version, to) = to.split_once('=').context("VERSION=PROGRAM")?;
         // A low count, so that etcd takes some snapshots.
         let mut etcd = Server::start_binary(Path::new(from), &["--snapshot-count", "150"])?;
-        work(&etcd.endpoint(), seed, self.requests).await?;
-        if end == End::Killed {
+        populate(&etcd.endpoint(), seed, self.requests).await?;
+        if exit == Exit::Killed {
             enable_auth(&etcd.endpoint()).await?;
         }
-        stop(&etcd, end)?;
+        stop(&etcd, exit)?;
         let source = etcd.data_dir();
-        let before = tests::picture(&source);
+        let before = tests::dir_contents(&source);
         let graven = Server::start_prepared(&self.graven, &[], |data_dir| {
             self.run(&["import".as_ref(), "--from".as_ref(), &source, "--data-dir".as_ref(), data_dir])
         })?;
-        ensure!(tests::picture(&source) == before, "the import has changed etcd's directory");
+        ensure!(tests::dir_contents(&source) == before, "the import has changed etcd's directory");
         etcd.restart()?;
-        let was = seen(&etcd.endpoint()).await.context("etcd")?;
+        let expected = visible_state(&etcd.endpoint()).await.context("etcd")?;
         etcd.kill()?;
-        let is = seen(&graven.endpoint()).await.context("Graven")?;
-        compare("in Graven", &was, &is)?;
-        stop(&graven, end)?;
+        let actual = visible_state(&graven.endpoint()).await.context("Graven")?;
+        compare("in Graven", &expected, &actual)?;
+        stop(&graven, exit)?;
         let source = graven.data_dir();
         let etcd = Server::start_prepared(Path::new(to), &[], |data_dir| {
             let version = Path::new(version);
@@ -101,8 +101,8 @@ impl Moves {
                 version,
             ])
         })?;
-        compare("back in etcd", &was, &seen(&etcd.endpoint()).await.context("etcd, again")?)?;
-        Ok(was.history.len())
+        compare("back in etcd", &expected, &visible_state(&etcd.endpoint()).await.context("etcd, again")?)?;
+        Ok(expected.history.len())
     }
 
     fn run(&self, args: &[&Path]) -> anyhow::Result<()> {
@@ -114,15 +114,15 @@ impl Moves {
     }
 }
 
-fn stop(server: &Server, end: End) -> anyhow::Result<()> {
-    match end {
-        End::Stopped => server.terminate().map(drop),
-        End::Killed => server.kill(),
+fn stop(server: &Server, exit: Exit) -> anyhow::Result<()> {
+    match exit {
+        Exit::Stopped => server.terminate().map(drop),
+        Exit::Killed => server.kill(),
     }
 }
 
-fn compare(place: &str, was: &Seen, is: &Seen) -> anyhow::Result<()> {
-    match difference(was, is) {
+fn compare(place: &str, expected: &VisibleState, actual: &VisibleState) -> anyhow::Result<()> {
+    match difference(expected, actual) {
         Some(text) => bail!("{place} it is another state\n{text}"),
         None => Ok(()),
     }

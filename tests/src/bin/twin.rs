@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use tests::twin::{Lie, Options, run, run_users};
-use tests::{Dice, Upkeep};
+use tests::twin::{Options, PlantedFault, run, run_users};
+use tests::{MaintenanceLoop, SeededRng};
 
 #[derive(Parser)]
 #[command(about)]
@@ -20,7 +20,7 @@ struct Flags {
     requests: usize,
     /// Plants a fault in a response of the subject, so that the run must fail.
     #[arg(long)]
-    lie: Option<Lie>,
+    lie: Option<PlantedFault>,
     /// Sends requests as different users, and changes users and roles.
     #[arg(long)]
     users: bool,
@@ -33,11 +33,11 @@ struct Flags {
 #[expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for the terminal")]
 async fn main() -> ExitCode {
     let Flags { reference, subject, seed, requests, lie, users, defragment } = Flags::parse();
-    let seed = seed.unwrap_or_else(|| Dice::seed("GRAVEN_TWIN_SEED"));
+    let seed = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_TWIN_SEED"));
     println!("twin: seed {seed}, {requests} requests");
-    let upkeep = match defragment {
-        true => match Upkeep::start(&subject, 0, 0).await {
-            Ok(upkeep) => Some(upkeep),
+    let maintenance_loop = match defragment {
+        true => match MaintenanceLoop::start(&subject, 0, 0).await {
+            Ok(maintenance_loop) => Some(maintenance_loop),
             Err(error) => {
                 eprintln!("twin: {error:#}");
                 return ExitCode::FAILURE;
@@ -45,10 +45,10 @@ async fn main() -> ExitCode {
         },
         false => None,
     };
-    let options = Options { reference, subject, seed, requests, lie };
+    let options = Options { reference, subject, seed, requests, planted_fault: lie };
     let outcome = if users { run_users(&options).await } else { run(&options).await };
-    if let Some(upkeep) = upkeep {
-        let times = upkeep.defragmentations();
+    if let Some(maintenance_loop) = maintenance_loop {
+        let times = maintenance_loop.defragmentations();
         println!("twin: {times} times defragmented");
         if times == 0 {
             eprintln!("twin: the subject was to defragment all the time, and never did (seed {seed})");

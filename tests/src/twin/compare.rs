@@ -3,76 +3,76 @@
 use std::fmt::{Debug, Write};
 
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use api::etcdserverpb::request_op::Request as Asked;
-use api::etcdserverpb::response_op::Response;
+use api::etcdserverpb::request_op::Request as OpRequest;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use api::mvccpb::KeyValue;
 
-use super::request::{Answer, Request};
+use super::request::{Request, Response};
 
 /// Above this length etcd's sort is not stable.
-const STABLE: usize = 12;
+const MAX_STABLE_SORT: usize = 12;
 /// The seconds that a lease's TTL may have decreased since its grant or keep-alive.
-const AGE: i64 = 3600;
+const MAX_LEASE_AGE_SECS: i64 = 3600;
 
 /// Makes the responses of different clusters to `request` comparable.
-pub(super) fn mask(request: &Request, answer: &mut Answer) {
-    match answer {
-        Answer::Range(range) => {
+pub(super) fn mask(request: &Request, response: &mut Response) {
+    match response {
+        Response::Range(range) => {
             mask_header(&mut range.header);
             if let Request::Range(request) = request {
-                settle_ties(request, range);
+                normalize_ties(request, range);
             }
         }
-        Answer::RangeStream(range, _) => mask_header(&mut range.header),
-        Answer::Put(put) => mask_header(&mut put.header),
-        Answer::DeleteRange(delete) => mask_header(&mut delete.header),
-        Answer::Txn(txn) => {
+        Response::RangeStream(range, _) => mask_header(&mut range.header),
+        Response::Put(put) => mask_header(&mut put.header),
+        Response::DeleteRange(delete) => mask_header(&mut delete.header),
+        Response::Txn(txn) => {
             if let Request::Txn(request) = request {
                 mask_txn(request, txn);
             }
         }
-        Answer::Compact(compact) => mask_header(&mut compact.header),
-        Answer::LeaseGrant(granted) => mask_header(&mut granted.header),
-        Answer::LeaseRoundTrip(granted, kept, revoked) => {
+        Response::Compact(compact) => mask_header(&mut compact.header),
+        Response::LeaseGrant(granted) => mask_header(&mut granted.header),
+        Response::LeaseRoundTrip(granted, keep_alive_response, revoked) => {
             mask_header(&mut granted.header);
             mask_header(&mut revoked.header);
             let id = granted.id;
-            if let Some(kept) = kept {
-                mask_header(&mut kept.header);
-                kept.id = i64::from(kept.id == id);
+            if let Some(keep_alive_response) = keep_alive_response {
+                mask_header(&mut keep_alive_response.header);
+                keep_alive_response.id = i64::from(keep_alive_response.id == id);
             }
             if matches!(request, Request::LeaseRoundTrip(request) if request.id == 0) {
                 granted.id = i64::from(id > 0);
             }
         }
-        Answer::LeaseRevoke(revoked) => mask_header(&mut revoked.header),
-        Answer::LeaseTimeToLive(left) => {
-            mask_header(&mut left.header);
-            left.keys.sort();
+        Response::LeaseRevoke(revoked) => mask_header(&mut revoked.header),
+        Response::LeaseTimeToLive(ttl) => {
+            mask_header(&mut ttl.header);
+            ttl.keys.sort();
             // The keys are unordered. They are not deduplicated, because a duplicate is an error.
-            if left.ttl <= left.granted_ttl && left.ttl > left.granted_ttl - AGE {
-                left.ttl = left.granted_ttl;
+            if ttl.ttl <= ttl.granted_ttl && ttl.ttl > ttl.granted_ttl - MAX_LEASE_AGE_SECS {
+                ttl.ttl = ttl.granted_ttl;
             }
         }
-        Answer::LeaseLeases(list) => {
+        Response::LeaseLeases(list) => {
             mask_header(&mut list.header);
             list.leases.sort_by_key(|lease| lease.id);
         }
-        Answer::LeaseKeepAlive(kept) => {
-            if let Some(kept) = kept {
-                mask_header(&mut kept.header);
+        Response::LeaseKeepAlive(keep_alive_response) => {
+            if let Some(keep_alive_response) = keep_alive_response {
+                mask_header(&mut keep_alive_response.header);
             }
         }
-        Answer::HashKv(hash) => mask_header(&mut hash.header),
-        Answer::Alarm(list) => {
+        Response::HashKv(hash) => mask_header(&mut hash.header),
+        Response::Alarm(list) => {
             mask_header(&mut list.header);
             list.alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
         }
-        Answer::Watch(responses) => {
+        Response::Watch(responses) => {
             responses.iter_mut().for_each(|response| mask_header(&mut response.header))
         }
-        Answer::Other(_) | Answer::Refused(..) => {}
+        Response::Other(_) | Response::Rejected(..) => {}
     }
 }
 
@@ -87,22 +87,22 @@ fn mask_header(header: &mut Option<ResponseHeader>) {
 
 fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
     mask_header(&mut txn.header);
-    let asked = if txn.succeeded { &request.success } else { &request.failure };
+    let sent = if txn.succeeded { &request.success } else { &request.failure };
     for (at, ResponseOp { response }) in txn.responses.iter_mut().enumerate() {
-        let asked = asked.get(at).and_then(|op| op.request.as_ref());
+        let sent = sent.get(at).and_then(|op| op.request.as_ref());
         match response {
-            Some(Response::ResponseRange(range)) => {
+            Some(OpResponse::ResponseRange(range)) => {
                 mask_header(&mut range.header);
-                if let Some(Asked::RequestRange(asked)) = asked {
-                    settle_ties(asked, range);
+                if let Some(OpRequest::RequestRange(sent)) = sent {
+                    normalize_ties(sent, range);
                 }
             }
-            Some(Response::ResponsePut(put)) => mask_header(&mut put.header),
-            Some(Response::ResponseDeleteRange(delete)) => mask_header(&mut delete.header),
-            Some(Response::ResponseTxn(nested)) => {
+            Some(OpResponse::ResponsePut(put)) => mask_header(&mut put.header),
+            Some(OpResponse::ResponseDeleteRange(delete)) => mask_header(&mut delete.header),
+            Some(OpResponse::ResponseTxn(nested)) => {
                 let none = TxnRequest::default();
-                let asked = if let Some(Asked::RequestTxn(asked)) = asked { asked } else { &none };
-                mask_txn(asked, nested);
+                let sent = if let Some(OpRequest::RequestTxn(sent)) = sent { sent } else { &none };
+                mask_txn(sent, nested);
             }
             None => {}
         }
@@ -121,11 +121,11 @@ fn sort_key(target: SortTarget, kv: &KeyValue) -> Vec<u8> {
 }
 
 /// In a long sorted response, equal elements may be in any order, and the limit may drop any of the last equal ones.
-fn settle_ties(request: &RangeRequest, range: &mut RangeResponse) {
+fn normalize_ties(request: &RangeRequest, range: &mut RangeResponse) {
     let target = request.sort_target();
     let sorted = request.sort_order() != SortOrder::None || target != SortTarget::Key;
     // The sort sees all keys in the range, at most `count`.
-    if !sorted || target == SortTarget::Key || range.count <= STABLE as i64 {
+    if !sorted || target == SortTarget::Key || range.count <= MAX_STABLE_SORT as i64 {
         return;
     }
     if request.keys_only && target == SortTarget::Value {
@@ -190,7 +190,7 @@ mod tests {
     use api::mvccpb::KeyValue;
 
     use super::{difference, mask};
-    use crate::twin::{Answer, Request};
+    use crate::twin::{Request, Response};
 
     fn header(cluster: u64, revision: i64) -> Option<ResponseHeader> {
         Some(ResponseHeader { cluster_id: cluster, member_id: cluster + 1, revision, raft_term: cluster })
@@ -200,28 +200,28 @@ mod tests {
         KeyValue { key: key.into(), version, ..KeyValue::default() }
     }
 
-    fn masked(request: &Request, mut answer: Answer) -> Answer {
-        mask(request, &mut answer);
-        answer
+    fn masked(request: &Request, mut response: Response) -> Response {
+        mask(request, &mut response);
+        response
     }
 
     #[test]
     fn ids_and_terms_are_masked_and_revisions_are_not() {
         let request = Request::Put(api::etcdserverpb::PutRequest::default());
-        let answer = |cluster, revision| {
-            masked(&request, Answer::Put(PutResponse { header: header(cluster, revision), prev_kv: None }))
+        let response = |cluster, revision| {
+            masked(&request, Response::Put(PutResponse { header: header(cluster, revision), prev_kv: None }))
         };
-        assert_eq!(difference(&answer(7, 5), &answer(9, 5)), None);
-        assert!(difference(&answer(7, 5), &answer(7, 6)).is_some());
-        assert!(difference(&answer(7, 5), &answer(0, 5)).is_some(), "a missing id is a difference");
-        let bare = masked(&request, Answer::Put(PutResponse::default()));
-        assert!(difference(&answer(7, 5), &bare).is_some(), "a missing header is a difference");
+        assert_eq!(difference(&response(7, 5), &response(9, 5)), None);
+        assert!(difference(&response(7, 5), &response(7, 6)).is_some());
+        assert!(difference(&response(7, 5), &response(0, 5)).is_some(), "a missing id is a difference");
+        let bare = masked(&request, Response::Put(PutResponse::default()));
+        assert!(difference(&response(7, 5), &bare).is_some(), "a missing header is a difference");
     }
 
     #[test]
-    fn only_ties_of_long_sorted_answers_may_change_places() {
+    fn only_ties_in_long_sorted_responses_may_be_reordered() {
         let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m"];
-        let answer = |target: i32, order: i32, swap: (usize, usize), count: usize, more: bool| {
+        let response = |target: i32, order: i32, swap: (usize, usize), count: usize, more: bool| {
             let request =
                 Request::Range(RangeRequest { sort_order: order, sort_target: target, ..Default::default() });
             let mut kvs: Vec<_> =
@@ -229,17 +229,20 @@ mod tests {
             kvs.swap(swap.0, swap.1);
             let count =
                 i64::try_from(names.len()).expect("few").min(if more { 99 } else { kvs.len() as i64 });
-            masked(&request, Answer::Range(RangeResponse { header: None, kvs, more, count }))
+            masked(&request, Response::Range(RangeResponse { header: None, kvs, more, count }))
         };
-        let differs = |a: &Answer, b: &Answer| difference(a, b).is_some();
-        assert!(!differs(&answer(1, 1, (0, 0), 13, false), &answer(1, 1, (0, 1), 13, false)), "a tie");
-        assert!(differs(&answer(1, 1, (0, 0), 13, false), &answer(1, 1, (2, 3), 13, false)), "not a tie");
-        assert!(differs(&answer(1, 1, (0, 0), 12, false), &answer(1, 1, (0, 1), 12, false)), "short: stable");
-        assert!(differs(&answer(0, 1, (0, 0), 13, false), &answer(0, 1, (0, 1), 13, false)), "by key");
+        let differs = |a: &Response, b: &Response| difference(a, b).is_some();
+        assert!(!differs(&response(1, 1, (0, 0), 13, false), &response(1, 1, (0, 1), 13, false)), "a tie");
+        assert!(differs(&response(1, 1, (0, 0), 13, false), &response(1, 1, (2, 3), 13, false)), "not a tie");
+        assert!(
+            differs(&response(1, 1, (0, 0), 12, false), &response(1, 1, (0, 1), 12, false)),
+            "short: stable"
+        );
+        assert!(differs(&response(0, 1, (0, 0), 13, false), &response(0, 1, (0, 1), 13, false)), "by key");
     }
 
     #[test]
-    fn the_difference_is_shown_in_its_place() {
+    fn shows_a_difference_with_its_context() {
         let text = "x".repeat(5000);
         let shown = difference(&format!("{text}a{text}"), &format!("{text}b{text}")).expect("they differ");
         assert!(shown.len() < 5000 && shown.contains("xa") && shown.contains("xb"));

@@ -10,12 +10,12 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::{Value, json};
 use test_support::http;
 
-use super::step::{Compared, Step, Told};
+use super::step::{Compared, Step, Summary};
 
 /// Sends the step as JSON. Only the first message of a stream is read.
-pub(super) async fn ask(address: &str, step: &Step, token: Option<&str>) -> anyhow::Result<Told> {
-    let call = CALLS.iter().find(|call| call.path == step.path).context("a method without a schema")?;
-    let body = json_of(&step.request, call.request)?.to_string();
+pub(super) async fn call(address: &str, step: &Step, token: Option<&str>) -> anyhow::Result<Summary> {
+    let method = CALLS.iter().find(|method| method.path == step.path).context("a method without a schema")?;
+    let body = json_of(&step.request, method.request)?.to_string();
     let token = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
     let head = format!("POST /v3/{} HTTP/1.0\r\n{token}Content-Length: {}\r\n\r\n", route(step), body.len());
     let address = address.to_owned();
@@ -27,24 +27,24 @@ pub(super) async fn ask(address: &str, step: &Step, token: Option<&str>) -> anyh
         connection.stream().read_line(&mut line).map(|_| (status, line))
     });
     let (status, line) = exchange.await??;
-    let answer = if line.is_empty() { Value::Null } else { serde_json::from_str(&line).context(line)? };
-    anyhow::ensure!(answer["message"] != "Not Found", "there is no path {}", route(step));
+    let response = if line.is_empty() { Value::Null } else { serde_json::from_str(&line).context(line)? };
+    anyhow::ensure!(response["message"] != "Not Found", "there is no path {}", route(step));
     Ok(match status {
-        200 => told(step.compared, answer),
-        _ => Told { text: format!("HTTP {status}: {answer}"), revision: 0 },
+        200 => summarize(step.compared, response),
+        _ => Summary { text: format!("HTTP {status}: {response}"), revision: 0 },
     })
 }
 
-fn told(compared: Compared, mut answer: Value) -> Told {
-    mask(&mut answer);
-    let header = &answer.get("result").unwrap_or(&answer)["header"];
+fn summarize(compared: Compared, mut response: Value) -> Summary {
+    mask(&mut response);
+    let header = &response.get("result").unwrap_or(&response)["header"];
     let revision = header["revision"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
     let text = match compared {
         Compared::Success => format!("Ok, {header}"),
-        Compared::Keys => format!("Ok, {header}, {}", answer["keys"]),
-        Compared::Answer | Compared::Alarms | Compared::Whole => format!("Ok, {answer}"),
+        Compared::Keys => format!("Ok, {header}, {}", response["keys"]),
+        Compared::Response | Compared::Alarms | Compared::Whole => format!("Ok, {response}"),
     };
-    Told { text, revision }
+    Summary { text, revision }
 }
 
 /// Masks cluster-specific fields and sorts unordered lists.

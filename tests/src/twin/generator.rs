@@ -11,8 +11,8 @@ use api::etcdserverpb::{
 };
 use bytes::Bytes;
 
-use super::request::{Answer, Request};
-use crate::Dice;
+use super::request::{Request, Response};
+use crate::SeededRng;
 
 /// The watch streams of each server: the log watcher, arbitrary watchers, and watchers without a future start revision.
 pub(super) const LOG: usize = 0;
@@ -20,12 +20,12 @@ pub(super) const ANY: usize = 1;
 pub(super) const PRESENT: usize = 2;
 
 /// The maximum number of watchers on a stream.
-const WATCHERS: usize = 40;
+const MAX_WATCHERS: usize = 40;
 pub(super) const LEASES: [i64; 8] = [1, 2, 3, 77, 1000, 0x7fff_ffff, 0x1234_5678_9abc, i64::MAX];
 
 /// What the generator knows about the state of the servers.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct KnownState {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     /// The revisions of all compactions.
@@ -34,19 +34,19 @@ pub(super) struct Known {
     pub(super) watchers: [Vec<i64>; 3],
 }
 
-impl Known {
+impl KnownState {
     /// Updates the state from a response.
-    pub(super) fn learn(&mut self, request: &Request, answer: &Answer) {
-        if let Answer::Other(told) = answer {
-            self.revision = self.revision.max(told.revision);
+    pub(super) fn update(&mut self, request: &Request, response: &Response) {
+        if let Response::Other(summary) = response {
+            self.revision = self.revision.max(summary.revision);
         }
-        let header = match answer {
-            Answer::Range(a) => &a.header,
-            Answer::Put(a) => &a.header,
-            Answer::DeleteRange(a) => &a.header,
-            Answer::Txn(a) => &a.header,
-            Answer::LeaseRevoke(a) => &a.header,
-            Answer::Compact(a) => {
+        let header = match response {
+            Response::Range(a) => &a.header,
+            Response::Put(a) => &a.header,
+            Response::DeleteRange(a) => &a.header,
+            Response::Txn(a) => &a.header,
+            Response::LeaseRevoke(a) => &a.header,
+            Response::Compact(a) => {
                 if let Request::Compact(request) = request {
                     self.compacted = request.revision;
                     self.compactions.insert(request.revision);
@@ -62,7 +62,7 @@ impl Known {
 }
 
 pub(super) struct Generator {
-    dice: Dice,
+    rng: SeededRng,
     keys: Vec<Bytes>,
     /// The keys that the current txn already writes, to keep most txns valid.
     taken: Vec<Bytes>,
@@ -95,24 +95,24 @@ impl Generator {
         // other.
         keys.extend([300, 1792, 1793, 2500, 70_000].map(|length| Bytes::from(vec![b'z'; length])));
         keys.extend([1, 2].map(|end| Bytes::from([&[b'z'; 2499][..], &[end]].concat())));
-        Self { dice: Dice::new(seed), keys, taken: Vec::new() }
+        Self { rng: SeededRng::new(seed), keys, taken: Vec::new() }
     }
 
-    pub(super) fn next(&mut self, known: &Known) -> Request {
-        match self.dice.weighted(&[24, 4, 28, 5, 18, 1, 4, 2, 2, 3, 1, 2, 1, 3, 2, 1, 1]) {
+    pub(super) fn next(&mut self, known: &KnownState) -> Request {
+        match self.rng.weighted(&[24, 4, 28, 5, 18, 1, 4, 2, 2, 3, 1, 2, 1, 3, 2, 1, 1]) {
             0 => Request::Range(self.range(known)),
             1 => Request::RangeStream(self.range_stream(known)),
             2 => Request::Put(self.put()),
             3 => Request::DeleteRange(self.delete()),
             4 => self.whole_txn(known),
-            5 if self.dice.once_in(2) => Request::Compact(self.compact(known)),
+            5 if self.rng.one_in(2) => Request::Compact(self.compact(known)),
             5 => Request::HashKv(HashKvRequest { revision: self.hash_revision(known) }),
             6 => Request::LeaseGrant(self.grant()),
             7 => Request::LeaseRoundTrip(self.brief_grant()),
             8 => Request::LeaseRevoke(LeaseRevokeRequest { id: self.lease() }),
             9 => Request::LeaseTimeToLive(LeaseTimeToLiveRequest {
                 id: self.lease(),
-                keys: self.dice.once_in(2),
+                keys: self.rng.one_in(2),
             }),
             10 => Request::LeaseLeases,
             11 => Request::LeaseKeepAlive(self.lease()),
@@ -125,15 +125,15 @@ impl Generator {
     }
 
     /// Alarms for this member or for others, of types that do or do not reject requests.
-    fn under_alarms(&mut self, known: &Known) -> Request {
-        let alarms: Vec<_> = (0..=self.dice.below(3))
+    fn under_alarms(&mut self, known: &KnownState) -> Request {
+        let alarms: Vec<_> = (0..=self.rng.below(3))
             .map(|_| AlarmMember {
-                member_id: *self.dice.pick(&[0, 5, u64::MAX]),
-                alarm: *self.dice.pick(&[0, 1, 1, 2, 7]),
+                member_id: *self.rng.pick(&[0, 5, u64::MAX]),
+                alarm: *self.rng.pick(&[0, 1, 1, 2, 7]),
             })
             .collect();
         let is_corrupt = alarms.iter().any(|alarm| alarm.alarm == AlarmType::Corrupt as i32);
-        let requests = (0..self.dice.below(8)).map(|_| match self.dice.below(7) {
+        let requests = (0..self.rng.below(8)).map(|_| match self.rng.below(7) {
             0 => Request::Range(self.range(known)),
             1 => Request::Put(self.put()),
             2 => Request::DeleteRange(self.delete()),
@@ -147,21 +147,21 @@ impl Generator {
         Request::UnderAlarms(alarms, requests)
     }
 
-    fn whole_txn(&mut self, known: &Known) -> Request {
+    fn whole_txn(&mut self, known: &KnownState) -> Request {
         self.taken.clear();
         let mut txn = self.txn(known, 3);
         if deletes_to_the_end(&txn) {
-            keep_nothing(&mut txn);
+            clear_ignore_flags(&mut txn);
         }
         Request::Txn(txn)
     }
 
     fn key(&mut self) -> Bytes {
-        if self.dice.once_in(150) { Bytes::new() } else { self.dice.pick(&self.keys).clone() }
+        if self.rng.one_in(150) { Bytes::new() } else { self.rng.pick(&self.keys).clone() }
     }
 
     fn range_end(&mut self, key: &Bytes) -> Bytes {
-        match self.dice.weighted(&[6, 2, 2, 2]) {
+        match self.rng.weighted(&[6, 2, 2, 2]) {
             0 => Bytes::new(),
             1 => Bytes::from_static(b"\0"),
             2 => self.key(),
@@ -177,74 +177,74 @@ impl Generator {
     }
 
     fn value(&mut self) -> Bytes {
-        let length = match self.dice.weighted(&[20, 150, 25, 1]) {
+        let length = match self.rng.weighted(&[20, 150, 25, 1]) {
             0 => 0,
-            1 => 1 + self.dice.below(30),
-            2 => self.dice.below(2000),
-            _ => self.dice.below(100_000),
+            1 => 1 + self.rng.below(30),
+            2 => self.rng.below(2000),
+            _ => self.rng.below(100_000),
         };
         // There are few distinct short values, so that comparisons by value can match.
-        if length < 4 { vec![b'v'; length].into() } else { self.dice.bytes(length).into() }
+        if length < 4 { vec![b'v'; length].into() } else { self.rng.bytes(length).into() }
     }
 
     fn lease(&mut self) -> i64 {
-        match self.dice.below(40) {
+        match self.rng.below(40) {
             0 => 0,
             1 => -1,
             2 => 999_999,
-            _ => *self.dice.pick(&LEASES),
+            _ => *self.rng.pick(&LEASES),
         }
     }
 
     /// Mostly the current revision, sometimes an old, compacted, future or invalid one.
-    fn revision(&mut self, known: &Known) -> i64 {
-        match self.dice.weighted(&[40, 6, 25, 3, 3, 2, 1, 1]) {
+    fn revision(&mut self, known: &KnownState) -> i64 {
+        match self.rng.weighted(&[40, 6, 25, 3, 3, 2, 1, 1]) {
             0 => 0,
             1 => known.revision,
-            2 => self.dice.between(known.compacted.max(1).min(known.revision), known.revision),
+            2 => self.rng.between(known.compacted.max(1).min(known.revision), known.revision),
             3 => known.compacted,
             4 => known.compacted - 1,
-            5 => known.revision + self.dice.between(1, 3),
-            6 => -self.dice.between(1, 5),
+            5 => known.revision + self.rng.between(1, 3),
+            6 => -self.rng.between(1, 5),
             _ => i64::MAX,
         }
     }
 
     /// Avoids compaction revisions: for those etcd returns the hash that it computed during the compaction, once it is
     /// finished.
-    fn hash_revision(&mut self, known: &Known) -> i64 {
+    fn hash_revision(&mut self, known: &KnownState) -> i64 {
         let revision = self.revision(known);
         if known.compactions.contains(&revision) { 0 } else { revision }
     }
 
-    fn bound(&mut self, known: &Known) -> i64 {
-        match self.dice.below(12) {
-            0 => self.dice.between(1, known.revision.max(1)),
-            1 => known.revision - self.dice.between(0, 20),
+    fn bound(&mut self, known: &KnownState) -> i64 {
+        match self.rng.below(12) {
+            0 => self.rng.between(1, known.revision.max(1)),
+            1 => known.revision - self.rng.between(0, 20),
             2 => -1,
             _ => 0,
         }
     }
 
-    fn range(&mut self, known: &Known) -> RangeRequest {
+    fn range(&mut self, known: &KnownState) -> RangeRequest {
         let key = self.key();
-        let sorted = self.dice.once_in(3);
+        let sorted = self.rng.one_in(3);
         RangeRequest {
-            range_end: if self.dice.once_in(3) { Bytes::new() } else { self.range_end(&key) },
+            range_end: if self.rng.one_in(3) { Bytes::new() } else { self.range_end(&key) },
             key,
-            limit: match self.dice.below(6) {
-                0 => self.dice.between(1, 5),
-                1 => self.dice.between(1, 30),
-                2 if self.dice.once_in(10) => -1,
-                2 if self.dice.once_in(10) => i64::MAX,
+            limit: match self.rng.below(6) {
+                0 => self.rng.between(1, 5),
+                1 => self.rng.between(1, 30),
+                2 if self.rng.one_in(10) => -1,
+                2 if self.rng.one_in(10) => i64::MAX,
                 _ => 0,
             },
             revision: self.revision(known),
             sort_order: self.enumeration(sorted, 2),
             sort_target: self.enumeration(sorted, 4),
-            serializable: self.dice.once_in(3),
-            keys_only: self.dice.once_in(6),
-            count_only: self.dice.once_in(10),
+            serializable: self.rng.one_in(3),
+            keys_only: self.rng.one_in(6),
+            count_only: self.rng.one_in(10),
             min_mod_revision: self.bound(known),
             max_mod_revision: self.bound(known),
             min_create_revision: self.bound(known),
@@ -254,17 +254,17 @@ impl Generator {
 
     /// 0 to `last` if `wanted`, otherwise 0, and occasionally an invalid value.
     fn enumeration(&mut self, wanted: bool, last: i64) -> i32 {
-        let number = match (self.dice.below(200), wanted) {
-            (0, _) => *self.dice.pick(&[last + 1, -1, 77, i64::from(i32::MAX)]),
-            (_, true) => self.dice.between(0, last),
+        let number = match (self.rng.below(200), wanted) {
+            (0, _) => *self.rng.pick(&[last + 1, -1, 77, i64::from(i32::MAX)]),
+            (_, true) => self.rng.between(0, last),
             _ => 0,
         };
         i32::try_from(number).expect("small")
     }
 
-    fn range_stream(&mut self, known: &Known) -> RangeRequest {
+    fn range_stream(&mut self, known: &KnownState) -> RangeRequest {
         let mut range = self.range(known);
-        if !self.dice.once_in(10) {
+        if !self.rng.one_in(10) {
             // RangeStream rejects sorting and filters, so most requests omit them.
             (range.sort_order, range.sort_target) = (0, 0);
             (range.min_mod_revision, range.max_mod_revision) = (0, 0);
@@ -278,17 +278,13 @@ impl Generator {
     }
 
     fn put(&mut self) -> PutRequest {
-        let ignore_value = self.dice.once_in(20);
-        let ignore_lease = self.dice.once_in(20);
+        let ignore_value = self.rng.one_in(20);
+        let ignore_lease = self.rng.one_in(20);
         PutRequest {
             key: self.key(),
-            value: if ignore_value && !self.dice.once_in(8) { Bytes::new() } else { self.value() },
-            lease: if self.dice.once_in(5) && (!ignore_lease || self.dice.once_in(8)) {
-                self.lease()
-            } else {
-                0
-            },
-            prev_kv: self.dice.once_in(3),
+            value: if ignore_value && !self.rng.one_in(8) { Bytes::new() } else { self.value() },
+            lease: if self.rng.one_in(5) && (!ignore_lease || self.rng.one_in(8)) { self.lease() } else { 0 },
+            prev_kv: self.rng.one_in(3),
             ignore_value,
             ignore_lease,
         }
@@ -296,19 +292,19 @@ impl Generator {
 
     fn delete(&mut self) -> DeleteRangeRequest {
         let key = self.key();
-        let range_end = if self.dice.once_in(2) { Bytes::new() } else { self.range_end(&key) };
-        DeleteRangeRequest { key, range_end, prev_kv: self.dice.once_in(2) }
+        let range_end = if self.rng.one_in(2) { Bytes::new() } else { self.range_end(&key) };
+        DeleteRangeRequest { key, range_end, prev_kv: self.rng.one_in(2) }
     }
 
-    fn txn(&mut self, known: &Known, depth: usize) -> TxnRequest {
-        let compare = (0..self.dice.below(3)).map(|_| self.compare(known)).collect();
+    fn txn(&mut self, known: &KnownState, depth: usize) -> TxnRequest {
+        let compare = (0..self.rng.below(3)).map(|_| self.compare(known)).collect();
         let before = self.taken.len();
         let mut success = self.branch(known, depth);
         self.taken.truncate(before);
         let failure = self.branch(known, depth);
-        if self.dice.once_in(120) {
+        if self.rng.one_in(120) {
             // Around the operation limit.
-            let count = 127 + self.dice.below(4);
+            let count = 127 + self.rng.below(4);
             success = (0..count)
                 .map(|n| {
                     let put = PutRequest {
@@ -329,15 +325,15 @@ impl Generator {
         TxnRequest { compare, success, failure }
     }
 
-    fn branch(&mut self, known: &Known, depth: usize) -> Vec<RequestOp> {
-        (0..self.dice.weighted(&[3, 5, 4, 2, 1])).map(|_| self.op(known, depth)).collect()
+    fn branch(&mut self, known: &KnownState, depth: usize) -> Vec<RequestOp> {
+        (0..self.rng.weighted(&[3, 5, 4, 2, 1])).map(|_| self.op(known, depth)).collect()
     }
 
-    fn op(&mut self, known: &Known, depth: usize) -> RequestOp {
-        let request = match self.dice.weighted(&[60, 100, 25, if depth > 1 { 25 } else { 0 }, 1]) {
+    fn op(&mut self, known: &KnownState, depth: usize) -> RequestOp {
+        let request = match self.rng.weighted(&[60, 100, 25, if depth > 1 { 25 } else { 0 }, 1]) {
             0 => {
                 let mut range = self.range(known);
-                if !self.dice.once_in(10) {
+                if !self.rng.one_in(10) {
                     range.revision = 0;
                 }
                 Some(Op::RequestRange(range))
@@ -345,7 +341,7 @@ impl Generator {
             1 => {
                 let mut put = self.put();
                 let mut tries = 0;
-                while self.taken.contains(&put.key) && tries < 20 && !self.dice.once_in(30) {
+                while self.taken.contains(&put.key) && tries < 20 && !self.rng.one_in(30) {
                     put.key = self.key();
                     tries += 1;
                 }
@@ -354,7 +350,7 @@ impl Generator {
             }
             2 => {
                 let mut delete = self.delete();
-                if !self.dice.once_in(4) {
+                if !self.rng.one_in(4) {
                     delete.range_end = Bytes::new();
                 }
                 self.taken.push(delete.key.clone());
@@ -366,17 +362,17 @@ impl Generator {
         RequestOp { request }
     }
 
-    fn compare(&mut self, known: &Known) -> Compare {
+    fn compare(&mut self, known: &KnownState) -> Compare {
         let key = self.key();
         let target = self.enumeration(true, 4);
-        let number = self.dice.between(0, 3);
-        let revision = self.dice.between(0, known.revision);
+        let number = self.rng.between(0, 3);
+        let revision = self.rng.between(0, known.revision);
         // Sometimes the value does not match the target, or is missing.
-        let union = if self.dice.once_in(25) { self.enumeration(true, 5) } else { target };
+        let union = if self.rng.one_in(25) { self.enumeration(true, 5) } else { target };
         Compare {
             result: self.enumeration(true, 3),
             target,
-            range_end: if self.dice.once_in(3) { self.range_end(&key) } else { Bytes::new() },
+            range_end: if self.rng.one_in(3) { self.range_end(&key) } else { Bytes::new() },
             key,
             target_union: match union {
                 0 => Some(TargetUnion::Version(number)),
@@ -389,54 +385,54 @@ impl Generator {
         }
     }
 
-    fn compact(&mut self, known: &Known) -> CompactionRequest {
-        let revision = match self.dice.weighted(&[6, 2, 1, 1, 1, 1]) {
-            0 => known.revision - self.dice.between(0, 60),
+    fn compact(&mut self, known: &KnownState) -> CompactionRequest {
+        let revision = match self.rng.weighted(&[6, 2, 1, 1, 1, 1]) {
+            0 => known.revision - self.rng.between(0, 60),
             1 => known.revision,
             2 => known.compacted,
             3 => 0,
             4 => -1,
             _ => known.revision + 1,
         };
-        CompactionRequest { revision, physical: self.dice.once_in(2) }
+        CompactionRequest { revision, physical: self.rng.one_in(2) }
     }
 
     fn grant(&mut self) -> LeaseGrantRequest {
-        let ttl = match self.dice.below(20) {
+        let ttl = match self.rng.below(20) {
             0 => 9_000_000_000,
             1 => 9_000_000_001,
             2 => i64::MAX,
-            _ => self.dice.between(20_000, 30_000),
+            _ => self.rng.between(20_000, 30_000),
         };
-        LeaseGrantRequest { ttl, id: *self.dice.pick(&LEASES) }
+        LeaseGrantRequest { ttl, id: *self.rng.pick(&LEASES) }
     }
 
     /// A lease that is too short for the run, or whose id the server chooses.
     fn brief_grant(&mut self) -> LeaseGrantRequest {
-        if self.dice.once_in(2) {
+        if self.rng.one_in(2) {
             LeaseGrantRequest { ttl: 5000, id: 0 }
         } else {
-            LeaseGrantRequest { ttl: *self.dice.pick(&[0, -1, 1, i64::MIN, 5]), id: 424_242 }
+            LeaseGrantRequest { ttl: *self.rng.pick(&[0, -1, 1, i64::MIN, 5]), id: 424_242 }
         }
     }
 
-    fn watch(&mut self, known: &Known) -> Request {
-        let stream = *self.dice.pick(&[ANY, PRESENT]);
-        if known.watchers[stream].len() >= WATCHERS {
+    fn watch(&mut self, known: &KnownState) -> Request {
+        let stream = *self.rng.pick(&[ANY, PRESENT]);
+        if known.watchers[stream].len() >= MAX_WATCHERS {
             return self.cancel(known);
         }
-        let key = if self.dice.once_in(15) { Bytes::new() } else { self.key() };
-        let start_revision = match self.dice.weighted(&[8, 8, 1, 1, 1, 1]) {
+        let key = if self.rng.one_in(15) { Bytes::new() } else { self.key() };
+        let start_revision = match self.rng.weighted(&[8, 8, 1, 1, 1, 1]) {
             0 => 0,
-            1 => self.dice.between(known.compacted.max(1).min(known.revision), known.revision),
+            1 => self.rng.between(known.compacted.max(1).min(known.revision), known.revision),
             // In etcd a watcher that was canceled by compaction stays registered, and its stream never reports progress
             // again.
-            2 if stream == ANY => self.dice.between(1, known.compacted.max(1)),
+            2 if stream == ANY => self.rng.between(1, known.compacted.max(1)),
             3 => -1,
-            4 if stream == ANY => known.revision + self.dice.between(1, 50),
+            4 if stream == ANY => known.revision + self.rng.between(1, 50),
             _ => known.revision,
         };
-        let filters = match self.dice.below(8) {
+        let filters = match self.rng.below(8) {
             0 => vec![0],
             1 => vec![1],
             // This watcher receives no events, so it could not prove that it has caught up.
@@ -450,24 +446,24 @@ impl Generator {
             start_revision,
             progress_notify: false,
             filters,
-            prev_kv: self.dice.once_in(2),
-            watch_id: match self.dice.below(4) {
-                0 => self.dice.between(1, 60),
-                1 => i64::MAX - self.dice.between(0, 9),
-                2 if self.dice.once_in(4) => -self.dice.between(2, 9),
+            prev_kv: self.rng.one_in(2),
+            watch_id: match self.rng.below(4) {
+                0 => self.rng.between(1, 60),
+                1 => i64::MAX - self.rng.between(0, 9),
+                2 if self.rng.one_in(4) => -self.rng.between(2, 9),
                 _ => 0,
             },
-            fragment: self.dice.once_in(2),
+            fragment: self.rng.one_in(2),
         };
         Request::Watch(stream, request)
     }
 
-    fn cancel(&mut self, known: &Known) -> Request {
-        let stream = *self.dice.pick(&[ANY, PRESENT]);
+    fn cancel(&mut self, known: &KnownState) -> Request {
+        let stream = *self.rng.pick(&[ANY, PRESENT]);
         // The first watcher of a stream is never canceled.
         let open = &known.watchers[stream];
-        let id = if open.len() > 1 && !self.dice.once_in(8) {
-            open[1 + self.dice.below(open.len() - 1)]
+        let id = if open.len() > 1 && !self.rng.one_in(8) {
+            open[1 + self.rng.below(open.len() - 1)]
         } else {
             123_456
         };
@@ -485,11 +481,11 @@ fn deletes_to_the_end(txn: &TxnRequest) -> bool {
     })
 }
 
-fn keep_nothing(txn: &mut TxnRequest) {
+fn clear_ignore_flags(txn: &mut TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
             Some(Op::RequestPut(put)) => (put.ignore_value, put.ignore_lease) = (false, false),
-            Some(Op::RequestTxn(nested)) => keep_nothing(nested),
+            Some(Op::RequestTxn(nested)) => clear_ignore_flags(nested),
             _ => {}
         }
     }

@@ -17,24 +17,24 @@
 //! The hash of the keys ([`HashKV`](api::etcdserverpb::HashKvRequest)) is compared at each compaction and at the end.
 
 mod compare;
-mod draw;
 mod endpoint;
 mod gateway;
 mod generator;
-mod lie;
 mod mixer;
+mod planted_fault;
+mod populate;
+mod random_requests;
 mod request;
 mod run;
 mod step;
 mod users;
-mod watching;
-mod work;
+mod watch_stream;
 
 pub use compare::difference;
-pub use draw::draw;
-pub use lie::Lie;
-pub use request::{Answer, Request};
+pub use planted_fault::PlantedFault;
+pub use populate::populate;
+pub use random_requests::random_requests;
+pub use request::{Request, Response};
 pub use run::{Options, Report, run};
-pub use step::{Step, Told};
+pub use step::{Step, Summary};
 pub use users::run as run_users;
-pub use work::work;

@@ -8,7 +8,7 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
 
-use super::step::{Step, Told};
+use super::step::{Step, Summary};
 
 /// One step of a twin run.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +43,7 @@ pub enum Request {
 /// A server's response.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "named as etcd's RPCs")]
-pub enum Answer {
+pub enum Response {
     Range(RangeResponse),
     /// All chunks merged, and whether only the last one had a header.
     RangeStream(RangeResponse, bool),
@@ -59,11 +59,11 @@ pub enum Answer {
     LeaseKeepAlive(Option<LeaseKeepAliveResponse>),
     HashKv(HashKvResponse),
     Alarm(AlarmResponse),
-    Other(Told),
+    Other(Summary),
     /// Watch responses without events.
     Watch(Vec<WatchResponse>),
     /// An error code and its text.
-    Refused(i32, String),
+    Rejected(i32, String),
 }
 
 impl Request {
@@ -94,8 +94,8 @@ impl Request {
     }
 }
 
-impl From<tonic::Status> for Answer {
+impl From<tonic::Status> for Response {
     fn from(status: tonic::Status) -> Self {
-        Self::Refused(i32::from(status.code()), status.message().to_owned())
+        Self::Rejected(i32::from(status.code()), status.message().to_owned())
     }
 }

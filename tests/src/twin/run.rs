@@ -15,16 +15,16 @@ use test_support::TIMEOUT;
 
 use super::compare::{difference, mask};
 use super::endpoint::Endpoint;
-use super::generator::{ANY, Known, LOG, PRESENT};
-use super::lie::Lie;
+use super::generator::{ANY, KnownState, LOG, PRESENT};
 use super::mixer::Mixer;
-use super::request::{Answer, Request};
-use super::watching::Promise;
+use super::planted_fault::PlantedFault;
+use super::request::{Request, Response};
+use super::watch_stream::WatchExpectation;
 
 /// Requests between two barriers.
 const BARRIER_EVERY: usize = 150;
 /// The interval between progress requests. A server may ignore one while a watcher is catching up.
-const PROGRESS_AGAIN: Duration = Duration::from_millis(200);
+const PROGRESS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The parameters of a run.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub struct Options {
     /// The number of requests.
     pub requests: usize,
     /// A fault to plant in the subject's responses.
-    pub lie: Option<Lie>,
+    pub planted_fault: Option<PlantedFault>,
 }
 
 /// The statistics of a run.
@@ -67,8 +67,8 @@ impl fmt::Display for Report {
             "{:>8} requests of these kinds (refused):",
             self.requests.values().map(|(all, _)| all).sum::<usize>()
         )?;
-        for (name, (all, refused)) in &self.requests {
-            writeln!(f, "{all:>10} {name} ({refused})")?;
+        for (name, (all, rejected)) in &self.requests {
+            writeln!(f, "{all:>10} {name} ({rejected})")?;
         }
         writeln!(f, "{:>8} through the JSON gateway", self.in_json)?;
         writeln!(f, "{:>8} different errors", self.errors.len())?;
@@ -83,12 +83,12 @@ impl fmt::Display for Report {
 struct Run {
     reference: Endpoint,
     subject: Endpoint,
-    known: Known,
+    known: KnownState,
     /// Every event since the start, with previous values, as both log watchers reported it.
     log: Vec<Event>,
-    promises: BTreeMap<(usize, i64), Promise>,
+    expectations: BTreeMap<(usize, i64), WatchExpectation>,
     report: Report,
-    lie: Option<Lie>,
+    planted_fault: Option<PlantedFault>,
 }
 
 /// Runs to the end. The first difference is returned as an error.
@@ -101,15 +101,15 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let mut run = Run {
         reference: Endpoint::connect(&options.reference, &first).await.context("reference")?,
         subject: Endpoint::connect(&options.subject, &first).await.context("subject")?,
-        known: Known { compacted: -1, ..Known::default() },
+        known: KnownState { compacted: -1, ..KnownState::default() },
         log: Vec::new(),
-        promises: BTreeMap::new(),
+        expectations: BTreeMap::new(),
         report: Report::default(),
-        lie: options.lie,
+        planted_fault: options.planted_fault,
     };
-    let look =
+    let initial_range =
         Request::Range(RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() });
-    run.step(&look).await.context("the two do not start from the same state")?;
+    run.step(&initial_range).await.context("the two do not start from the same state")?;
     for (stream, request) in first.into_iter().enumerate() {
         run.created(stream, request).await?;
     }
@@ -133,79 +133,80 @@ pub async fn run(options: &Options) -> anyhow::Result<Report> {
 
 impl Run {
     async fn step(&mut self, request: &Request) -> anyhow::Result<()> {
-        let refused = match request {
+        let rejected = match request {
             Request::Watch(stream, create) => self.watch(*stream, create.clone()).await?,
             Request::CancelWatch(stream, id) => self.cancel(*stream, *id).await?,
             Request::Progress => self.progress().await?,
             Request::Compact(_) => {
-                self.touch().await?;
+                self.write_for_lagging_watchers().await?;
                 self.barrier().await?;
-                let refused = self.exchange(request).await?;
-                if !refused {
+                let rejected = self.exchange(request).await?;
+                if !rejected {
                     self.report.compactions += 1;
                     let hash = Request::HashKv(HashKvRequest { revision: 0 });
                     self.exchange(&hash).await.context("hash after a compaction")?;
                 }
-                refused
+                rejected
             }
             Request::UnderAlarms(alarms, requests) => self.under_alarms(alarms, requests).await?,
             _ => self.exchange(request).await?,
         };
         let count = self.report.requests.entry(request.name()).or_default();
         count.0 += 1;
-        count.1 += usize::from(refused);
+        count.1 += usize::from(rejected);
         Ok(())
     }
 
     /// Returns whether any request was rejected.
     async fn under_alarms(&mut self, alarms: &[AlarmMember], requests: &[Request]) -> anyhow::Result<bool> {
-        let ask = |action: AlarmAction, alarm: &AlarmMember| {
+        let alarm_request = |action: AlarmAction, alarm: &AlarmMember| {
             let AlarmMember { member_id, alarm } = *alarm;
             Request::Alarm(AlarmRequest { action: action as i32, member_id, alarm })
         };
-        let mut refused = false;
+        let mut rejected = false;
         for alarm in alarms {
-            self.exchange(&ask(AlarmAction::Activate, alarm)).await?;
+            self.exchange(&alarm_request(AlarmAction::Activate, alarm)).await?;
         }
         for request in requests {
-            refused |= self.exchange(request).await.with_context(|| format!("{request:?}"))?;
+            rejected |= self.exchange(request).await.with_context(|| format!("{request:?}"))?;
         }
         for alarm in alarms {
-            self.exchange(&ask(AlarmAction::Get, &AlarmMember { member_id: 0, ..*alarm })).await?;
-            self.exchange(&ask(AlarmAction::Deactivate, alarm)).await?;
+            self.exchange(&alarm_request(AlarmAction::Get, &AlarmMember { member_id: 0, ..*alarm })).await?;
+            self.exchange(&alarm_request(AlarmAction::Deactivate, alarm)).await?;
         }
         self.exchange(&Request::Alarm(AlarmRequest::default())).await?;
-        Ok(refused)
+        Ok(rejected)
     }
 
     /// Sends a request that has one response to both servers and compares them. Returns whether it was rejected.
     async fn exchange(&mut self, request: &Request) -> anyhow::Result<bool> {
-        let (reference, subject) = tokio::join!(self.reference.answer(request), self.subject.answer(request));
+        let (reference, subject) =
+            tokio::join!(self.reference.response(request), self.subject.response(request));
         let (mut reference, mut subject) = (reference.context("reference")?, subject.context("subject")?);
         mask(request, &mut reference);
         mask(request, &mut subject);
-        self.tell(&mut subject);
+        self.plant(&mut subject);
         if let Some(text) = difference(&reference, &subject) {
             bail!("the answers differ\n{text}");
         }
-        if let Answer::RangeStream(_, shaped) = &reference {
-            ensure!(shaped, "header, more and count came before the last chunk");
+        if let Response::RangeStream(_, is_well_formed) = &reference {
+            ensure!(is_well_formed, "header, more and count came before the last chunk");
         }
-        self.known.learn(request, &reference);
+        self.known.update(request, &reference);
         self.report.in_json += usize::from(matches!(request, Request::Other(step) if step.is_json));
-        let refusal = match reference {
-            Answer::Refused(code, text) => format!("{code}: {text}"),
-            Answer::Other(told) if told.is_refusal() => told.text,
+        let rejection = match reference {
+            Response::Rejected(code, text) => format!("{code}: {text}"),
+            Response::Other(summary) if summary.is_error() => summary.text,
             _ => return Ok(false),
         };
-        *self.report.errors.entry(refusal).or_default() += 1;
+        *self.report.errors.entry(rejection).or_default() += 1;
         Ok(true)
     }
 
     /// Plants this run's fault in the first response that it applies to.
-    fn tell(&mut self, answer: &mut Answer) {
-        if self.lie.is_some_and(|lie| lie.tell(answer)) {
-            self.lie = None;
+    fn plant(&mut self, response: &mut Response) {
+        if self.planted_fault.is_some_and(|planted_fault| planted_fault.plant(response)) {
+            self.planted_fault = None;
         }
     }
 
@@ -216,15 +217,15 @@ impl Run {
             self.subject.streams[stream].next_control()
         );
         let request = Request::Progress;
-        let mut reference = Answer::Watch(vec![reference.context("reference")?]);
-        let mut subject = Answer::Watch(vec![subject.context("subject")?]);
+        let mut reference = Response::Watch(vec![reference.context("reference")?]);
+        let mut subject = Response::Watch(vec![subject.context("subject")?]);
         mask(&request, &mut reference);
         mask(&request, &mut subject);
-        self.tell(&mut subject);
+        self.plant(&mut subject);
         if let Some(text) = difference(&reference, &subject) {
             bail!("the watch responses differ\n{text}");
         }
-        let Answer::Watch(mut responses) = reference else { unreachable!("made above") };
+        let Response::Watch(mut responses) = reference else { unreachable!("made above") };
         responses.pop().context("made with one")
     }
 
@@ -261,16 +262,17 @@ impl Run {
         let from = if request.start_revision == 0 { current + 1 } else { request.start_revision };
         // The next barrier checks this watcher against the whole log, including the events that are already in it.
         let behind = request.start_revision > 0 && request.start_revision <= current;
-        let promise = Promise { request, from, compacted: self.known.compacted, position: 0, behind };
-        self.promises.insert((stream, id), promise);
+        let expectation =
+            WatchExpectation { request, from, compacted: self.known.compacted, position: 0, behind };
+        self.expectations.insert((stream, id), expectation);
         self.known.watchers[stream].push(id);
         Ok(false)
     }
 
     /// Writes an event for every watcher that started in the past, so that the next barrier proves that it has caught
     /// up. Otherwise a compaction could rightly cancel it, at a different time on each server.
-    async fn touch(&mut self) -> anyhow::Result<()> {
-        let behind: Vec<_> = self.promises.values_mut().filter_map(Promise::catch_up).collect();
+    async fn write_for_lagging_watchers(&mut self) -> anyhow::Result<()> {
+        let behind: Vec<_> = self.expectations.values_mut().filter_map(WatchExpectation::catch_up).collect();
         for (key, filters) in behind {
             let put = PutRequest { key: key.clone(), value: "touch".into(), ..Default::default() };
             self.exchange(&Request::Put(put)).await?;
@@ -283,7 +285,7 @@ impl Run {
     }
 
     async fn cancel(&mut self, stream: usize, id: i64) -> anyhow::Result<bool> {
-        let open = self.promises.contains_key(&(stream, id));
+        let open = self.expectations.contains_key(&(stream, id));
         if open {
             self.barrier().await?;
         }
@@ -301,7 +303,7 @@ impl Run {
     }
 
     fn forget(&mut self, stream: usize, id: i64) {
-        self.promises.remove(&(stream, id));
+        self.expectations.remove(&(stream, id));
         self.known.watchers[stream].retain(|known| *known != id);
         self.reference.streams[stream].forget(id);
         self.subject.streams[stream].forget(id);
@@ -313,21 +315,21 @@ impl Run {
         for (name, endpoint) in [("reference", &mut self.reference), ("subject", &mut self.subject)] {
             let stream = &mut endpoint.streams[PRESENT];
             let deadline = Instant::now() + TIMEOUT;
-            'asking: loop {
+            'retry: loop {
                 ensure!(Instant::now() < deadline, "{name}: progress is never told");
-                stream.ask_progress().await?;
-                while stream.pump(PROGRESS_AGAIN).await? {
+                stream.request_progress().await?;
+                while stream.receive(PROGRESS_RETRY_INTERVAL).await? {
                     let Some(response) = stream.control.pop_front() else { continue };
-                    let told = response.header.as_ref().map_or(0, |header| header.revision);
+                    let reported = response.header.as_ref().map_or(0, |header| header.revision);
                     ensure!(
                         response.watch_id == -1
                             && !response.created
                             && !response.canceled
-                            && told <= revision,
+                            && reported <= revision,
                         "{name}: expected progress at {revision}: {response:?}"
                     );
-                    if told == revision {
-                        break 'asking;
+                    if reported == revision {
+                        break 'retry;
                     }
                 }
             }
@@ -342,8 +344,11 @@ impl Run {
             log_until(&mut self.reference, self.known.revision).await.context("log of the reference")?;
         let mut subject =
             log_until(&mut self.subject, self.known.revision).await.context("log of the subject")?;
-        if self.lie.is_some_and(|lie| lie.tell_events(&mut self.subject.streams[ANY])) {
-            self.lie = None;
+        if self
+            .planted_fault
+            .is_some_and(|planted_fault| planted_fault.plant_in_events(&mut self.subject.streams[ANY]))
+        {
+            self.planted_fault = None;
         }
         for (at, event) in reference.iter().enumerate() {
             match subject.get(at) {
@@ -357,18 +362,18 @@ impl Run {
         ensure!(subject.is_empty(), "the subject has events the reference has not: {subject:?}");
         self.log.extend(reference);
         self.report.events += self.log.len() - old;
-        for ((stream, id), promise) in &mut self.promises {
-            let mut due = promise.due(&self.log[promise.position..]).collect::<Vec<_>>();
-            promise.position = self.log.len();
+        for ((stream, id), expectation) in &mut self.expectations {
+            let mut due = expectation.due(&self.log[expectation.position..]).collect::<Vec<_>>();
+            expectation.position = self.log.len();
             if *stream == LOG {
                 due.clear();
             }
             self.report.delivered += due.len();
             for (name, endpoint) in [("reference", &mut self.reference), ("subject", &mut self.subject)] {
-                settle(endpoint, *stream, *id, &due).await.with_context(|| {
+                verify(endpoint, *stream, *id, &due).await.with_context(|| {
                     format!(
                         "{name}: watch {id} of stream {stream}, from revision {}: {:?}",
-                        promise.from, promise.request
+                        expectation.from, expectation.request
                     )
                 })?;
             }
@@ -393,7 +398,7 @@ impl Run {
         self.exchange(&Request::Range(all)).await?;
         self.exchange(&Request::LeaseLeases).await?;
         self.report.revision = self.known.revision;
-        ensure!(self.lie.is_none(), "the planted fault found no place: the run is too short");
+        ensure!(self.planted_fault.is_none(), "the planted fault found no place: the run is too short");
         Ok(())
     }
 }
@@ -406,19 +411,19 @@ async fn log_until(endpoint: &mut Endpoint, revision: i64) -> anyhow::Result<Vec
     loop {
         events.append(&mut stream.delivered.get_mut(&id).context("the log watcher stays")?.events);
         let last = events.last().and_then(|event| event.kv.as_ref()).map_or(0, |kv| kv.mod_revision);
-        if last >= revision || (events.is_empty() && stream.told >= revision) {
-            stream.told = stream.told.max(last);
+        if last >= revision || (events.is_empty() && stream.revision_taken >= revision) {
+            stream.revision_taken = stream.revision_taken.max(last);
             return Ok(events);
         }
         ensure!(
-            stream.pump(TIMEOUT).await?,
+            stream.receive(TIMEOUT).await?,
             "events up to revision {revision} are missing; the last is of {last}"
         );
     }
 }
 
 /// Compares the events that a watcher received with those that it was due.
-async fn settle(endpoint: &mut Endpoint, stream: usize, id: i64, due: &[Event]) -> anyhow::Result<()> {
+async fn verify(endpoint: &mut Endpoint, stream: usize, id: i64, due: &[Event]) -> anyhow::Result<()> {
     let stream = &mut endpoint.streams[stream];
     loop {
         let got = &stream.delivered.get(&id).context("the watcher is not there")?.events;
@@ -430,7 +435,7 @@ async fn settle(endpoint: &mut Endpoint, stream: usize, id: i64, due: &[Event]) 
             break;
         }
         ensure!(
-            stream.pump(TIMEOUT).await?,
+            stream.receive(TIMEOUT).await?,
             "{} events are missing, the first is {:?}",
             due.len() - common,
             due.get(common)

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use crate::Dice;
+use crate::SeededRng;
 
 /// A method, its encoded request, and the part of the response that is compared.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,7 +39,7 @@ impl Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compared {
-    Answer,
+    Response,
     /// Only success and the revision in the header.
     Success,
     /// The keys of a lease, in any order.
@@ -66,68 +66,68 @@ pub(super) fn step(
 
 /// The compared part of a response, as text.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
+pub struct Summary {
     pub(super) text: String,
     /// The revision in the header, or 0.
     pub(super) revision: i64,
 }
 
-impl Told {
-    pub(super) fn is_refusal(&self) -> bool {
+impl Summary {
+    pub(super) fn is_error(&self) -> bool {
         !self.text.starts_with("Ok")
     }
 }
 
-pub(super) fn told(step: &Step, answer: Result<Bytes, Status>) -> anyhow::Result<Told> {
-    let answer = match answer {
-        Ok(answer) => answer,
+pub(super) fn summarize(step: &Step, response: Result<Bytes, Status>) -> anyhow::Result<Summary> {
+    let response = match response {
+        Ok(response) => response,
         Err(status) => {
-            return Ok(Told { text: format!("{:?}: {}", status.code(), status.message()), revision: 0 });
+            return Ok(Summary { text: format!("{:?}: {}", status.code(), status.message()), revision: 0 });
         }
     };
     let mut text = String::from("Ok");
     let mut revision = 0;
     if step.compared == Compared::Whole {
-        write!(text, ", {answer:?}")?;
-        return Ok(Told { text, revision });
+        write!(text, ", {response:?}")?;
+        return Ok(Summary { text, revision });
     }
-    let (header, rest) = without_header(answer.clone())?;
+    let (header, rest) = without_header(response.clone())?;
     if let Some(header) = header {
         revision = header.revision;
         write!(text, ", revision {revision}")?;
     }
     match step.compared {
         Compared::Success | Compared::Whole => {}
-        Compared::Answer => write!(text, ", {:?}", Bytes::from(rest))?,
+        Compared::Response => write!(text, ", {:?}", Bytes::from(rest))?,
         Compared::Alarms => {
-            let mut alarms = AlarmResponse::decode(answer)?.alarms;
+            let mut alarms = AlarmResponse::decode(response)?.alarms;
             alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
             write!(text, ", {alarms:?}")?;
         }
         Compared::Keys => {
-            let mut keys = LeaseTimeToLiveResponse::decode(answer)?.keys;
+            let mut keys = LeaseTimeToLiveResponse::decode(response)?.keys;
             keys.sort();
             write!(text, ", {keys:?}")?;
         }
     }
-    Ok(Told { text, revision })
+    Ok(Summary { text, revision })
 }
 
 /// Field 1 of every response is its header.
-fn without_header(mut answer: Bytes) -> anyhow::Result<(Option<ResponseHeader>, Vec<u8>)> {
+fn without_header(mut response: Bytes) -> anyhow::Result<(Option<ResponseHeader>, Vec<u8>)> {
     #[derive(Clone, PartialEq, Message)]
-    struct Headed {
+    struct WithHeader {
         #[prost(message, optional, tag = "1")]
         header: Option<ResponseHeader>,
     }
-    let header = Headed::decode(answer.clone())?.header;
-    let length = header.as_ref().map_or(0, |header| Headed { header: Some(*header) }.encoded_len());
-    Ok((header, answer.split_off(length).to_vec()))
+    let header = WithHeader::decode(response.clone())?.header;
+    let length = header.as_ref().map_or(0, |header| WithHeader { header: Some(*header) }.encoded_len());
+    Ok((header, response.split_off(length).to_vec()))
 }
 
 pub(super) fn range(key: &'static str, end: &'static str) -> Step {
     let request = RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
-    step("/etcdserverpb.KV/Range", &request, Compared::Answer)
+    step("/etcdserverpb.KV/Range", &request, Compared::Response)
 }
 
 pub(super) fn put_request(key: &'static str, lease: i64, prev_kv: bool) -> PutRequest {
@@ -135,26 +135,26 @@ pub(super) fn put_request(key: &'static str, lease: i64, prev_kv: bool) -> PutRe
 }
 
 pub(super) fn put(key: &'static str, lease: i64) -> Step {
-    step("/etcdserverpb.KV/Put", &put_request(key, lease, false), Compared::Answer)
+    step("/etcdserverpb.KV/Put", &put_request(key, lease, false), Compared::Response)
 }
 
 pub(super) fn delete(key: &'static str, end: &'static str, prev_kv: bool) -> Step {
     let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv };
-    step("/etcdserverpb.KV/DeleteRange", &request, Compared::Answer)
+    step("/etcdserverpb.KV/DeleteRange", &request, Compared::Response)
 }
 
 pub(super) fn watch(key: &'static str, end: &'static str) -> Step {
     let create = WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    step("/etcdserverpb.Watch/Watch", &request, Compared::Answer)
+    step("/etcdserverpb.Watch/Watch", &request, Compared::Response)
 }
 
 pub(super) fn auth_enable() -> Step {
-    step("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}, Compared::Answer)
+    step("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}, Compared::Response)
 }
 
 pub(super) fn auth_disable() -> Step {
-    step("/etcdserverpb.Auth/AuthDisable", &AuthDisableRequest {}, Compared::Answer)
+    step("/etcdserverpb.Auth/AuthDisable", &AuthDisableRequest {}, Compared::Response)
 }
 
 pub(super) fn user_add(name: &str, password: &str) -> Step {
@@ -165,55 +165,55 @@ pub(super) fn add(name: &str, password: &str, no_password: bool) -> Step {
     let options = Some(UserAddOptions { no_password });
     let (name, password) = (name.into(), password.into());
     let request = AuthUserAddRequest { name, password, options, hashed_password: String::new() };
-    step("/etcdserverpb.Auth/UserAdd", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/UserAdd", &request, Compared::Response)
 }
 
 pub(super) fn user_get(name: &str) -> Step {
-    step("/etcdserverpb.Auth/UserGet", &AuthUserGetRequest { name: name.into() }, Compared::Answer)
+    step("/etcdserverpb.Auth/UserGet", &AuthUserGetRequest { name: name.into() }, Compared::Response)
 }
 
 pub(super) fn user_delete(name: &str) -> Step {
-    step("/etcdserverpb.Auth/UserDelete", &AuthUserDeleteRequest { name: name.into() }, Compared::Answer)
+    step("/etcdserverpb.Auth/UserDelete", &AuthUserDeleteRequest { name: name.into() }, Compared::Response)
 }
 
 pub(super) fn change_password(name: &str, password: &str) -> Step {
     let (name, password) = (name.into(), password.into());
     let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
-    step("/etcdserverpb.Auth/UserChangePassword", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/UserChangePassword", &request, Compared::Response)
 }
 
 pub(super) fn grant_role(user: &str, role: &str) -> Step {
     let request = AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
-    step("/etcdserverpb.Auth/UserGrantRole", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/UserGrantRole", &request, Compared::Response)
 }
 
 pub(super) fn revoke_role(name: &str, role: &str) -> Step {
     let request = AuthUserRevokeRoleRequest { name: name.into(), role: role.into() };
-    step("/etcdserverpb.Auth/UserRevokeRole", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/UserRevokeRole", &request, Compared::Response)
 }
 
 pub(super) fn role_add(name: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleAdd", &AuthRoleAddRequest { name: name.into() }, Compared::Answer)
+    step("/etcdserverpb.Auth/RoleAdd", &AuthRoleAddRequest { name: name.into() }, Compared::Response)
 }
 
 pub(super) fn role_get(role: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleGet", &AuthRoleGetRequest { role: role.into() }, Compared::Answer)
+    step("/etcdserverpb.Auth/RoleGet", &AuthRoleGetRequest { role: role.into() }, Compared::Response)
 }
 
 pub(super) fn role_delete(role: &str) -> Step {
-    step("/etcdserverpb.Auth/RoleDelete", &AuthRoleDeleteRequest { role: role.into() }, Compared::Answer)
+    step("/etcdserverpb.Auth/RoleDelete", &AuthRoleDeleteRequest { role: role.into() }, Compared::Response)
 }
 
 pub(super) fn grant(role: &str, perm_type: i32, key: &'static str, end: &'static str) -> Step {
     let perm = Some(Permission { perm_type, key: key.into(), range_end: end.into() });
     let request = AuthRoleGrantPermissionRequest { name: role.into(), perm };
-    step("/etcdserverpb.Auth/RoleGrantPermission", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/RoleGrantPermission", &request, Compared::Response)
 }
 
 pub(super) fn revoke(role: &str, key: &'static str, end: &'static str) -> Step {
     let request =
         AuthRoleRevokePermissionRequest { role: role.into(), key: key.into(), range_end: end.into() };
-    step("/etcdserverpb.Auth/RoleRevokePermission", &request, Compared::Answer)
+    step("/etcdserverpb.Auth/RoleRevokePermission", &request, Compared::Response)
 }
 
 pub(super) fn alarm(action: i32, kind: i32) -> Step {
@@ -230,10 +230,10 @@ pub(super) fn defragment() -> Step {
 }
 
 /// A random lock or election request for this lease, which may have become the leader at a recent revision.
-pub(super) fn any_turn(dice: &mut Dice, lease: i64, newest: i64) -> Step {
-    let revision = newest - dice.between(0, 5);
-    let value = *dice.pick(&["", "one", "two"]);
-    match dice.below(8) {
+pub(super) fn any_lock_or_election(rng: &mut SeededRng, lease: i64, newest: i64) -> Step {
+    let revision = newest - rng.between(0, 5);
+    let value = *rng.pick(&["", "one", "two"]);
+    match rng.below(8) {
         0 | 1 => lock(lease),
         2 => unlock(lease),
         3 | 4 => campaign(lease, value),
@@ -244,7 +244,7 @@ pub(super) fn any_turn(dice: &mut Dice, lease: i64, newest: i64) -> Step {
 }
 
 /// A name that only this lease uses, so that no call blocks.
-fn turn(lease: i64) -> Bytes {
+fn lock_name(lease: i64) -> Bytes {
     format!("turn{lease}").into()
 }
 
@@ -253,38 +253,38 @@ fn key_of(lease: i64) -> Bytes {
 }
 
 fn lock(lease: i64) -> Step {
-    step("/v3lockpb.Lock/Lock", &LockRequest { name: turn(lease), lease }, Compared::Answer)
+    step("/v3lockpb.Lock/Lock", &LockRequest { name: lock_name(lease), lease }, Compared::Response)
 }
 
 fn unlock(lease: i64) -> Step {
-    step("/v3lockpb.Lock/Unlock", &UnlockRequest { key: key_of(lease) }, Compared::Answer)
+    step("/v3lockpb.Lock/Unlock", &UnlockRequest { key: key_of(lease) }, Compared::Response)
 }
 
 pub(super) fn campaign(lease: i64, value: &'static str) -> Step {
-    let request = CampaignRequest { name: turn(lease), lease, value: value.into() };
-    step("/v3electionpb.Election/Campaign", &request, Compared::Answer)
+    let request = CampaignRequest { name: lock_name(lease), lease, value: value.into() };
+    step("/v3electionpb.Election/Campaign", &request, Compared::Response)
 }
 
 fn leader(lease: i64) -> Step {
-    step("/v3electionpb.Election/Leader", &LeaderRequest { name: turn(lease) }, Compared::Answer)
+    step("/v3electionpb.Election/Leader", &LeaderRequest { name: lock_name(lease) }, Compared::Response)
 }
 
 /// Blocks while there is no leader.
 pub(super) fn observe(lease: i64) -> Step {
-    step("/v3electionpb.Election/Observe", &LeaderRequest { name: turn(lease) }, Compared::Answer)
+    step("/v3electionpb.Election/Observe", &LeaderRequest { name: lock_name(lease) }, Compared::Response)
 }
 
 /// The leader key that an election at revision `rev` would have returned.
 fn elected(lease: i64, rev: i64) -> Option<LeaderKey> {
-    Some(LeaderKey { name: turn(lease), key: key_of(lease), rev, lease })
+    Some(LeaderKey { name: lock_name(lease), key: key_of(lease), rev, lease })
 }
 
 pub(super) fn proclaim(lease: i64, rev: i64, value: &'static str) -> Step {
     let request = ProclaimRequest { leader: elected(lease, rev), value: value.into() };
-    step("/v3electionpb.Election/Proclaim", &request, Compared::Answer)
+    step("/v3electionpb.Election/Proclaim", &request, Compared::Response)
 }
 
 pub(super) fn resign(lease: i64, rev: i64) -> Step {
     let request = ResignRequest { leader: elected(lease, rev) };
-    step("/v3electionpb.Election/Resign", &request, Compared::Answer)
+    step("/v3electionpb.Election/Resign", &request, Compared::Response)
 }

@@ -14,10 +14,10 @@ use bytes::Bytes;
 use prost::Message;
 use test_support::TIMEOUT;
 
-use super::endpoint::Side;
+use super::endpoint::Target;
 use super::run::{Options, Report};
 use super::step::*;
-use crate::{Dice, raw};
+use crate::{SeededRng, raw};
 
 const USERS: [&str; 6] = ["root", "ann", "bob", "cat", "dan", ""];
 const ROLES: [&str; 5] = ["root", "one", "two", "three", ""];
@@ -26,7 +26,7 @@ const ENDS: [&str; 9] = ["", "", "", "b", "c", "d", "f", "g", "\0"];
 /// All have a long TTL, so that none expires during the run.
 const LEASES: [i64; 4] = [11, 12, 13, 14];
 /// The number of sessions that are kept, over all users.
-const SESSIONS: usize = 12;
+const MAX_SESSIONS: usize = 12;
 /// A login that fails with [`TOO_MANY`] is retried after this delay.
 const BACKOFF: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "etcdserver: too many requests";
@@ -39,25 +39,26 @@ struct Session {
 }
 
 struct Run {
-    sides: [Side; 2],
-    dice: Dice,
+    targets: [Target; 2],
+    rng: SeededRng,
     sessions: Vec<Session>,
     report: Report,
     differences: Vec<String>,
-    lies: bool,
+    has_planted_fault: bool,
 }
 
 /// Runs to the end. The first difference is returned as an error. Both servers must be empty.
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
-    let sides = [Side::connect(&options.reference).await?, Side::connect(&options.subject).await?];
-    let (dice, report) = (Dice::new(options.seed), Report::default());
-    let (sessions, differences, lies) = (Vec::new(), Vec::new(), options.lie.is_some());
-    let mut run = Run { sides, dice, sessions, report, differences, lies };
+    let targets = [Target::connect(&options.reference).await?, Target::connect(&options.subject).await?];
+    let (rng, report) = (SeededRng::new(options.seed), Report::default());
+    let (sessions, differences, has_planted_fault) =
+        (Vec::new(), Vec::new(), options.planted_fault.is_some());
+    let mut run = Run { targets, rng, sessions, report, differences, has_planted_fault };
     run.begin().await.with_context(|| format!("at the beginning of seed {}", options.seed))?;
-    run.settle()?;
+    run.verify()?;
     for number in 1..=options.requests {
         run.next().await.with_context(|| format!("request {number} of seed {}", options.seed))?;
-        run.settle().with_context(|| format!("request {number} of seed {}", options.seed))?;
+        run.verify().with_context(|| format!("request {number} of seed {}", options.seed))?;
     }
     ensure!(run.report.errors.len() > 15, "hardly anything was refused: {:?}", run.report.errors);
     Ok(run.report)
@@ -122,37 +123,37 @@ impl Run {
         let root = self.sessions.first().cloned();
         self.exchange(root.as_ref(), &role_add("many")).await?;
         for number in 0..70 {
-            let (key, end) = keys(&mut self.dice);
+            let (key, end) = keys(&mut self.rng);
             self.exchange(root.as_ref(), &grant("many", number % 3, key, end)).await?;
         }
         self.exchange(root.as_ref(), &role_get("many")).await.map(drop)
     }
 
     async fn next(&mut self) -> anyhow::Result<()> {
-        if self.dice.once_in(150) {
-            return self.restore().await;
+        if self.rng.one_in(150) {
+            return self.reenable_auth().await;
         }
-        if self.dice.once_in(80) || self.sessions.is_empty() {
-            let name = *self.dice.pick(&USERS);
+        if self.rng.one_in(80) || self.sessions.is_empty() {
+            let name = *self.rng.pick(&USERS);
             // Usually the password that the user was created with.
-            let password = if self.dice.once_in(5) { "new" } else { name };
+            let password = if self.rng.one_in(5) { "new" } else { name };
             return self.log_in(name, password).await;
         }
         let root = self.sessions.iter().rposition(|session| session.name == "root");
-        let caller = match (root, self.dice.below(5)) {
+        let caller = match (root, self.rng.below(5)) {
             (Some(root), 0 | 1) => Some(self.sessions[root].clone()),
-            (_, 2) if self.dice.once_in(4) => None,
-            _ => Some(self.dice.pick(&self.sessions).clone()),
+            (_, 2) if self.rng.one_in(4) => None,
+            _ => Some(self.rng.pick(&self.sessions).clone()),
         };
-        if self.dice.once_in(60) {
-            return self.hold_office(caller.as_ref()).await;
+        if self.rng.one_in(60) {
+            return self.run_election(caller.as_ref()).await;
         }
         let step = self.any();
         self.exchange_either_way(caller.as_ref(), step).await.map(drop)
     }
 
     /// Enables authentication and logs in again. By chance alone it would mostly be disabled, and most tokens invalid.
-    async fn restore(&mut self) -> anyhow::Result<()> {
+    async fn reenable_auth(&mut self) -> anyhow::Result<()> {
         for step in [user_add("root", "root"), grant_role("root", "root"), auth_enable()] {
             self.exchange(None, &step).await?;
         }
@@ -164,10 +165,10 @@ impl Run {
     }
 
     /// A whole election from Campaign to Resign, which independent random steps would rarely complete.
-    async fn hold_office(&mut self, caller: Option<&Session>) -> anyhow::Result<()> {
-        let lease = *self.dice.pick(&LEASES);
+    async fn run_election(&mut self, caller: Option<&Session>) -> anyhow::Result<()> {
+        let lease = *self.rng.pick(&LEASES);
         let won = self.exchange_either_way(caller, campaign(lease, "one")).await?;
-        if !won.is_refusal() {
+        if !won.is_error() {
             for step in [proclaim(lease, won.revision, "two"), observe(lease), resign(lease, won.revision)] {
                 self.exchange_either_way(caller, step).await?;
             }
@@ -175,18 +176,18 @@ impl Run {
         Ok(())
     }
 
-    async fn exchange_either_way(&mut self, caller: Option<&Session>, step: Step) -> anyhow::Result<Told> {
-        let step = if self.dice.once_in(4) { step.in_json() } else { step };
+    async fn exchange_either_way(&mut self, caller: Option<&Session>, step: Step) -> anyhow::Result<Summary> {
+        let step = if self.rng.one_in(4) { step.in_json() } else { step };
         self.exchange(caller, &step).await
     }
 
     fn any(&mut self) -> Step {
-        let dice = &mut self.dice;
-        let (user, role) = (*dice.pick(&USERS), *dice.pick(&ROLES));
-        let (key, end) = keys(dice);
-        let (lease, kind) = (*dice.pick(&LEASES), dice.below(3) as i32);
-        match dice.weighted(&[2, 1, 3, 1, 2, 1, 6, 3, 1, 1, 40, 8, 3, 12]) {
-            0 => add(user, user, user != "root" && dice.once_in(6)),
+        let rng = &mut self.rng;
+        let (user, role) = (*rng.pick(&USERS), *rng.pick(&ROLES));
+        let (key, end) = keys(rng);
+        let (lease, kind) = (*rng.pick(&LEASES), rng.below(3) as i32);
+        match rng.weighted(&[2, 1, 3, 1, 2, 1, 6, 3, 1, 1, 40, 8, 3, 12]) {
+            0 => add(user, user, user != "root" && rng.one_in(6)),
             1 if user != "root" => user_delete(user),
             2 => grant_role(user, role),
             3 => revoke_role(user, role),
@@ -194,90 +195,91 @@ impl Run {
             5 => role_delete(role),
             6 => grant(role, kind, key, end),
             7 => revoke(role, key, end),
-            8 if user != "root" => change_password(user, if dice.once_in(2) { "new" } else { user }),
+            8 if user != "root" => change_password(user, if rng.one_in(2) { "new" } else { user }),
             9 => {
-                if dice.once_in(3) {
+                if rng.one_in(3) {
                     auth_disable()
                 } else {
                     auth_enable()
                 }
             }
-            10 => match dice.below(5) {
+            10 => match rng.below(5) {
                 0 => range(key, end),
                 1 => {
-                    let request = put_request(key, if dice.once_in(3) { lease } else { 0 }, dice.once_in(3));
-                    step("/etcdserverpb.KV/Put", &request, Compared::Answer)
+                    let request = put_request(key, if rng.one_in(3) { lease } else { 0 }, rng.one_in(3));
+                    step("/etcdserverpb.KV/Put", &request, Compared::Response)
                 }
-                2 => delete(key, end, dice.once_in(2)),
+                2 => delete(key, end, rng.one_in(2)),
                 3 => watch(key, end),
                 _ => {
-                    let depth = dice.below(3);
-                    let txn = txn(dice, depth);
-                    step("/etcdserverpb.KV/Txn", &txn, Compared::Answer)
+                    let depth = rng.below(3);
+                    let txn = txn(rng, depth);
+                    step("/etcdserverpb.KV/Txn", &txn, Compared::Response)
                 }
             },
-            11 => any_turn(dice, lease, self.report.revision),
+            11 => any_lock_or_election(rng, lease, self.report.revision),
             // Mostly deactivations, so that alarms do not last long.
-            12 => alarm(if dice.once_in(10) { 1 } else { 2 }, dice.between(1, 2) as i32),
+            12 => alarm(if rng.one_in(10) { 1 } else { 2 }, rng.between(1, 2) as i32),
             _ => {
                 let all = every_kind();
-                dice.pick(&all).clone()
+                rng.pick(&all).clone()
             }
         }
     }
 
     async fn log_in(&mut self, name: &str, password: &str) -> anyhow::Result<()> {
         let request = AuthenticateRequest { name: name.into(), password: password.into() };
-        let asked = step("/etcdserverpb.Auth/Authenticate", &request, Compared::Success);
-        let ask = |at: usize| raw::ask(&self.sides[at].channel, asked.path, asked.request.clone(), None);
-        let mut answers = [ask(0).await, ask(1).await];
+        let sent = step("/etcdserverpb.Auth/Authenticate", &request, Compared::Success);
+        let call = |at: usize| raw::call(&self.targets[at].channel, sent.path, sent.request.clone(), None);
+        let mut responses = [call(0).await, call(1).await];
         // The subject limits the rate of wrong passwords.
         let by = Instant::now() + TIMEOUT;
-        while Instant::now() < by && answers[1].as_ref().is_err_and(|status| status.message() == TOO_MANY) {
+        while Instant::now() < by && responses[1].as_ref().is_err_and(|status| status.message() == TOO_MANY) {
             tokio::time::sleep(BACKOFF).await;
-            answers[1] = ask(1).await;
+            responses[1] = call(1).await;
         }
-        if let [Ok(one), Ok(other)] = &answers {
-            let token =
-                |answer: &Bytes| AuthenticateResponse::decode(answer.clone()).map(|answer| answer.token);
+        if let [Ok(one), Ok(other)] = &responses {
+            let token = |response: &Bytes| {
+                AuthenticateResponse::decode(response.clone()).map(|response| response.token)
+            };
             let tokens = [token(one)?, token(other)?];
-            let shaped = tokens.iter().all(|token| {
+            let is_well_formed = tokens.iter().all(|token| {
                 token.split_once('.').is_some_and(|(letters, index)| {
                     letters.len() >= 16
                         && letters.bytes().all(|letter| letter.is_ascii_alphabetic())
                         && index.parse::<u64>().is_ok()
                 })
             });
-            ensure!(shaped, "tokens are letters and an index: {tokens:?}");
-            if self.sessions.len() == SESSIONS {
-                self.sessions.remove(self.dice.below(SESSIONS));
+            ensure!(is_well_formed, "tokens are letters and an index: {tokens:?}");
+            if self.sessions.len() == MAX_SESSIONS {
+                self.sessions.remove(self.rng.below(MAX_SESSIONS));
             }
             self.sessions.push(Session { name: name.into(), tokens });
         }
-        let [reference, subject] = answers;
-        self.compare(None, &asked, &told(&asked, reference)?, told(&asked, subject)?);
+        let [reference, subject] = responses;
+        self.compare(None, &sent, &summarize(&sent, reference)?, summarize(&sent, subject)?);
         Ok(())
     }
 
     /// Returns the response of the reference.
-    async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<Told> {
-        let ask = |at: usize| self.sides[at].ask(step, caller.map(|caller| caller.tokens[at].as_str()));
-        let (reference, subject) = tokio::try_join!(ask(0), ask(1)).with_context(|| format!("{step:?}"))?;
+    async fn exchange(&mut self, caller: Option<&Session>, step: &Step) -> anyhow::Result<Summary> {
+        let call = |at: usize| self.targets[at].call(step, caller.map(|caller| caller.tokens[at].as_str()));
+        let (reference, subject) = tokio::try_join!(call(0), call(1)).with_context(|| format!("{step:?}"))?;
         self.compare(caller, step, &reference, subject);
         Ok(reference)
     }
 
-    fn compare(&mut self, caller: Option<&Session>, step: &Step, reference: &Told, mut subject: Told) {
-        if self.lies && subject.text.starts_with("PermissionDenied") {
+    fn compare(&mut self, caller: Option<&Session>, step: &Step, reference: &Summary, mut subject: Summary) {
+        if self.has_planted_fault && subject.text.starts_with("PermissionDenied") {
             subject.text.push('!');
         }
         self.report.in_json += usize::from(step.is_json);
         self.report.revision = self.report.revision.max(reference.revision);
         let count = self.report.requests.entry(step.name()).or_default();
         count.0 += 1;
-        let refused = reference.is_refusal();
-        count.1 += usize::from(refused);
-        if refused {
+        let rejected = reference.is_error();
+        count.1 += usize::from(rejected);
+        if rejected {
             *self.report.errors.entry(reference.text.clone()).or_default() += 1;
         }
         if *reference != subject {
@@ -291,7 +293,7 @@ impl Run {
     }
 
     /// Fails with all differences so far, so that those of the initial table are reported together.
-    fn settle(&self) -> anyhow::Result<()> {
+    fn verify(&self) -> anyhow::Result<()> {
         match self.differences.len() {
             0 => Ok(()),
             count => bail!("{count} answers differ\n{}", self.differences.join("\n")),
@@ -301,12 +303,12 @@ impl Run {
 
 /// Each kind of request at least once, ordered so that none interferes with the next.
 fn every_kind() -> Vec<Step> {
-    use Compared::{Answer, Keys, Success, Whole};
+    use Compared::{Keys, Response, Success, Whole};
     let none = Permission::default();
     let perm = AuthRoleGrantPermissionRequest { name: "one".into(), perm: None };
     let lease = |id: i64| LeaseTimeToLiveRequest { id, keys: true };
     let mut all = vec![
-        step("/etcdserverpb.Auth/AuthStatus", &AuthStatusRequest {}, Answer),
+        step("/etcdserverpb.Auth/AuthStatus", &AuthStatusRequest {}, Response),
         range("a", ""),
         range("a", "b"),
         range("b", "e"),
@@ -323,15 +325,19 @@ fn every_kind() -> Vec<Step> {
         watch("a", "\0"),
         watch("b", "d"),
         watch("\0", "\0"),
-        step("/etcdserverpb.KV/Txn", &TxnRequest::default(), Answer),
-        step("/etcdserverpb.KV/Compact", &CompactionRequest { revision: 1 << 40, physical: false }, Answer),
+        step("/etcdserverpb.KV/Txn", &TxnRequest::default(), Response),
+        step("/etcdserverpb.KV/Compact", &CompactionRequest { revision: 1 << 40, physical: false }, Response),
         step("/etcdserverpb.Cluster/MemberList", &MemberListRequest::default(), Success),
         status(),
         alarm(0, 0),
-        step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest { action: 1, ..Default::default() }, Answer),
-        step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest { action: 2, member_id: 5, alarm: 1 }, Answer),
+        step("/etcdserverpb.Maintenance/Alarm", &AlarmRequest { action: 1, ..Default::default() }, Response),
+        step(
+            "/etcdserverpb.Maintenance/Alarm",
+            &AlarmRequest { action: 2, member_id: 5, alarm: 1 },
+            Response,
+        ),
         step("/etcdserverpb.Maintenance/Hash", &HashRequest {}, Success),
-        step("/etcdserverpb.Maintenance/HashKV", &HashKvRequest { revision: 0 }, Answer),
+        step("/etcdserverpb.Maintenance/HashKV", &HashKvRequest { revision: 0 }, Response),
         defragment(),
         step("/grpc.health.v1.Health/Check", &api::health::HealthCheckRequest::default(), Whole),
         step("/etcdserverpb.Lease/LeaseTimeToLive", &LeaseTimeToLiveRequest { id: 11, keys: false }, Keys),
@@ -345,13 +351,13 @@ fn every_kind() -> Vec<Step> {
         role_get("one"),
         role_get("root"),
         role_get("none"),
-        step("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}, Answer),
-        step("/etcdserverpb.Auth/RoleList", &AuthRoleListRequest {}, Answer),
-        step("/etcdserverpb.Auth/RoleGrantPermission", &perm, Answer),
+        step("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}, Response),
+        step("/etcdserverpb.Auth/RoleList", &AuthRoleListRequest {}, Response),
+        step("/etcdserverpb.Auth/RoleGrantPermission", &perm, Response),
         step(
             "/etcdserverpb.Auth/RoleGrantPermission",
             &AuthRoleGrantPermissionRequest { perm: Some(none), ..perm.clone() },
-            Answer,
+            Response,
         ),
         grant("none", 0, "a", ""),
         grant("one", 0, "b", "a"),
@@ -383,31 +389,31 @@ fn every_kind() -> Vec<Step> {
     ];
     for id in LEASES {
         let grant = LeaseGrantRequest { ttl: 1_000_000, id };
-        all.push(step("/etcdserverpb.Lease/LeaseGrant", &grant, Answer));
+        all.push(step("/etcdserverpb.Lease/LeaseGrant", &grant, Response));
         let kept = LeaseKeepAliveRequest { id };
-        all.push(step("/etcdserverpb.Lease/LeaseKeepAlive", &kept, Answer));
+        all.push(step("/etcdserverpb.Lease/LeaseKeepAlive", &kept, Response));
     }
     for id in [13, 99] {
-        all.push(step("/etcdserverpb.Lease/LeaseRevoke", &LeaseRevokeRequest { id }, Answer));
+        all.push(step("/etcdserverpb.Lease/LeaseRevoke", &LeaseRevokeRequest { id }, Response));
     }
     all
 }
 
 /// A key or a range, but never a reversed range: whether etcd permits that depends on the order of the grants.
-fn keys(dice: &mut Dice) -> (&'static str, &'static str) {
-    let (key, end) = (*dice.pick(&KEYS), *dice.pick(&ENDS));
+fn keys(rng: &mut SeededRng) -> (&'static str, &'static str) {
+    let (key, end) = (*rng.pick(&KEYS), *rng.pick(&ENDS));
     (key, if end == "\0" || end > key { end } else { "" })
 }
 
-fn txn(dice: &mut Dice, depth: usize) -> TxnRequest {
-    let ops = |dice: &mut Dice| -> Vec<RequestOp> {
-        let count = dice.below(3);
-        (0..count).map(|_| RequestOp { request: Some(op(dice, depth)) }).collect()
+fn txn(rng: &mut SeededRng, depth: usize) -> TxnRequest {
+    let ops = |rng: &mut SeededRng| -> Vec<RequestOp> {
+        let count = rng.below(3);
+        (0..count).map(|_| RequestOp { request: Some(op(rng, depth)) }).collect()
     };
-    let (success, failure) = (ops(dice), ops(dice));
-    let compare = match dice.once_in(2) {
+    let (success, failure) = (ops(rng), ops(rng));
+    let compare = match rng.one_in(2) {
         true => {
-            let (key, end) = keys(dice);
+            let (key, end) = keys(rng);
             vec![Compare { key: key.into(), range_end: end.into(), ..Compare::default() }]
         }
         false => Vec::new(),
@@ -415,16 +421,16 @@ fn txn(dice: &mut Dice, depth: usize) -> TxnRequest {
     TxnRequest { compare, success, failure }
 }
 
-fn op(dice: &mut Dice, depth: usize) -> Op {
-    let (key, end) = keys(dice);
+fn op(rng: &mut SeededRng, depth: usize) -> Op {
+    let (key, end) = keys(rng);
     let (key, range_end) = (Bytes::from(key), Bytes::from(end));
-    match dice.below(if depth > 0 { 4 } else { 3 }) {
+    match rng.below(if depth > 0 { 4 } else { 3 }) {
         0 => Op::RequestRange(RangeRequest { key, range_end, ..RangeRequest::default() }),
         1 => {
-            let lease = if dice.once_in(3) { *dice.pick(&LEASES) } else { 0 };
-            Op::RequestPut(PutRequest { key, lease, prev_kv: dice.once_in(3), ..PutRequest::default() })
+            let lease = if rng.one_in(3) { *rng.pick(&LEASES) } else { 0 };
+            Op::RequestPut(PutRequest { key, lease, prev_kv: rng.one_in(3), ..PutRequest::default() })
         }
-        2 => Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: dice.once_in(2) }),
-        _ => Op::RequestTxn(txn(dice, depth - 1)),
+        2 => Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: rng.one_in(2) }),
+        _ => Op::RequestTxn(txn(rng, depth - 1)),
     }
 }

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use test_support::Server;
-use tests::{Clients, Dice};
+use tests::{Clients, SeededRng};
 use tokio::task::JoinSet;
 
-use super::{Site, reaches, until};
+use super::{BackupStore, until, wait_for_metric};
 
-const WRITES_A_SECOND: u32 = 5000;
+const WRITES_PER_SECOND: u32 = 5000;
 const WRITERS: u32 = 100;
 const KEYS: usize = 300;
 
@@ -29,21 +29,21 @@ fn number(name: &str, default: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_moment_comes_back() {
-    let (site, record, seed) = (Site::new(), Record::default(), number("SEED", 15));
+async fn any_moment_can_be_restored() {
+    let (store, record, seed) = (BackupStore::new(), Record::default(), number("SEED", 15));
     println!("seed {seed}");
-    let mut dice = Dice::new(seed as u64);
+    let mut rng = SeededRng::new(seed as u64);
     // Frequent checkpoints, so that after a kill the WAL no longer has all that the backup lacks.
-    let mut server = site.member(&["--checkpoint-bytes=131072", "--backup-checkpoint-interval=3s"]);
+    let mut server = store.member(&["--checkpoint-bytes=131072", "--backup-checkpoint-interval=3s"]);
     for (is_reachable, is_killed) in
         [(true, true), (false, false), (true, false), (false, true), (true, false)]
     {
         if is_reachable {
-            site.connect()
+            store.connect()
         } else {
-            site.cut_off()
+            store.disconnect()
         }
-        let mut writers = load(&server, &record, &mut dice).await;
+        let mut writers = load(&server, &record, &mut rng).await;
         if is_killed {
             server.kill().unwrap();
         }
@@ -56,10 +56,10 @@ async fn any_moment_comes_back() {
         }
     }
     let (newest, ..) = state(&server, 0).await;
-    reaches(&server, "revision", newest);
-    until(&server, "one history without a gap", || matches!(site.stretches()[..], [(1, _, false)]));
+    wait_for_metric(&server, "revision", newest);
+    until(&server, "one history without a gap", || matches!(store.ranges()[..], [(1, _, false)]));
 
-    let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| dice.between(2, newest)).collect();
+    let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| rng.between(2, newest)).collect();
     revisions.push(newest);
     let (record, mut keys) = (record.lock().unwrap().clone(), Keys::new());
     for revision in 2..=newest {
@@ -73,7 +73,7 @@ async fn any_moment_comes_back() {
             None => {}
         }
         if revisions.contains(&revision) {
-            let restored = site.restored(&[&format!("--to-revision={revision}")]);
+            let restored = store.restored(&[&format!("--to-revision={revision}")]);
             let (.., hash) = state(&server, revision).await;
             assert!(
                 state(&restored, 0).await == (revision, keys.clone(), hash),
@@ -85,33 +85,34 @@ async fn any_moment_comes_back() {
 }
 
 /// Starts the writers, and returns once one phase's writes are acknowledged. The writers keep running.
-async fn load(server: &Server, record: &Record, dice: &mut Dice) -> JoinSet<Option<()>> {
+async fn load(server: &Server, record: &Record, rng: &mut SeededRng) -> JoinSet<Option<()>> {
     let clients = Clients::connect(&server.endpoint()).await.unwrap();
     let count = || record.lock().unwrap().len();
     let (before, begun) = (count(), Instant::now());
-    let writers =
-        (0..WRITERS).map(|_| write(clients.clone(), Arc::clone(record), Dice::new(dice.any()))).collect();
+    let writers = (0..WRITERS)
+        .map(|_| write(clients.clone(), Arc::clone(record), SeededRng::new(rng.next_u64())))
+        .collect();
     until(server, "writes", || count() >= before + number("WRITES", 2000));
-    println!("{:.0} writes a second", (count() - before) as f64 / begun.elapsed().as_secs_f64());
+    println!("{:.0} writes per second", (count() - before) as f64 / begun.elapsed().as_secs_f64());
     writers
 }
 
 /// Writes until the member exits.
-async fn write(mut clients: Clients, record: Record, mut dice: Dice) -> Option<()> {
-    let mut pace = tokio::time::interval(Duration::from_secs(1) * WRITERS / WRITES_A_SECOND);
+async fn write(mut clients: Clients, record: Record, mut rng: SeededRng) -> Option<()> {
+    let mut pace = tokio::time::interval(Duration::from_secs(1) * WRITERS / WRITES_PER_SECOND);
     pace.tick().await;
     loop {
-        let key = Bytes::from(format!("key{}", dice.below(KEYS)));
-        let value = (!dice.once_in(8)).then(|| Bytes::from(dice.bytes(100)));
+        let key = Bytes::from(format!("key{}", rng.below(KEYS)));
+        let value = (!rng.one_in(8)).then(|| Bytes::from(rng.bytes(100)));
         let header = match value.clone() {
             Some(value) => {
                 let request = PutRequest { key: key.clone(), value, ..PutRequest::default() };
-                clients.kv.put(request).await.map(|answer| answer.into_inner().header)
+                clients.kv.put(request).await.map(|response| response.into_inner().header)
             }
             None => {
                 let request = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-                let answer = clients.kv.delete_range(request).await.map(tonic::Response::into_inner);
-                answer.map(|answer| answer.header.filter(|_| answer.deleted == 1))
+                let response = clients.kv.delete_range(request).await.map(tonic::Response::into_inner);
+                response.map(|response| response.header.filter(|_| response.deleted == 1))
             }
         };
         match header {

@@ -4,8 +4,8 @@
 //! relay that forwards only while the symlink `BACKUP_TEST_DOOR` points to a directory.
 
 mod any_moment;
-mod operating;
-mod page;
+mod manual;
+mod operations;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,37 +19,38 @@ const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75
 const SMALL: [&str; 2] = ["--wal-segment-bytes=3276800", crate::member::LONG_TIMEOUTS];
 
 /// The location of one encrypted backup.
-struct Site {
+struct BackupStore {
     dir: TempDir,
     url: String,
     /// A symlink that points to a directory while the backup is reachable, and to a file otherwise.
-    door: PathBuf,
+    link: PathBuf,
 }
 
-impl Site {
-    fn new() -> Site {
+impl BackupStore {
+    fn new() -> BackupStore {
         let dir = tempfile::Builder::new().prefix("site").tempdir().unwrap();
         std::fs::create_dir(dir.path().join("folder")).unwrap();
         std::fs::write(dir.path().join("key"), KEY).unwrap();
-        let door = std::env::var("BACKUP_TEST_DOOR").map_or_else(|_| dir.path().join("door"), PathBuf::from);
-        let base = std::env::var("BACKUP_TEST_URL").unwrap_or_else(|_| door.display().to_string());
-        let site = Site { url: format!("{base}/{}", dir.path().file_name().unwrap().display()), dir, door };
-        site.connect();
-        site
+        let link = std::env::var("BACKUP_TEST_DOOR").map_or_else(|_| dir.path().join("door"), PathBuf::from);
+        let base = std::env::var("BACKUP_TEST_URL").unwrap_or_else(|_| link.display().to_string());
+        let store =
+            BackupStore { url: format!("{base}/{}", dir.path().file_name().unwrap().display()), dir, link };
+        store.connect();
+        store
     }
 
     fn connect(&self) {
-        self.lead_door_to("folder");
+        self.point_link_to("folder");
     }
 
-    fn cut_off(&self) {
-        self.lead_door_to("key");
+    fn disconnect(&self) {
+        self.point_link_to("key");
     }
 
-    fn lead_door_to(&self, name: &str) {
-        let new = self.door.with_extension("new");
+    fn point_link_to(&self, name: &str) {
+        let new = self.link.with_extension("new");
         std::os::unix::fs::symlink(self.dir.path().join(name), &new).unwrap();
-        std::fs::rename(new, &self.door).unwrap();
+        std::fs::rename(new, &self.link).unwrap();
     }
 
     fn flags(&self) -> [String; 2] {
@@ -61,7 +62,7 @@ impl Site {
         let [url, key] = self.flags();
         let flags = [&[&url, &key, "--backup-max-lag=400ms"][..], &SMALL, more].concat();
         let server = Server::start(&flags).unwrap();
-        reaches(&server, "revision", 1);
+        wait_for_metric(&server, "revision", 1);
         server
     }
 
@@ -80,10 +81,10 @@ impl Site {
     }
 
     /// The first and last revision of each listed range, and whether it is a gap.
-    fn stretches(&self) -> Vec<(i64, i64, bool)> {
+    fn ranges(&self) -> Vec<(i64, i64, bool)> {
         let rows: Vec<Value> =
             serde_json::from_slice(&succeeds(self.restore().args(["--list", "-w=json"]))).unwrap();
-        let revision = |moment: &Value| moment["revision"].as_i64().unwrap();
+        let revision = |point: &Value| point["revision"].as_i64().unwrap();
         rows.iter().map(|row| (revision(&row["from"]), revision(&row["to"]), row["gap"] == true)).collect()
     }
 }
@@ -96,16 +97,16 @@ fn succeeds(command: &mut Command) -> Vec<u8> {
 
 /// The backup metrics by name, without their common prefix.
 fn metrics(server: &Server) -> std::collections::BTreeMap<String, f64> {
-    let answer = http::get(server.endpoint(), "/metrics").unwrap().body;
-    let lines = answer.lines().filter_map(|line| line.strip_prefix("graven_backup_")?.split_once(' '));
+    let response = http::get(server.endpoint(), "/metrics").unwrap().body;
+    let lines = response.lines().filter_map(|line| line.strip_prefix("graven_backup_")?.split_once(' '));
     lines.map(|(name, value)| (name.to_owned(), value.parse().unwrap())).collect()
 }
 
-fn reaches(server: &Server, metric: &str, least: i64) {
-    until(server, metric, || metrics(server)[metric] >= least as f64);
+fn wait_for_metric(server: &Server, metric: &str, min: i64) {
+    until(server, metric, || metrics(server)[metric] >= min as f64);
 }
 
-fn until(server: &Server, what: &str, holds: impl Fn() -> bool) {
-    poll(|| holds().then_some(()))
+fn until(server: &Server, what: &str, condition: impl Fn() -> bool) {
+    poll(|| condition().then_some(()))
         .unwrap_or_else(|| panic!("timed out waiting for {what}:\n{}", server.log()));
 }

@@ -167,24 +167,24 @@ fn txns(cases: &mut Cases) {
     bad.push(("range, future".into(), op(Op::RequestRange(RangeRequest { revision: 99, ..range("a") }))));
     bad.push(("range, compacted".into(), op(Op::RequestRange(RangeRequest { revision: 3, ..range("a") }))));
     bad.push(("delete, empty key".into(), op(Op::RequestDeleteRange(delete("", "")))));
-    bad.push(("nothing asked".into(), RequestOp { request: None }));
-    type Place = (&'static str, fn(RequestOp) -> TxnRequest);
-    let places: [Place; 5] = [
+    bad.push(("empty operation".into(), RequestOp { request: None }));
+    type Position = (&'static str, fn(RequestOp) -> TxnRequest);
+    let positions: [Position; 5] = [
         ("success", |op| then(vec![op])),
         ("failure, not taken", |op| otherwise(vec![op])),
         ("success, not taken", |op| never(vec![op])),
         ("nested", |op| then(vec![nested(then(vec![op]))])),
         ("nested twice", |op| otherwise(vec![nested(then(vec![nested(then(vec![op]))]))])),
     ];
-    for (place, wrap) in places {
+    for (position, wrap) in positions {
         for (name, op) in &bad {
-            cases.push((format!("txn, {place}: {name}"), Call::Txn(wrap(op.clone()))));
+            cases.push((format!("txn, {position}: {name}"), Call::Txn(wrap(op.clone()))));
         }
         // A write before the invalid operation must not persist.
         let mut both = wrap(op(Op::RequestRange(RangeRequest { revision: 99, ..range("a") })));
         if !both.success.is_empty() && both.compare.is_empty() {
             both.success.insert(0, op(Op::RequestPut(put("half"))));
-            cases.push((format!("txn, {place}: a put, then a read of the future"), Call::Txn(both)));
+            cases.push((format!("txn, {position}: a put, then a read of the future"), Call::Txn(both)));
         }
     }
     let compare = |key: &'static str| Compare { key: key.into(), ..Default::default() };

@@ -5,22 +5,22 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use test_support::{Server, is_graven};
-use tests::picture;
+use tests::dir_contents;
 
 use crate::member::{Member, graven};
 
 /// Starts the server on `data`. It must exit with code 1, log `message` and change nothing.
-fn refused(name: &str, data: &Path, says: &str) {
-    let before = picture(data);
+fn rejected(name: &str, data: &Path, message: &str) {
+    let before = dir_contents(data);
     let member = Member::start(graven(data));
-    let (code, said) = (member.exit_code(), member.log());
-    assert_eq!(code, 1, "{name}: {said}");
-    assert!(said.contains(says), "{name}: expected {says:?}: {said}");
-    assert_eq!(picture(data), before, "{name}: the directory changed");
+    let (code, log) = (member.exit_code(), member.log());
+    assert_eq!(code, 1, "{name}: {log}");
+    assert!(log.contains(message), "{name}: expected {message:?}: {log}");
+    assert_eq!(dir_contents(data), before, "{name}: the directory changed");
 }
 
 #[test]
-fn unusable_data_directories_are_refused_and_left_alone() {
+fn rejects_unusable_data_directories_without_changing_them() {
     if !is_graven() {
         return;
     }
@@ -34,22 +34,22 @@ fn unusable_data_directories_are_refused_and_left_alone() {
 
     let file = dir.path().join("file");
     fs::write(&file, "a file").unwrap();
-    refused("a file", &file, "is not a directory");
-    refused("below a file", &file.join("data"), "");
+    rejected("a file", &file, "is not a directory");
+    rejected("below a file", &file.join("data"), "");
 
     let circle = dir.path().join("circle");
     std::os::unix::fs::symlink(&circle, &circle).unwrap();
-    refused("a link to itself", &circle, "");
+    rejected("a link to itself", &circle, "");
 
     let foreign = make("foreign");
     fs::write(foreign.join("letter.txt"), "dear diary").unwrap();
-    refused("somebody else's", &foreign, "letter.txt");
+    rejected("a foreign directory", &foreign, "letter.txt");
 
     let etcd = make("etcd");
     fs::create_dir_all(etcd.join("member/wal")).unwrap();
     fs::create_dir_all(etcd.join("member/snap")).unwrap();
     fs::write(etcd.join("member/snap/db"), "bolt").unwrap();
-    refused("etcd's", &etcd, "etcd");
+    rejected("etcd's", &etcd, "etcd");
 
     // A valid data directory, which is then corrupted in several ways.
     let mut server = Server::start(&[]).unwrap();
@@ -61,26 +61,26 @@ fn unusable_data_directories_are_refused_and_left_alone() {
 
     let marker = own.join("GRAVEN");
     let kept = fs::read(&marker).unwrap();
-    for (name, text, says) in [
+    for (name, text, message) in [
         ("an empty marker", &b""[..], "GRAVEN"),
         ("a marker of nonsense", b"\xff\xfe\0\0", "GRAVEN"),
         ("a newer format", b"graven data directory\nformat 999\n", "has format 999"),
     ] {
         fs::write(&marker, text).unwrap();
-        refused(name, &own, says);
+        rejected(name, &own, message);
     }
     fs::remove_file(&marker).unwrap();
-    refused("a marker that is gone", &own, "GRAVEN");
+    rejected("a missing marker", &own, "GRAVEN");
     fs::write(&marker, &kept).unwrap();
 
     // This also applies before the first checkpoint, when the WAL holds all acknowledged writes.
     let (log, away) = (own.join("member/wal"), dir.path().join("wal"));
     fs::rename(&log, &away).unwrap();
-    refused("a log that is gone", &own, "holds no log");
+    rejected("a missing log", &own, "holds no log");
     fs::create_dir(&log).unwrap();
     // As if the sync method had never been measured.
     fs::write(own.join("member/wal-method"), "").unwrap();
-    refused("a log that is empty", &own, "holds no log");
+    rejected("a log that is empty", &own, "holds no log");
     fs::remove_dir(&log).unwrap();
     fs::rename(&away, &log).unwrap();
 

@@ -9,20 +9,20 @@ struct Case {
     environment: &'static [(&'static str, &'static str)],
     code: i32,
     /// A substring of the expected output.
-    says: &'static str,
+    message: &'static str,
 }
 
-const fn flags(arguments: &'static [&'static str], code: i32, says: &'static str) -> Case {
-    Case { arguments, environment: &[], code, says }
+const fn flags(arguments: &'static [&'static str], code: i32, message: &'static str) -> Case {
+    Case { arguments, environment: &[], code, message }
 }
 
 const fn env(
     environment: &'static [(&'static str, &'static str)],
     arguments: &'static [&'static str],
     code: i32,
-    says: &'static str,
+    message: &'static str,
 ) -> Case {
-    Case { arguments, environment, code, says }
+    Case { arguments, environment, code, message }
 }
 
 /// Checked against etcd 3.7.1.
@@ -115,14 +115,14 @@ const CASES: &[Case] = &[
 /// Graven may use either code, but must name the flag.
 const EITHER_EXIT: &[&str] = &["--listen-client-urls", "--listen-peer-urls"];
 
-fn right_exit(case: &Case, code: Option<i32>) -> bool {
+fn has_expected_exit_code(case: &Case, code: Option<i32>) -> bool {
     let loose =
         case.arguments.iter().any(|argument| EITHER_EXIT.contains(argument)) || !case.environment.is_empty();
     code == Some(case.code) || (loose && matches!(code, Some(1 | 2)))
 }
 
 #[test]
-fn bad_flags_are_named_and_nothing_is_made() {
+fn names_an_invalid_flag_and_creates_nothing() {
     let mut wrong = Vec::new();
     for case in CASES {
         let dir = tempfile::tempdir().unwrap();
@@ -131,17 +131,17 @@ fn bad_flags_are_named_and_nothing_is_made() {
         command.args(["--data-dir".as_ref(), data.as_os_str()]).args(case.arguments).current_dir(dir.path());
         command.envs(case.environment.iter().copied());
         let process = Process::spawn(&mut command).unwrap();
-        let (status, said) = (process.wait().unwrap(), process.log());
+        let (status, log) = (process.wait().unwrap(), process.log());
         let left: Vec<_> = std::fs::read_dir(dir.path()).unwrap().collect();
-        if !right_exit(case, status.code())
-            || !said.replace("\\\"", "\"").contains(case.says)
+        if !has_expected_exit_code(case, status.code())
+            || !log.replace("\\\"", "\"").contains(case.message)
             || !left.is_empty()
         {
             let shown: String =
-                said.lines().rev().take(3).collect::<Vec<_>>().join(" | ").chars().take(700).collect();
+                log.lines().rev().take(3).collect::<Vec<_>>().join(" | ").chars().take(700).collect();
             wrong.push(format!(
                 "{:?} {:?}: expected exit {} and {:?}, got {} leaving {left:?}: {shown}",
-                case.environment, case.arguments, case.code, case.says, status
+                case.environment, case.arguments, case.code, case.message, status
             ));
         }
     }

@@ -22,12 +22,12 @@ use tests::Clients;
 use tonic::Status;
 
 /// The cases in which Graven's response may differ.
-const DIFFERENT: &[&str] = &[
+const ALLOWED_DIFFERENCES: &[&str] = &[
     // Go's protobuf library treats a known field with the wrong wire type as unknown. prost rejects it.
     "Range, a key that is a number: HTTP 200 13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data",
     "Range, a limit that is bytes: HTTP 200 13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data",
     // grpc-go distinguishes an end of stream inside the prefix from one after it.
-    "call, a prefix cut short: HTTP 200 2 unexpected EOF",
+    "call, a prefix truncated: HTTP 200 2 unexpected EOF",
 ];
 
 /// The request of one case.
@@ -50,8 +50,8 @@ async fn send(clients: &mut Clients, call: Call) -> Result<String, Status> {
     let Clients { kv, lease, maintenance, .. } = clients;
     Ok(match call {
         Call::Range(r) => {
-            let answer = kv.range(r).await?.into_inner();
-            format!("{} of {}, more {}", answer.kvs.len(), answer.count, answer.more)
+            let response = kv.range(r).await?.into_inner();
+            format!("{} of {}, more {}", response.kvs.len(), response.count, response.more)
         }
         Call::RangeStream(r) => {
             let mut stream = kv.range_stream(r).await?.into_inner();
@@ -64,8 +64,8 @@ async fn send(clients: &mut Clients, call: Call) -> Result<String, Status> {
         Call::Put(r) => format!("{:?}", kv.put(r).await?.into_inner().prev_kv),
         Call::DeleteRange(r) => format!("{} deleted", kv.delete_range(r).await?.into_inner().deleted),
         Call::Txn(r) => {
-            let answer = kv.txn(r).await?.into_inner();
-            format!("succeeded {}, {} answers", answer.succeeded, answer.responses.len())
+            let response = kv.txn(r).await?.into_inner();
+            format!("succeeded {}, {} responses", response.succeeded, response.responses.len())
         }
         Call::Compact(r) => kv.compact(r).await.map(|_| String::from("compacted"))?,
         Call::Grant(r) => format!("ttl {}", lease.lease_grant(r).await?.into_inner().ttl),
@@ -74,17 +74,17 @@ async fn send(clients: &mut Clients, call: Call) -> Result<String, Status> {
         }
         Call::KeepAlive(id) => {
             let one = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id });
-            let answer = lease.lease_keep_alive(one).await?.into_inner().message().await?;
-            format!("ttl {:?}", answer.map(|answer| answer.ttl))
+            let response = lease.lease_keep_alive(one).await?.into_inner().message().await?;
+            format!("ttl {:?}", response.map(|response| response.ttl))
         }
         Call::TimeToLive(id) => {
-            let answer =
+            let response =
                 lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await?.into_inner();
-            format!("ttl {}, granted {}, {} keys", answer.ttl, answer.granted_ttl, answer.keys.len())
+            format!("ttl {}, granted {}, {} keys", response.ttl, response.granted_ttl, response.keys.len())
         }
         Call::HashKv(revision) => {
-            let answer = maintenance.hash_kv(HashKvRequest { revision }).await?.into_inner();
-            format!("hash {}", answer.hash)
+            let response = maintenance.hash_kv(HashKvRequest { revision }).await?.into_inner();
+            format!("hash {}", response.hash)
         }
     })
 }
@@ -100,10 +100,10 @@ fn line(outcome: Result<String, Status>) -> String {
 /// The state that must not change: the revision, all keys and the leases.
 async fn everything(clients: &mut Clients) -> String {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let answer = clients.kv.range(all).await.unwrap().into_inner();
+    let response = clients.kv.range(all).await.unwrap().into_inner();
     let mut leases = clients.lease.lease_leases(LeaseLeasesRequest {}).await.unwrap().into_inner().leases;
     leases.sort_by_key(|lease| lease.id);
-    format!("{:?} {:?} {leases:?}", answer.header.unwrap().revision, answer.kvs)
+    format!("{:?} {:?} {leases:?}", response.header.unwrap().revision, response.kvs)
 }
 
 /// Creates a store at revision 6, compacted at 4, with key `c` deleted and key `l` on lease 7.
@@ -124,28 +124,28 @@ async fn prepare(clients: &mut Clients) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn what_the_wire_answers_to_bad_requests() {
+async fn responds_like_etcd_to_invalid_requests() {
     let server = Server::start(&[]).unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     prepare(&mut clients).await;
     let before = everything(&mut clients).await;
 
-    let mut told = String::new();
+    let mut actual = String::new();
     let mut count = 0;
-    let mut tell = |name: String, outcome: String| {
-        writeln!(told, "{name}: {outcome}").unwrap();
+    let mut record = |name: String, outcome: String| {
+        writeln!(actual, "{name}: {outcome}").unwrap();
         count += 1;
     };
     for (name, call) in cases::all() {
         let outcome = tokio::time::timeout(TIMEOUT, send(&mut clients, call)).await;
-        tell(name, outcome.map_or_else(|_| "no answer".into(), line));
+        record(name, outcome.map_or_else(|_| "no response".into(), line));
     }
     for (name, request) in raw::all() {
         let outcome = tokio::time::timeout(TIMEOUT, raw::outcome(&server.endpoint(), request)).await;
-        tell(name, outcome.unwrap_or_else(|_| "no answer".into()));
+        record(name, outcome.unwrap_or_else(|_| "no response".into()));
     }
     for (name, outcome) in watches::all(&mut clients).await {
-        tell(name, outcome);
+        record(name, outcome);
     }
     assert_eq!(everything(&mut clients).await, before, "a bad request changed something");
     assert!(count >= 150, "only {count} cases");
@@ -153,21 +153,21 @@ async fn what_the_wire_answers_to_bad_requests() {
 
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("system/bad_input/wire.txt");
     if std::env::var_os("GRAVEN_BLESS").is_some() {
-        std::fs::write(&golden, &told).unwrap();
+        std::fs::write(&golden, &actual).unwrap();
         return;
     }
     let expected = std::fs::read_to_string(&golden).unwrap();
     let mut lines = expected.lines();
-    let differing: Vec<_> = told
+    let differing: Vec<_> = actual
         .lines()
         .map(|got| (lines.next().unwrap_or("nothing"), got))
-        .filter(|(expected, got)| expected != got && !DIFFERENT.contains(got))
+        .filter(|(expected, got)| expected != got && !ALLOWED_DIFFERENCES.contains(got))
         .map(|(expected, got)| format!("expected {expected}\n     got {got}"))
         .collect();
     assert!(differing.is_empty(), "{} of {count} cases differ:\n{}", differing.len(), differing.join("\n"));
     assert_eq!(
         expected.lines().count(),
-        told.lines().count(),
+        actual.lines().count(),
         "the table and the golden file have different cases"
     );
 }

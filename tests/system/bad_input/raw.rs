@@ -55,9 +55,9 @@ fn deep(depth: usize) -> Vec<u8> {
 pub(crate) fn all() -> Vec<(String, Raw)> {
     let mut cases: Vec<(String, Raw)> = Vec::new();
     let malformed: [(&str, &[u8]); 12] = [
-        ("a tag cut short", &[0x80]),
-        ("a length cut short", &[0x0a, 0x80]),
-        ("bytes cut short", &[0x0a, 0x05, b'a']),
+        ("a tag truncated", &[0x80]),
+        ("a length truncated", &[0x0a, 0x80]),
+        ("bytes truncated", &[0x0a, 0x05, b'a']),
         ("a length of 2^31", &[0x0a, 0x80, 0x80, 0x80, 0x80, 0x08]),
         ("a length of 2^63", &[0x0a, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01]),
         (
@@ -69,7 +69,7 @@ pub(crate) fn all() -> Vec<(String, Raw)> {
         ("wire type 7", &[0x0f, 0x00]),
         ("the end of a group that never began", &[0x0c]),
         ("a group that never ends", &[0xfb, 0x3f]),
-        ("a fixed 64 cut short", &[0x09, 0x01, 0x02]),
+        ("a fixed 64 truncated", &[0x09, 0x01, 0x02]),
     ];
     for path in [RANGE, PUT, TXN, GRANT] {
         for (name, message) in malformed {
@@ -101,11 +101,11 @@ pub(crate) fn all() -> Vec<(String, Raw)> {
     };
     let good = || framed(0, b"\x0a\x01a");
     with("two messages", vec![], [good(), good()].concat());
-    with("a message cut short", vec![], good()[..7].to_vec());
-    with("a prefix cut short", vec![], vec![0, 0]);
-    with("compressed without saying how", vec![], framed(1, b"\x0a\x01a"));
+    with("a message truncated", vec![], good()[..7].to_vec());
+    with("a prefix truncated", vec![], vec![0, 0]);
+    with("compressed without an encoding", vec![], framed(1, b"\x0a\x01a"));
     with("compressed flag 2", vec![], framed(2, b"\x0a\x01a"));
-    with("encoding nobody knows", vec![("grpc-encoding", b"brotli")], framed(1, b"\x0a\x01a"));
+    with("unknown encoding", vec![("grpc-encoding", b"brotli")], framed(1, b"\x0a\x01a"));
     with("a length of 4 GiB", vec![], vec![0, 0xff, 0xff, 0xff, 0xff]);
     with("a length of 3 MiB", vec![], vec![0, 0, 0x30, 0, 0]);
     with("timeout without a unit", vec![("grpc-timeout", b"5")], good());

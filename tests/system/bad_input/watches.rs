@@ -20,14 +20,14 @@ struct Stream {
 }
 
 impl Stream {
-    async fn ask(&mut self, union: RequestUnion) {
+    async fn send(&mut self, union: RequestUnion) {
         self.requests.send(WatchRequest { request_union: Some(union) }).await.unwrap();
     }
 
-    async fn answer(&mut self) -> String {
+    async fn response(&mut self) -> String {
         match tokio::time::timeout(TIMEOUT, self.responses.message())
             .await
-            .unwrap_or_else(|_| Err(tonic::Status::unknown("no answer")))
+            .unwrap_or_else(|_| Err(tonic::Status::unknown("no response")))
         {
             Ok(Some(r)) => format!(
                 "id {}, created {}, canceled {}, compact revision {}, reason {:?}, {} events, at {}",
@@ -64,7 +64,7 @@ pub(crate) async fn all(clients: &mut Clients) -> Vec<(String, String)> {
     requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(first)) }).await.unwrap();
     let responses = clients.watch.watch(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     let mut stream = Stream { requests, responses };
-    let mut out = vec![(String::from("watch, after three requests for nothing"), stream.answer().await)];
+    let mut out = vec![(String::from("watch, after three requests for nothing"), stream.response().await)];
 
     let cases: Vec<(&str, WatchCreateRequest)> = vec![
         ("id in use", WatchCreateRequest { watch_id: 1, ..watch("w") }),
@@ -89,21 +89,21 @@ pub(crate) async fn all(clients: &mut Clients) -> Vec<(String, String)> {
         ("greatest id", WatchCreateRequest { watch_id: i64::MAX, ..watch("w") }),
     ];
     for (name, request) in cases {
-        stream.ask(RequestUnion::CreateRequest(request)).await;
-        out.push((format!("watch, {name}"), stream.answer().await));
+        stream.send(RequestUnion::CreateRequest(request)).await;
+        out.push((format!("watch, {name}"), stream.response().await));
     }
     for start in [1, 3] {
         stream
-            .ask(RequestUnion::CreateRequest(WatchCreateRequest { start_revision: start, ..watch("w") }))
+            .send(RequestUnion::CreateRequest(WatchCreateRequest { start_revision: start, ..watch("w") }))
             .await;
-        out.push((format!("watch, compacted start {start}"), stream.answer().await));
-        out.push((format!("watch, compacted start {start}, then"), stream.answer().await));
+        out.push((format!("watch, compacted start {start}"), stream.response().await));
+        out.push((format!("watch, compacted start {start}, then"), stream.response().await));
     }
-    stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 99 })).await;
-    stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 1 })).await;
-    out.push(("watch, end of nothing, then of a watcher".into(), stream.answer().await));
-    stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 1 })).await;
-    stream.ask(RequestUnion::CreateRequest(WatchCreateRequest { watch_id: 1, ..watch("w") })).await;
-    out.push(("watch, ended twice, then the id again".into(), stream.answer().await));
+    stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 99 })).await;
+    stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 1 })).await;
+    out.push(("watch, end of nothing, then of a watcher".into(), stream.response().await));
+    stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 1 })).await;
+    stream.send(RequestUnion::CreateRequest(WatchCreateRequest { watch_id: 1, ..watch("w") })).await;
+    out.push(("watch, ended twice, then the id again".into(), stream.response().await));
     out
 }

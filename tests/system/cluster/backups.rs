@@ -26,9 +26,9 @@ async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) 
 }
 
 #[tokio::test]
-async fn leaders_hand_one_history_on_and_a_restored_cluster_begins_another() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let url = format!("--backup-url={}", folder.path().display());
+async fn new_leaders_continue_the_history_and_a_restored_cluster_begins_another() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let url = format!("--backup-url={}", dir.path().display());
     let mut cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
     backed_up(&cluster, &url, "first", 1).await?;
 
@@ -64,8 +64,8 @@ async fn leaders_hand_one_history_on_and_a_restored_cluster_begins_another() -> 
 
 #[tokio::test]
 async fn a_restart_keeps_the_history_and_a_forced_cluster_begins_another() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let url = format!("--backup-url={}", folder.path().display());
+    let dir = tempfile::tempdir()?;
+    let url = format!("--backup-url={}", dir.path().display());
     let mut cluster = Plan::of(1).flags(&[&url, "--backup-max-lag=1s"]).prepare()?;
     let mut before = 0;
     for value in ["first", "restarted"] {

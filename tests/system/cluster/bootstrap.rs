@@ -8,7 +8,7 @@ use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use test_support::{Port, binary, http, server_binary};
 use tls::testing::Authority;
 
-use super::verdicts::until;
+use super::retry::until;
 
 const READY: &str = "ready to serve client requests";
 const WIPED: &str = "has already been bootstrapped";
@@ -18,20 +18,20 @@ pub(crate) fn etcd() -> Result<PathBuf> {
 }
 
 /// Starts the member with these flags and expects it to exit with this error.
-async fn is_refused(member: &mut Member, flags: &[&str], why: &str) -> Result<()> {
+async fn expect_start_failure(member: &mut Member, flags: &[&str], error: &str) -> Result<()> {
     flags.iter().for_each(|flag| member.set_flag(flag));
     let before = member.log().len();
     member.start()?;
-    let status = member.ended().await?;
+    let status = member.exited().await?;
     ensure!(
-        status.code() == Some(1) && member.log()[before..].contains(why),
-        "{status}, and not for {why:?}"
+        status.code() == Some(1) && member.log()[before..].contains(error),
+        "{status}, without the error {error:?}"
     );
     Ok(())
 }
 
 /// Checks that all members have the same data and list each other by name.
-async fn is_one(cluster: &Cluster) -> Result<()> {
+async fn check_cluster(cluster: &Cluster) -> Result<()> {
     cluster.put("key", "value").await?;
     cluster.converged().await?;
     let listed = eventually("a list", async || Ok(cluster[0].client().members().await?)).await?;
@@ -41,18 +41,18 @@ async fn is_one(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn unlisted(plan: Plan) -> Result<Cluster> {
+fn without_initial_cluster(plan: Plan) -> Result<Cluster> {
     let mut cluster = plan.prepare()?;
     cluster.iter_mut().for_each(|member| member.unset_flag("--initial-cluster"));
     Ok(cluster)
 }
 
 #[tokio::test]
-async fn without_a_quorum_a_member_answers_probes_and_signals_and_remembers_its_cluster() -> Result<()> {
+async fn without_a_quorum_a_member_handles_probes_and_signals_and_remembers_its_cluster() -> Result<()> {
     let (mut cluster, probes) = (Plan::of(3).peer_tls().prepare()?, Port::reserve()?);
     cluster[0].set_flag(&format!("--listen-metrics-urls=http://{}", probes.address()));
     cluster[0].start()?;
-    cluster[0].says("serving metrics").await?;
+    cluster[0].logs("serving metrics").await?;
     for (path, status) in [("/livez", 200), ("/metrics", 200), ("/health", 503), ("/readyz", 503)] {
         assert_eq!(http::get(probes.address(), path)?.status, status, "{path}");
     }
@@ -64,14 +64,14 @@ async fn without_a_quorum_a_member_answers_probes_and_signals_and_remembers_its_
     let reversed = format!("--initial-cluster={}", cluster.initial_cluster([2, 1, 0]));
     cluster[1].set_flag(&reversed);
     cluster.start().await?;
-    is_one(&cluster).await
+    check_cluster(&cluster).await
 }
 
 #[tokio::test]
-async fn a_list_that_contradicts_the_member_is_refused_and_leaves_nothing() -> Result<()> {
+async fn rejects_an_inconsistent_initial_cluster_and_creates_nothing() -> Result<()> {
     let mut cluster = Plan::of(2).prepare()?;
     let (own, other) = (cluster[0].peer_url(), cluster[1].peer_url());
-    for (state, list, why) in [
+    for (state, list, error) in [
         ("new", format!("m1={own}"), "couldn't find local name"),
         ("new", format!("m0={other}"), "but missing from --initial-advertise-peer-urls="),
         ("new", format!("m0={own},m0={own}"), "failed to resolve"),
@@ -80,7 +80,7 @@ async fn a_list_that_contradicts_the_member_is_refused_and_leaves_nothing() -> R
         ("existing", format!("m0={own},m1={other}"), "cannot fetch cluster info from peer urls"),
     ] {
         let (state, list) = (format!("--initial-cluster-state={state}"), format!("--initial-cluster={list}"));
-        is_refused(&mut cluster[0], &[&state, &list], why).await?;
+        expect_start_failure(&mut cluster[0], &[&state, &list], error).await?;
         assert!(!cluster[0].data_dir().exists());
     }
     Ok(())
@@ -94,27 +94,34 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
     })
     .await?;
     cluster.add(server_binary(), Role::Learner).await?;
-    let nobody = Port::reserve()?;
+    let unused_port = Port::reserve()?;
     let right = format!("--initial-cluster={}", cluster.initial_cluster([0, 1]));
-    let elsewhere = format!("http://{}", nobody.address());
+    let elsewhere = format!("http://{}", unused_port.address());
     let (longer, moved) =
         (format!("{right},m2={elsewhere}"), right.replace(&cluster[1].peer_url(), &elsewhere));
     let new = &mut cluster[1];
-    is_refused(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
+    expect_start_failure(new, &["--initial-cluster-state=new"], "was added to the running cluster").await?;
     // On a busy machine the member may have created its WAL before the rejection arrived.
     new.wipe()?;
-    is_refused(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal").await?;
-    is_refused(new, &[&moved], "PeerURLs: no match found for existing member").await?;
-    is_refused(new, &[&right, "--reported-version=3.6"], "incompatible with current running cluster").await?;
-    is_refused(new, &["--reported-version=3.7", "--max-learners=0"], "too many learner members").await?;
+    expect_start_failure(new, &[&longer, "--initial-cluster-state=existing"], "member count is unequal")
+        .await?;
+    expect_start_failure(new, &[&moved], "PeerURLs: no match found for existing member").await?;
+    expect_start_failure(
+        new,
+        &[&right, "--reported-version=3.6"],
+        "incompatible with current running cluster",
+    )
+    .await?;
+    expect_start_failure(new, &["--reported-version=3.7", "--max-learners=0"], "too many learner members")
+        .await?;
     new.unset_flag("--max-learners");
     cluster.start().await?;
-    is_one(&cluster).await?;
+    check_cluster(&cluster).await?;
 
     cluster.remove(1).await?;
-    assert!(cluster[1].ended().await?.success());
+    assert!(cluster[1].exited().await?.success());
     cluster[1].start()?;
-    assert!(cluster[1].ended().await?.success());
+    assert!(cluster[1].exited().await?.success());
     let log = cluster[1].log();
     assert_eq!(
         [READY, "data-dir used by this member must be removed"].map(|text| log.matches(text).count()),
@@ -124,25 +131,25 @@ async fn a_member_joins_as_it_was_added_and_never_after_its_removal() -> Result<
 }
 
 #[tokio::test]
-async fn a_wiped_member_does_not_elect_one_that_lacks_what_it_had_acknowledged() -> Result<()> {
+async fn a_wiped_member_does_not_elect_a_leader_that_lacks_acknowledged_writes() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
-    is_one(&cluster).await?;
+    check_cluster(&cluster).await?;
     cluster[1].kill()?;
     cluster.put("acknowledged", "by m0 and m2").await?;
     cluster[2].wipe()?;
-    is_refused(&mut cluster[2], &["--initial-cluster-state=existing"], WIPED).await?;
-    is_refused(&mut cluster[2], &["--initial-cluster-state=new"], WIPED).await?;
+    expect_start_failure(&mut cluster[2], &["--initial-cluster-state=existing"], WIPED).await?;
+    expect_start_failure(&mut cluster[2], &["--initial-cluster-state=new"], WIPED).await?;
 
     // No peer is up to reject the member, so it creates a WAL.
     cluster[0].kill()?;
     cluster[2].wipe()?;
     let before = cluster[2].log().len();
     cluster[2].start()?;
-    let waits = async || cluster[2].log()[before..].find("serving peer traffic").context("it does not");
-    eventually("it waits for peers", waits).await?;
+    let waits = async || cluster[2].log()[before..].find("serving peer traffic").context("not yet");
+    eventually("the member waits for peers", waits).await?;
     cluster[1].start()?;
-    assert_eq!(cluster[2].ended().await?.code(), Some(1));
-    is_refused(&mut cluster[2], &[], WIPED).await?;
+    assert_eq!(cluster[2].exited().await?.code(), Some(1));
+    expect_start_failure(&mut cluster[2], &[], WIPED).await?;
 
     cluster[0].start()?;
     let read = eventually("a read", async || Ok(cluster[1].client().get("acknowledged").await?)).await?;
@@ -151,10 +158,10 @@ async fn a_wiped_member_does_not_elect_one_that_lacks_what_it_had_acknowledged()
 }
 
 #[tokio::test]
-async fn a_learner_that_survives_alone_is_forced_to_be_a_cluster() -> Result<()> {
+async fn force_new_cluster_works_on_a_surviving_learner() -> Result<()> {
     let mut cluster = Plan::of(1).start().await?;
     cluster.join(server_binary(), Role::Learner).await?;
-    is_one(&cluster).await?;
+    check_cluster(&cluster).await?;
     cluster[0].wipe()?;
     for (flag, revision) in [("--force-new-cluster=true", 3), ("--force-new-cluster=false", 4)] {
         cluster[1].kill()?;
@@ -167,10 +174,10 @@ async fn a_learner_that_survives_alone_is_forced_to_be_a_cluster() -> Result<()>
 }
 
 #[tokio::test]
-async fn members_find_each_other_in_the_dns_and_make_their_own_certificates() -> Result<()> {
+async fn bootstraps_by_dns_with_peer_auto_tls() -> Result<()> {
     let flags =
         ["--discovery-srv=a.example", "--peer-cert-file=", "--peer-key-file=", "--peer-auto-tls=true"];
-    let mut cluster = unlisted(Plan::of(3).peer_tls().flags(&flags))?;
+    let mut cluster = without_initial_cluster(Plan::of(3).peer_tls().flags(&flags))?;
     let mut records = Vec::new();
     for member in cluster.iter() {
         let port = member.peer_url().rsplit(':').next().unwrap_or_default().parse()?;
@@ -179,29 +186,27 @@ async fn members_find_each_other_in_the_dns_and_make_their_own_certificates() ->
     let resolver = format!("--discovery-srv-resolver={}", discovery::testing::name_server(&records));
     cluster.iter_mut().for_each(|member| member.set_flag(&resolver));
     cluster.start().await?;
-    is_one(&cluster).await?;
+    check_cluster(&cluster).await?;
 
     let stranger = cluster.prepare_member(server_binary())?;
-    is_refused(&mut cluster[stranger], &[&resolver], "cannot find local etcd member").await?;
-    is_refused(&mut cluster[stranger], &["--discovery-srv-name=west"], "no such host").await
+    expect_start_failure(&mut cluster[stranger], &[&resolver], "cannot find local etcd member").await?;
+    expect_start_failure(&mut cluster[stranger], &["--discovery-srv-name=west"], "no such host").await
 }
 
 #[tokio::test]
 async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start() -> Result<()> {
     let mut cluster = Plan::of(2).peer_tls().prepare()?;
-    let (authority, dir) = (Authority::new(), cluster.dir().display().to_string());
-    std::fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
+    let (ca, dir) = (Authority::new(), cluster.dir().display().to_string());
+    std::fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
     // The listening certificate is revoked, so a member that dials with it is rejected.
-    authority
-        .identity_with("peer", |params| params.serial_number = Some(7.into()))
-        .write(cluster.dir(), "peer");
-    std::fs::write(cluster.dir().join("revoked"), authority.revocations(&[7]))?;
-    authority.identity("dialer").write(cluster.dir(), "dialer");
+    ca.identity_with("peer", |params| params.serial_number = Some(7.into())).write(cluster.dir(), "peer");
+    std::fs::write(cluster.dir().join("revoked"), ca.revocations(&[7]))?;
+    ca.identity("dialer").write(cluster.dir(), "dialer");
     let certificate = |name: &str| format!("--peer-client-cert-file={dir}/{name}.crt");
     let key = format!("--peer-client-key-file={dir}/dialer.key");
     for name in ["missing", "peer"] {
-        let why = "--peer-client-cert-file and --peer-client-key-file";
-        is_refused(&mut cluster[0], &[&certificate(name), &key], why).await?;
+        let error = "--peer-client-cert-file and --peer-client-key-file";
+        expect_start_failure(&mut cluster[0], &[&certificate(name), &key], error).await?;
         assert!(!cluster[0].data_dir().exists());
     }
     for member in cluster.iter_mut() {
@@ -210,29 +215,29 @@ async fn members_dial_with_a_separate_certificate_that_is_checked_at_the_start()
         member.set_flag(&format!("--peer-crl-file={dir}/revoked"));
     }
     cluster.start().await?;
-    is_one(&cluster).await
+    check_cluster(&cluster).await
 }
 
 #[tokio::test]
-async fn members_meet_at_a_discovery_service() -> Result<()> {
-    meet(server_binary(), Plan::of(3)).await
+async fn bootstraps_through_a_discovery_service() -> Result<()> {
+    bootstrap_by_discovery(server_binary(), Plan::of(3)).await
 }
 
 #[tokio::test]
 #[ignore = "needs etcd: a step of tests/compat/run"]
-async fn members_of_both_kinds_meet_at_a_service_of_either_kind() -> Result<()> {
+async fn a_mixed_cluster_bootstraps_through_a_graven_or_etcd_discovery_service() -> Result<()> {
     let (graven, etcd) = (server_binary(), &etcd()?);
-    meet(etcd, Plan::mix(&[graven, graven, etcd])).await?;
-    meet(graven, Plan::mix(&[graven, etcd, etcd])).await
+    bootstrap_by_discovery(etcd, Plan::mix(&[graven, graven, etcd])).await?;
+    bootstrap_by_discovery(graven, Plan::mix(&[graven, etcd, etcd])).await
 }
 
 /// Bootstraps a cluster through a discovery service with TLS, a password, and one endpoint that is down.
-async fn meet(service: &Path, plan: Plan) -> Result<()> {
-    let (mut service, secure, nobody) =
+async fn bootstrap_by_discovery(service: &Path, plan: Plan) -> Result<()> {
+    let (mut service, secure, unused_port) =
         (Plan::mix(&[service]).prepare()?, Port::reserve()?, Port::reserve()?);
-    let (authority, dir) = (Authority::new(), service.dir().display().to_string());
-    std::fs::write(service.dir().join("ca.crt"), authority.pem())?;
-    authority.identity("service").write(service.dir(), "service");
+    let (ca, dir) = (Authority::new(), service.dir().display().to_string());
+    std::fs::write(service.dir().join("ca.crt"), ca.pem())?;
+    ca.identity("service").write(service.dir(), "service");
     let listen = format!("--listen-client-urls={},https://{}", service[0].client_url(), secure.address());
     for flag in [listen, format!("--cert-file={dir}/service.crt"), format!("--key-file={dir}/service.key")] {
         service[0].set_flag(&flag);
@@ -248,8 +253,8 @@ async fn meet(service: &Path, plan: Plan) -> Result<()> {
         ctl.args(["--command-timeout=60s", "--endpoints", &service[0].endpoint()]).args(words.split(' '));
         ensure!(ctl.output()?.status.success(), "{words}");
     }
-    let mut cluster = unlisted(plan.flags(&[
-        &format!("--discovery-endpoints=https://{},https://{}", nobody.address(), secure.address()),
+    let mut cluster = without_initial_cluster(plan.flags(&[
+        &format!("--discovery-endpoints=https://{},https://{}", unused_port.address(), secure.address()),
         &format!("--discovery-cacert={dir}/ca.crt"),
         "--discovery-dial-timeout=30s",
         "--discovery-token=three",
@@ -258,17 +263,17 @@ async fn meet(service: &Path, plan: Plan) -> Result<()> {
     ]))?;
     // A member that restarts while it waits keeps its registration.
     cluster[0].start()?;
-    cluster[0].says("waiting for peers from discovery service").await?;
+    cluster[0].logs("waiting for peers from discovery service").await?;
     cluster[0].terminate().await?;
     cluster.start().await?;
-    is_one(&cluster).await?;
+    check_cluster(&cluster).await?;
 
     let late = cluster.prepare_member(server_binary())?;
     let late = &mut cluster[late];
-    is_refused(late, &[], "failed to join discovery cluster (discovery: cluster is full)").await?;
-    is_refused(late, &["--discovery-token=none"], "discovery: size key not found").await?;
-    is_refused(late, &["--discovery-token=bad"], "discovery: size key is bad").await?;
-    is_refused(late, &["--discovery-token=garbled"], "discovery: invalid peer URL").await?;
-    is_refused(late, &["--discovery-password=wrong"], "authentication failed").await?;
-    is_refused(late, &[&format!("--discovery-cacert={dir}/none")], "--discovery-cacert").await
+    expect_start_failure(late, &[], "failed to join discovery cluster (discovery: cluster is full)").await?;
+    expect_start_failure(late, &["--discovery-token=none"], "discovery: size key not found").await?;
+    expect_start_failure(late, &["--discovery-token=bad"], "discovery: size key is bad").await?;
+    expect_start_failure(late, &["--discovery-token=garbled"], "discovery: invalid peer URL").await?;
+    expect_start_failure(late, &["--discovery-password=wrong"], "authentication failed").await?;
+    expect_start_failure(late, &[&format!("--discovery-cacert={dir}/none")], "--discovery-cacert").await
 }

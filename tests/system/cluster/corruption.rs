@@ -7,9 +7,9 @@ use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequ
 use cluster_tests::{Cluster, Plan};
 use test_support::binary;
 
-use super::verdicts::{refused, until, verdict};
+use super::retry::{expect_error, final_outcome, until};
 
-const ODD: usize = 2;
+const DIVERGED: usize = 2;
 
 async fn snapshot_with(value: &str) -> Result<Vec<u8>> {
     let source = Plan::of(1).start().await?;
@@ -29,7 +29,7 @@ async fn diverged(flags: &[&str]) -> Result<Cluster> {
     let (right, wrong) = tokio::try_join!(snapshot_with("right"), snapshot_with("wrong"))?;
     let file = cluster.dir().join("snapshot");
     for (n, member) in cluster.iter().enumerate() {
-        std::fs::write(&file, if n == ODD { &wrong } else { &right })?;
+        std::fs::write(&file, if n == DIVERGED { &wrong } else { &right })?;
         let restored = Command::new(binary("gravenutl"))
             .args(["snapshot", "restore"])
             .arg(&file)
@@ -40,73 +40,77 @@ async fn diverged(flags: &[&str]) -> Result<Cluster> {
             .output()?;
         ensure!(restored.status.success(), "{restored:?}");
     }
-    (0..ODD).try_for_each(|n| cluster[n].start())?;
+    (0..DIVERGED).try_for_each(|n| cluster[n].start())?;
     tokio::try_join!(cluster[0].ready(), cluster[1].ready())?;
     Ok(cluster)
 }
 
-async fn accused(cluster: &Cluster) -> Result<Vec<u64>> {
+async fn members_with_corrupt_alarm(cluster: &Cluster) -> Result<Vec<u64>> {
     let request = AlarmRequest { alarm: AlarmType::Corrupt as i32, ..AlarmRequest::default() };
-    let found = verdict(async || cluster[0].client().maintenance().alarm(request).await).await??;
+    let found = final_outcome(async || cluster[0].client().maintenance().alarm(request).await).await??;
     Ok(found.into_inner().alarms.iter().map(|alarm| alarm.member_id).collect())
 }
 
 /// Expects no alarm after a round of the check without the diverged member, and an alarm for it once it runs.
-async fn is_found(mut cluster: Cluster, round: &str) -> Result<()> {
+async fn expect_alarm(mut cluster: Cluster, round: &str) -> Result<()> {
     until("a round ends", async || Ok(cluster.iter().any(|member| member.log().contains(round)))).await?;
-    assert!(accused(&cluster).await?.is_empty());
+    assert!(members_with_corrupt_alarm(&cluster).await?.is_empty());
     cluster.start().await?;
-    let odd = cluster[ODD].id().await?;
+    let diverged_id = cluster[DIVERGED].id().await?;
     until("the alarm is raised", async || {
         // The periodic check assumes that the leader is correct.
-        if cluster.leader().await? == ODD {
+        if cluster.leader().await? == DIVERGED {
             cluster.move_leader(0).await?;
         }
-        Ok(accused(&cluster).await?.contains(&odd))
+        Ok(members_with_corrupt_alarm(&cluster).await?.contains(&diverged_id))
     })
     .await?;
-    refused("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
+    expect_error("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
 }
 
 #[tokio::test]
-async fn at_the_start() -> Result<()> {
+async fn the_initial_check_stops_a_diverged_member() -> Result<()> {
     let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
-    cluster[ODD].start()?;
-    assert!(!cluster[ODD].ended().await?.success());
-    cluster[ODD].says("found data inconsistency with peers").await?;
-    let members = verdict(async || cluster[0].client().members().await).await??;
-    assert_eq!(members.iter().filter(|member| member.client_urls.is_empty()).count(), 1, "it never spoke");
+    cluster[DIVERGED].start()?;
+    assert!(!cluster[DIVERGED].exited().await?.success());
+    cluster[DIVERGED].logs("found data inconsistency with peers").await?;
+    let members = final_outcome(async || cluster[0].client().members().await).await??;
+    assert_eq!(
+        members.iter().filter(|member| member.client_urls.is_empty()).count(),
+        1,
+        "the diverged member published its client URLs"
+    );
 
     // A member that agrees with the majority starts even while the diverged member runs.
-    cluster[ODD].unset_flag("--feature-gates");
+    cluster[DIVERGED].unset_flag("--feature-gates");
     cluster.start().await?;
     cluster[0].kill()?;
     cluster.start().await?;
-    cluster[0].says("found different hash values from remote peer").await
+    cluster[0].logs("found different hash values from remote peer").await
 }
 
 #[tokio::test]
-async fn at_the_start_of_a_member_that_missed_a_compaction() -> Result<()> {
+async fn the_initial_check_stops_a_diverged_member_that_missed_a_compaction() -> Result<()> {
     let mut cluster = diverged(&["--feature-gates=InitialCorruptCheck=true"]).await?;
     let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
-    _ = verdict(async || cluster[0].client().kv().compact(request).await).await?;
+    _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
     cluster.put("after", "the compaction").await?;
     cluster.converged().await?;
-    cluster[ODD].start()?;
-    assert!(!cluster[ODD].ended().await?.success());
-    cluster[ODD].says("found data inconsistency with peers").await
+    cluster[DIVERGED].start()?;
+    assert!(!cluster[DIVERGED].exited().await?.success());
+    cluster[DIVERGED].logs("found data inconsistency with peers").await
 }
 
 #[tokio::test]
-async fn periodically() -> Result<()> {
-    is_found(diverged(&["--corrupt-check-time=200ms"]).await?, "finished peer corruption check").await
+async fn the_periodic_check_raises_an_alarm() -> Result<()> {
+    expect_alarm(diverged(&["--corrupt-check-time=200ms"]).await?, "finished peer corruption check").await
 }
 
 #[tokio::test]
-async fn after_a_compaction() -> Result<()> {
+async fn the_compact_hash_check_raises_an_alarm() -> Result<()> {
     let cluster =
         diverged(&["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"]).await?;
     let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
-    _ = verdict(async || cluster[0].client().kv().compact(request).await).await?;
-    is_found(cluster, "failed hash kv request").await
+    _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
+    expect_alarm(cluster, "failed hash kv request").await
 }

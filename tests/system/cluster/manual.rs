@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("../../../docs/CLUSTER.md");
 const MEMBERS: usize = 7;
 
 #[tokio::test]
-async fn the_manual_forms_changes_and_rescues_a_cluster() -> Result<()> {
+async fn the_manual_creates_changes_and_recovers_a_cluster() -> Result<()> {
     run(PAGE.split_once("\n## Migrate from etcd").context("the heading is gone")?.0, None).await
 }
 
@@ -42,9 +42,8 @@ async fn run(page: &str, etcd: Option<&Path>) -> Result<()> {
     let reaper = Reaper::start()?;
     let mut shell =
         reaper.adopt(&mut shell).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-    let ended =
-        within(5 * TIMEOUT, "the session ends", async || shell.try_wait()?.context("it has not")).await;
-    ensure!(ended.as_ref().is_ok_and(|status| status.success()), "{ended:?}\n{}", ends_of_logs(dir.path())?);
+    let exited = within(5 * TIMEOUT, "the session ends", async || shell.try_wait()?.context("not yet")).await;
+    ensure!(exited.as_ref().is_ok_and(|status| status.success()), "{exited:?}\n{}", log_tails(dir.path())?);
     Ok(())
 }
 
@@ -59,7 +58,7 @@ fn script(page: &str, ports: &[Port]) -> Result<String> {
     Ok(format!("ports=({})\n{script}", ports.join(" ")))
 }
 
-fn ends_of_logs(dir: &Path) -> Result<String> {
+fn log_tails(dir: &Path) -> Result<String> {
     let mut shown = String::new();
     for path in fs::read_dir(dir)?.flatten().map(|entry| entry.path()) {
         if path.extension().is_some_and(|extension| extension == "log") {

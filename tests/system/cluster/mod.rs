@@ -2,18 +2,18 @@
 
 mod backups;
 mod bootstrap;
-mod checked;
 mod corruption;
-mod counters;
-mod hand_over;
-mod lease_time;
+mod leader_transfer;
+mod leases;
 mod manual;
+mod metrics;
+mod offline_check;
 mod outages;
+mod peer_http;
 mod peer_names;
-mod peer_pages;
 mod reconfiguration;
 mod repair;
-mod restored;
+mod restore;
+mod retry;
 mod snapshots;
-mod verdicts;
 mod versions;

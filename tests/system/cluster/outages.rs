@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, eventually};
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_the_leader_and_then_all_members() -> Result<()> {
+async fn acknowledged_writes_survive_killing_the_leader_and_then_all_members() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
     cluster.put("first", "1").await?;
     let leader = cluster.leader().await?;
@@ -25,14 +25,14 @@ async fn what_was_acknowledged_survives_the_leader_and_then_all_members() -> Res
 }
 
 #[tokio::test]
-async fn a_leader_that_is_cut_off_steps_down_and_catches_up_later() -> Result<()> {
+async fn a_partitioned_leader_steps_down_and_catches_up_later() -> Result<()> {
     let cluster = Plan::of(3).proxied().peer_tls().start().await?;
     cluster.put("key", "old").await?;
     cluster.converged().await?;
     let leader = cluster.leader().await?;
     let client = cluster[leader].client();
     cluster.network().isolate(&[leader]);
-    eventually("it steps down", async || {
+    eventually("the leader steps down", async || {
         ensure!(client.status().await?.leader == 0);
         Ok(())
     })

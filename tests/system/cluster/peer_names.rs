@@ -10,17 +10,17 @@ use tls::testing::Authority;
 /// A joining member dials before it accepts connections, so the rejection here cannot come from its listener.
 async fn joins_only_an_allowed_peer(flag: &str, allowed: &str, other: &str) -> Result<()> {
     let mut cluster = Plan::of(1).peer_tls().prepare()?;
-    let authority = Authority::new();
-    fs::write(cluster.dir().join("ca.crt"), authority.pem())?;
-    authority.identity_at("common", &["host.test", "127.0.0.1"]).write(cluster.dir(), "peer");
+    let ca = Authority::new();
+    fs::write(cluster.dir().join("ca.crt"), ca.pem())?;
+    ca.identity_at("common", &["host.test", "127.0.0.1"]).write(cluster.dir(), "peer");
     cluster.start().await?;
     let new = cluster.add(server_binary(), Role::Learner).await?;
 
     cluster[new].set_flag(&format!("{flag}={other}"));
     cluster[new].start()?;
     let dial = cluster[0].peer_url().replace("https://", "dial ");
-    cluster[new].says(&format!("{dial}: client certificate authentication failed")).await?;
-    assert_eq!(cluster[new].ended().await?.code(), Some(1));
+    cluster[new].logs(&format!("{dial}: client certificate authentication failed")).await?;
+    assert_eq!(cluster[new].exited().await?.code(), Some(1));
 
     cluster[new].set_flag(&format!("{flag}={other},{allowed}"));
     cluster.start().await

@@ -11,33 +11,33 @@ use test_support::server_binary;
 use super::snapshots::etcd;
 
 const FLAGS: &[&str] = &["--scrub-interval=1s", "--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
-const ASIDE: &str = "put the damaged files aside";
-const RENEWED: &str = "the log begun anew, nothing is lost";
+const QUARANTINED: &str = "put the damaged files aside";
+const WAL_RECREATED: &str = "the log begun anew, nothing is lost";
 
 /// A description, the function that corrupts the files, and the log message that must follow.
-type Damage = (&'static str, fn(&Member) -> Result<()>, &'static str);
+type Corruption = (&'static str, fn(&Member) -> Result<()>, &'static str);
 
 /// After the first repair, the database has all keys and the WAL does not.
-const WHILE_DOWN: [Damage; 6] = [
+const WHILE_DOWN: [Corruption; 6] = [
     (
         "the headers of the log",
-        |member| segments(member)?.iter().try_for_each(|file| garble(file, 20, 8)),
-        ASIDE,
+        |member| segments(member)?.iter().try_for_each(|file| corrupt_at(file, 20, 8)),
+        QUARANTINED,
     ),
-    ("a frame of the log", frame, ASIDE),
-    ("the meta pages", |member| garble(&database(member), 0, 8192), ASIDE),
+    ("a frame of the log", frame, QUARANTINED),
+    ("the meta pages", |member| corrupt_at(&database(member), 0, 8192), QUARANTINED),
     (
-        "a database cut short",
+        "a truncated database",
         |member| Ok(File::options().write(true).open(database(member))?.set_len(8192)?),
-        ASIDE,
+        QUARANTINED,
     ),
-    ("a lost database", |member| Ok(fs::remove_file(database(member))?), ASIDE),
+    ("a lost database", |member| Ok(fs::remove_file(database(member))?), QUARANTINED),
     ("the small files", small_files, "ready to serve client requests"),
 ];
 
-const WHILE_UP: [Damage; 2] = [
-    ("a page, while it runs", |member| garble_text(&[database(member)], "first value"), ASIDE),
-    ("a frame, while it runs", frame, RENEWED),
+const WHILE_UP: [Corruption; 2] = [
+    ("a page, while it runs", |member| corrupt_text(&[database(member)], "first value"), QUARANTINED),
+    ("a frame, while it runs", frame, WAL_RECREATED),
 ];
 
 fn database(member: &Member) -> PathBuf {
@@ -45,9 +45,9 @@ fn database(member: &Member) -> PathBuf {
 }
 
 fn segments(member: &Member) -> Result<Vec<PathBuf>> {
-    let folder = fs::read_dir(member.dir().join("log-disk"))
+    let dir = fs::read_dir(member.dir().join("log-disk"))
         .or_else(|_| fs::read_dir(member.data_dir().join("member/wal")))?;
-    Ok(folder
+    Ok(dir
         .flatten()
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|ending| ending == "wal"))
@@ -55,7 +55,7 @@ fn segments(member: &Member) -> Result<Vec<PathBuf>> {
 }
 
 fn frame(member: &Member) -> Result<()> {
-    garble_text(&segments(member)?, "recent value")
+    corrupt_text(&segments(member)?, "recent value")
 }
 
 fn small_files(member: &Member) -> Result<()> {
@@ -63,7 +63,7 @@ fn small_files(member: &Member) -> Result<()> {
     Ok(names.iter().try_for_each(|name| fs::write(member.data_dir().join("member").join(name), b"\xff\0"))?)
 }
 
-fn garble(file: &Path, offset: usize, bytes: usize) -> Result<()> {
+fn corrupt_at(file: &Path, offset: usize, bytes: usize) -> Result<()> {
     overwrite(&File::options().write(true).open(file)?, offset, bytes)
 }
 
@@ -72,46 +72,49 @@ fn overwrite(file: &File, offset: usize, bytes: usize) -> Result<()> {
     Ok(file.sync_all()?)
 }
 
-fn garble_text(files: &[PathBuf], text: &str) -> Result<()> {
-    let mut places = Vec::new();
+fn corrupt_text(files: &[PathBuf], text: &str) -> Result<()> {
+    let mut targets = Vec::new();
     for file in files {
         let bytes = fs::read(file)?;
         let found = bytes.windows(text.len()).enumerate().filter(|(_, found)| *found == text.as_bytes());
-        places.extend(found.map(|(offset, _)| (File::options().write(true).open(file), offset)));
+        targets.extend(found.map(|(offset, _)| (File::options().write(true).open(file), offset)));
     }
-    ensure!(!places.is_empty(), "{text:?} is not in {files:?}");
+    ensure!(!targets.is_empty(), "{text:?} is not in {files:?}");
     // All files were opened first, because the member may quarantine a file as soon as it is corrupt.
-    places.into_iter().try_for_each(|(file, offset)| overwrite(&file?, offset, 1))
+    targets.into_iter().try_for_each(|(file, offset)| overwrite(&file?, offset, 1))
 }
 
 /// Waits until the member has stored its peer list.
-async fn knows_its_peers(member: &Member) -> Result<()> {
+async fn wait_for_peer_file(member: &Member) -> Result<()> {
     let read = || fs::read_to_string(member.data_dir().join("member/peers"));
-    eventually("it notes its peers", async || Ok(read().map(drop)?)).await
+    eventually("the member stores its peers", async || Ok(read().map(drop)?)).await
 }
 
 /// Applies each kind of corruption to `victim` while member 0 is the leader.
-async fn drill(mut cluster: Cluster, victim: usize) -> Result<()> {
+async fn repair_each_corruption(mut cluster: Cluster, victim: usize) -> Result<()> {
     cluster.put("first", &"first value".repeat(2)).await?;
-    for (round, (what, damage, says)) in WHILE_DOWN.into_iter().chain(WHILE_UP).enumerate() {
+    for (round, (what, corrupt, message)) in WHILE_DOWN.into_iter().chain(WHILE_UP).enumerate() {
         cluster.move_leader(0).await?;
         // Corruption can be distinguished from a torn write only if a later write follows it.
         for value in [&"recent value".repeat(2), &"later".repeat(2000), what] {
             cluster.put("round", value).await?;
             cluster.converged().await?;
         }
-        knows_its_peers(&cluster[victim]).await?;
-        let said = cluster[victim].log().matches(says).count();
+        wait_for_peer_file(&cluster[victim]).await?;
+        let count_before = cluster[victim].log().matches(message).count();
         let _ = fs::remove_file(cluster[victim].data_dir().join("member/repairs"));
         if round < WHILE_DOWN.len() {
             cluster[victim].kill()?;
         }
-        damage(&cluster[victim])?;
+        corrupt(&cluster[victim])?;
         if round < WHILE_DOWN.len() {
             cluster[victim].start()?;
         }
         eventually(what, async || {
-            ensure!(cluster[victim].log().matches(says).count() > said, "it has not said {says:?}");
+            ensure!(
+                cluster[victim].log().matches(message).count() > count_before,
+                "the member has not logged {message:?}"
+            );
             Ok(())
         })
         .await?;
@@ -126,42 +129,42 @@ async fn drill(mut cluster: Cluster, victim: usize) -> Result<()> {
 
 #[tokio::test]
 async fn a_leader_repairs_each_kind_of_file() -> Result<()> {
-    drill(Plan::of(3).flags(FLAGS).start().await?, 0).await
+    repair_each_corruption(Plan::of(3).flags(FLAGS).start().await?, 0).await
 }
 
 #[tokio::test]
-async fn a_follower_with_a_disk_for_its_log_repairs_each_kind_of_file() -> Result<()> {
+async fn a_follower_with_a_separate_wal_dir_repairs_each_kind_of_file() -> Result<()> {
     let mut cluster = Plan::of(3).flags(FLAGS).prepare()?;
     let flag = format!("--wal-dir={}", cluster[1].dir().join("log-disk").display());
     cluster[1].set_flag(&flag);
     cluster.start().await?;
-    drill(cluster, 1).await
+    repair_each_corruption(cluster, 1).await
 }
 
 #[tokio::test]
 async fn a_learner_repairs_each_kind_of_file() -> Result<()> {
     let mut cluster = Plan::of(1).flags(FLAGS).start().await?;
     let learner = cluster.join(server_binary(), Role::Learner).await?;
-    drill(cluster, learner).await
+    repair_each_corruption(cluster, learner).await
 }
 
 /// The vote of the corrupt member could elect a leader that lacks an acknowledged write.
 #[tokio::test]
-async fn a_member_under_repair_elects_nobody_even_after_a_crash() -> Result<()> {
+async fn a_member_under_repair_does_not_vote_even_after_a_crash() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
-    knows_its_peers(&cluster[1]).await?;
+    wait_for_peer_file(&cluster[1]).await?;
     cluster.move_leader(0).await?;
     cluster[2].kill()?;
     cluster.put("acknowledged", "by 0 and 1").await?;
     cluster.iter_mut().try_for_each(Member::kill)?;
-    garble(&database(&cluster[1]), 0, 8192)?;
+    corrupt_at(&database(&cluster[1]), 0, 8192)?;
     cluster[1].start()?;
-    cluster[1].says(ASIDE).await?;
+    cluster[1].logs(QUARANTINED).await?;
     cluster[1].kill()?;
     let before = cluster[2].log().len();
     cluster[1].start()?;
     cluster[2].start()?;
-    eventually("the two give up on a leader", async || {
+    eventually("the two members fail to elect a leader", async || {
         ensure!(cluster[2].log()[before..].contains("failed to publish local member"));
         Ok(())
     })
@@ -176,11 +179,11 @@ async fn a_member_under_repair_elects_nobody_even_after_a_crash() -> Result<()> 
 #[tokio::test]
 async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
     let mut cluster = Plan::of(2).start().await?;
-    knows_its_peers(&cluster[1]).await?;
+    wait_for_peer_file(&cluster[1]).await?;
     cluster[1].kill()?;
-    garble(&database(&cluster[1]), 0, 8192)?;
+    corrupt_at(&database(&cluster[1]), 0, 8192)?;
     cluster[1].start()?;
-    assert_eq!(cluster[1].ended().await?.code(), Some(1));
+    assert_eq!(cluster[1].exited().await?.code(), Some(1));
     assert!(
         cluster[1].log().contains("no quorum without it")
             && !cluster[1].data_dir().join("member/damaged").exists()
@@ -195,11 +198,11 @@ async fn beside_etcd_a_member_repairs_itself() -> Result<()> {
     cluster.move_leader(0).await?;
     cluster.put("key", "value").await?;
     cluster.converged().await?;
-    knows_its_peers(&cluster[2]).await?;
+    wait_for_peer_file(&cluster[2]).await?;
     cluster[2].kill()?;
-    garble(&database(&cluster[2]), 0, 8192)?;
+    corrupt_at(&database(&cluster[2]), 0, 8192)?;
     cluster.start().await?;
-    assert!(cluster[2].log().contains(ASIDE));
+    assert!(cluster[2].log().contains(QUARANTINED));
     cluster.converged().await?;
     cluster.move_leader(2).await
 }

@@ -18,7 +18,7 @@ const SHORT_LOG: &[&str] =
 const RECEIVED: &str = "received and saved database snapshot";
 
 pub(crate) fn etcd() -> Result<PathBuf> {
-    Ok(std::env::var_os("GRAVEN_ETCD").context("GRAVEN_ETCD names no program")?.into())
+    Ok(std::env::var_os("GRAVEN_ETCD").context("GRAVEN_ETCD is not set")?.into())
 }
 
 async fn fill(cluster: &Cluster, keys: usize, value_bytes: usize) -> Result<()> {
@@ -77,7 +77,7 @@ async fn catch_up(mut cluster: Cluster) -> Result<()> {
     assert!(cluster[2].log().contains(RECEIVED));
     cluster.move_leader(2).await?;
     let client = cluster[2].client();
-    eventually("it has all of it", async || {
+    eventually("the member has the whole state", async || {
         client.auth().user_get(AuthUserGetRequest { name: "ann".into() }).await?;
         ensure!(client.members().await? == cluster[0].client().members().await?);
         ensure!(
@@ -95,7 +95,7 @@ async fn catch_up(mut cluster: Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_follower_that_was_away_gets_the_whole_state() -> Result<()> {
+async fn a_lagging_follower_catches_up_by_snapshot() -> Result<()> {
     catch_up(Plan::of(3).flags(SHORT_LOG).peer_tls().start().await?).await
 }
 
@@ -117,7 +117,7 @@ async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
+async fn serves_the_old_state_until_the_snapshot_is_installed() -> Result<()> {
     let mut cluster = Plan::of(3).flags(SHORT_LOG).proxied().start().await?;
     cluster.move_leader(0).await?;
     cluster.put("key", "old").await?;
@@ -138,7 +138,7 @@ async fn the_old_state_serves_until_the_new_one_is_there() -> Result<()> {
     })
     .await?;
     cluster.converged().await?;
-    cluster[2].says(RECEIVED).await
+    cluster[2].logs(RECEIVED).await
 }
 
 #[tokio::test]
@@ -166,14 +166,14 @@ async fn a_crash_while_a_snapshot_arrives_leaves_nothing_behind() -> Result<()> 
 }
 
 /// Runs a gravenutl command on a data directory. Returns its exit code and its JSON report.
-fn examined(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
+fn run_gravenutl(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
     let output =
         Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
     Ok((output.status.code(), serde_json::from_slice(&output.stdout)?))
 }
 
 #[tokio::test]
-async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
+async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
     let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
     let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
     let (data, old) = (cluster[2].data_dir(), cluster.dir().join("old-log"));
@@ -186,38 +186,39 @@ async fn a_check_goes_by_the_marks_beside_the_log() -> Result<()> {
     cluster[1].terminate().await?;
     cluster.start().await?;
     cluster.converged().await?;
-    cluster[2].says("installed snapshot").await?;
+    cluster[2].logs("installed snapshot").await?;
     cluster[2].terminate().await?;
 
     // The new database with the old WAL, as a crash during the installation leaves them.
     fs::remove_dir_all(&log)?;
     fs::rename(&old, &log)?;
-    let (_, report) = examined("inspect", &data)?;
+    let (_, report) = run_gravenutl("inspect", &data)?;
     let metas = report["database"]["metas"].as_array().context("no meta pages")?;
     let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
     let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
-    for (mark, expected) in [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1)]
+    for (marker, expected) in
+        [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1)]
     {
-        fs::write(log.join(mark), "")?;
-        let (code, report) = examined("check", &data)?;
-        assert_eq!(code, Some(expected), "{mark}: {report}");
-        assert!(report["findings"].to_string().contains(mark), "{mark}: {report}");
+        fs::write(log.join(marker), "")?;
+        let (code, report) = run_gravenutl("check", &data)?;
+        assert_eq!(code, Some(expected), "{marker}: {report}");
+        assert!(report["findings"].to_string().contains(marker), "{marker}: {report}");
     }
     let mut export = Command::new(binary("gravenutl"));
-    let refused = export
+    let output = export
         .args(["export", "--data-dir"])
         .arg(&data)
         .arg("--to")
         .arg(cluster.dir().join("out"))
         .output()?;
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has lost data"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has lost data"), "{output:?}");
     Ok(())
 }
 
 /// A log of the first format has many requests in one entry, which would crash etcd.
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD, and zstd"]
-async fn beside_etcd_a_member_of_the_first_format_takes_a_learner() -> Result<()> {
+async fn beside_etcd_a_member_with_the_first_log_format_adds_a_learner() -> Result<()> {
     for name in ["young", "killed"] {
         let mut cluster = Plan::of(1).prepare()?;
         let archive =
@@ -240,7 +241,7 @@ async fn beside_etcd_a_member_of_the_first_format_takes_a_learner() -> Result<()
         })
         .await?;
         let learner = cluster.join(&etcd()?, Role::Learner).await?;
-        cluster[learner].says(RECEIVED).await?;
+        cluster[learner].logs(RECEIVED).await?;
         cluster.promote(learner).await?;
         cluster.put("after", "the upgrade").await?;
         cluster.converged().await?;

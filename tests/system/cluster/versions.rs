@@ -9,8 +9,8 @@ use cluster_tests::{Cluster, Plan, eventually};
 use test_support::server_binary;
 use tonic::Status;
 
+use super::retry::{expect_error, final_outcome, until};
 use super::snapshots::etcd;
-use super::verdicts::{refused, until, verdict};
 
 async fn downgrade(cluster: &Cluster, action: DowngradeAction, version: &str) -> Result<String, Status> {
     let request = DowngradeRequest { action: action as i32, version: version.into() };
@@ -18,7 +18,7 @@ async fn downgrade(cluster: &Cluster, action: DowngradeAction, version: &str) ->
 }
 
 /// Waits until all members report this storage version and this downgrade target.
-async fn arrives_at(cluster: &Cluster, version: &str, target: &str) -> Result<()> {
+async fn wait_for_version(cluster: &Cluster, version: &str, target: &str) -> Result<()> {
     for member in cluster.iter() {
         until(&format!("version {version} with target {target:?}"), async || {
             let status = member.client().status().await?;
@@ -39,19 +39,22 @@ async fn restart(cluster: &mut Cluster, n: usize, version: &str) -> Result<()> {
 #[tokio::test]
 async fn a_downgrade_is_validated_enabled_and_canceled() -> Result<()> {
     let cluster = Plan::of(2).start().await?;
-    arrives_at(&cluster, "3.7.0", "").await?;
-    refused("wrong downgrade target version format", async || downgrade(&cluster, Validate, "3").await)
+    wait_for_version(&cluster, "3.7.0", "").await?;
+    expect_error("wrong downgrade target version format", async || downgrade(&cluster, Validate, "3").await)
         .await?;
-    refused("invalid downgrade target version", async || downgrade(&cluster, Enable, "3.5").await).await?;
+    expect_error("invalid downgrade target version", async || downgrade(&cluster, Enable, "3.5").await)
+        .await?;
     for action in [Cancel, Validate] {
-        assert_eq!(verdict(async || downgrade(&cluster, action, "3.6.9").await).await??, "3.7");
+        assert_eq!(final_outcome(async || downgrade(&cluster, action, "3.6.9").await).await??, "3.7");
     }
-    _ = verdict(async || downgrade(&cluster, Enable, "3.6").await).await?;
-    arrives_at(&cluster, "3.6.0", "3.6.0").await?;
-    refused("cluster has a downgrade job in progress", async || downgrade(&cluster, Enable, "3.5").await)
-        .await?;
-    verdict(async || downgrade(&cluster, Cancel, "").await).await??;
-    arrives_at(&cluster, "3.7.0", "").await
+    _ = final_outcome(async || downgrade(&cluster, Enable, "3.6").await).await?;
+    wait_for_version(&cluster, "3.6.0", "3.6.0").await?;
+    expect_error("cluster has a downgrade job in progress", async || {
+        downgrade(&cluster, Enable, "3.5").await
+    })
+    .await?;
+    final_outcome(async || downgrade(&cluster, Cancel, "").await).await??;
+    wait_for_version(&cluster, "3.7.0", "").await
 }
 
 #[tokio::test]
@@ -59,17 +62,17 @@ async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> R
     let mut cluster = Plan::of(2).flags(&["--downgrade-check-time=200ms"]).prepare()?;
     cluster[1].set_flag("--reported-version=3.6");
     cluster.start().await?;
-    arrives_at(&cluster, "3.6.0", "").await?;
+    wait_for_version(&cluster, "3.6.0", "").await?;
     restart(&mut cluster, 1, "3.7").await?;
-    arrives_at(&cluster, "3.7.0", "").await?;
-    _ = verdict(async || downgrade(&cluster, Enable, "3.6").await).await?;
+    wait_for_version(&cluster, "3.7.0", "").await?;
+    _ = final_outcome(async || downgrade(&cluster, Enable, "3.6").await).await?;
     for n in 0..2 {
-        arrives_at(&cluster, "3.6.0", "3.6.0").await?;
+        wait_for_version(&cluster, "3.6.0", "3.6.0").await?;
         restart(&mut cluster, n, "3.6").await?;
     }
-    arrives_at(&cluster, "3.6.0", "").await?;
+    wait_for_version(&cluster, "3.6.0", "").await?;
     assert!(restart(&mut cluster, 1, "3.5").await.is_err());
-    cluster[1].says("server version is lower than determined cluster version").await
+    cluster[1].logs("server version is lower than determined cluster version").await
 }
 
 /// The follower receives the request, so one binary proposes the downgrade and the other changes the cluster version.
@@ -77,18 +80,18 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
     let cluster = Plan::mix(&programs).start().await?;
     let mut oldest = u32::MAX;
     for member in cluster.iter() {
-        let version = verdict(async || member.client().status().await).await??.version;
+        let version = final_outcome(async || member.client().status().await).await??.version;
         oldest = oldest.min(version.split('.').nth(1).context("no minor version")?.parse()?);
     }
-    assert!(oldest > 5, "no downgrade leads below 3.5");
+    assert!(oldest > 5, "there is no downgrade below 3.5");
     let (current, target) = (format!("3.{oldest}.0"), format!("3.{}.0", oldest - 1));
-    arrives_at(&cluster, &current, "").await?;
+    wait_for_version(&cluster, &current, "").await?;
     cluster.move_leader(1).await?;
     // The storage version does not prove that the cluster version has been decided.
     let validated =
         eventually("a valid target", async || Ok(downgrade(&cluster, Validate, &target).await?)).await?;
     assert_eq!(validated, format!("3.{oldest}"));
-    refused("invalid downgrade target version", async || downgrade(&cluster, Validate, &current).await)
+    expect_error("invalid downgrade target version", async || downgrade(&cluster, Validate, &current).await)
         .await?;
     for (action, version, pending) in [(Enable, &target, target.as_str()), (Cancel, &current, "")] {
         cluster.move_leader(1).await?;
@@ -99,19 +102,19 @@ async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
             Ok(status.downgrade_info.unwrap_or_default().target_version == pending)
         })
         .await?;
-        arrives_at(&cluster, version, pending).await?;
+        wait_for_version(&cluster, version, pending).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 #[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
-async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_its_lead() -> Result<()> {
+async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_etcd_as_leader() -> Result<()> {
     downgrade_beside_etcd([server_binary(), etcd()?.as_path()]).await
 }
 
 #[tokio::test]
 #[ignore = "needs etcd 3.6 or later in GRAVEN_ETCD"]
-async fn beside_etcd_a_downgrade_is_enabled_and_canceled_under_gravens_lead() -> Result<()> {
+async fn beside_etcd_a_downgrade_is_enabled_and_canceled_with_graven_as_leader() -> Result<()> {
     downgrade_beside_etcd([etcd()?.as_path(), server_binary()]).await
 }

@@ -15,7 +15,7 @@ fn command(server: &Server, words: &[&str]) -> Command {
 }
 
 fn run(server: &Server, words: &[&str]) -> Output {
-    command(server, words).output().expect("it runs")
+    command(server, words).output().expect("gravenctl runs")
 }
 
 fn value(server: &Server, key: &str) -> String {
@@ -30,7 +30,7 @@ struct Running {
 
 impl Running {
     fn start(server: &Server, words: &[&str]) -> Running {
-        let mut child = command(server, words).stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut child = command(server, words).stdout(Stdio::piped()).spawn().expect("gravenctl starts");
         let out = BufReader::new(child.stdout.take().expect("a pipe"));
         let (sender, lines) = channel();
         std::thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
@@ -38,12 +38,12 @@ impl Running {
     }
 
     fn line(&self) -> String {
-        self.lines.recv_timeout(TIMEOUT).expect("it says something")
+        self.lines.recv_timeout(TIMEOUT).expect("gravenctl prints a line")
     }
 
     /// Sends a signal. Returns the remaining output and the exit code.
-    fn end(mut self, signal: Signal) -> (Vec<String>, Option<i32>) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+    fn stop(mut self, signal: Signal) -> (Vec<String>, Option<i32>) {
+        kill_process(Pid::from_child(&self.child), signal).expect("gravenctl runs");
         self.wait()
     }
 
@@ -53,10 +53,10 @@ impl Running {
             match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => rest.push(line),
                 Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) => panic!("it does not end, and said {rest:?}"),
+                Err(RecvTimeoutError::Timeout) => panic!("gravenctl does not exit; it printed {rest:?}"),
             }
         }
-        (rest, self.child.wait().expect("it ends").code())
+        (rest, self.child.wait().expect("gravenctl exits").code())
     }
 }
 
@@ -68,69 +68,76 @@ impl Drop for Running {
 }
 
 #[test]
-fn a_lock_has_one_holder_and_is_given_back() {
-    let server = Server::start(&[]).expect("a member");
+fn a_lock_has_one_holder_and_is_released() {
+    let server = Server::start(&[]).expect("the member starts");
     let first = Running::start(&server, &["lock", "l"]);
     let key = first.line();
     assert!(key.starts_with("l/") && first.line().is_empty(), "{key}");
     let script = "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 3";
     let mut second = Running::start(&server, &["lock", "l", "--", "sh", "-c", script]);
-    wait_until("its key waits behind the first", || {
+    wait_until("the second client queues", || {
         let keys = run(&server, &["get", "--prefix", "l/", "--print-value-only"]).stdout;
         keys == b"\n\n"
     });
-    assert_eq!(first.end(Signal::TERM), (Vec::new(), Some(0)));
-    let (said, code) = second.wait();
-    let said = said.concat();
-    let (held, revision) = said.split_once(' ').expect("a key and its revision");
-    assert!(held.starts_with("l/") && held != key && revision.parse::<i64>().is_ok(), "{said}");
-    assert_eq!(code, Some(3), "the command's");
+    assert_eq!(first.stop(Signal::TERM), (Vec::new(), Some(0)));
+    let (lines, code) = second.wait();
+    let lines = lines.concat();
+    let (held, revision) = lines.split_once(' ').expect("a key and its revision");
+    assert!(held.starts_with("l/") && held != key && revision.parse::<i64>().is_ok(), "{lines}");
+    assert_eq!(code, Some(3), "the exit code is that of the command");
     assert_eq!(run(&server, &["get", "--prefix", "l/"]).stdout, b"");
     assert_eq!(run(&server, &["lease", "list"]).stdout, b"found 0 leases\n");
 }
 
 #[test]
-fn a_command_ends_with_its_lock() {
-    let server = Server::start(&[]).expect("a member");
+fn losing_the_lock_terminates_its_command() {
+    let server = Server::start(&[]).expect("the member starts");
     let script = "trap 'echo told; exit 0' TERM; echo in; while kill -0 $PPID; do sleep 0.01; done";
     let words = ["lock", "l", "--ttl", "15", "--", "sh", "-c", script];
     let mut holder = Running::start(&server, &words);
     assert_eq!(holder.line(), "in");
     let leases = String::from_utf8(run(&server, &["lease", "list"]).stdout).expect("text");
-    let lease = leases.lines().nth(1).expect("the lock's");
+    let lease = leases.lines().nth(1).expect("the lock has a lease");
     assert!(run(&server, &["lease", "revoke", lease]).status.success());
-    let (said, code) = holder.wait();
-    assert_eq!((said, code), (vec!["told".to_owned()], Some(1)), "what it did counts for nothing");
+    let (lines, code) = holder.wait();
+    assert_eq!(
+        (lines, code),
+        (vec!["told".to_owned()], Some(1)),
+        "a lost lock overrides the command's exit code"
+    );
 }
 
 #[test]
-fn observers_hear_of_each_leader() {
-    let server = Server::start(&[]).expect("a member");
+fn observers_see_each_leader() {
+    let server = Server::start(&[]).expect("the member starts");
     let observer = Running::start(&server, &["elect", "-l", "e"]);
     for proposal in ["one", "two"] {
         let leader = Running::start(&server, &["elect", "e", proposal]);
         let key = leader.line();
         assert_eq!(leader.line(), proposal);
         assert_eq!((observer.line(), observer.line()), (key, proposal.to_owned()));
-        assert_eq!(leader.end(Signal::INT), (Vec::new(), Some(0)));
+        assert_eq!(leader.stop(Signal::INT), (Vec::new(), Some(0)));
     }
-    assert_eq!(observer.end(Signal::INT), (Vec::new(), Some(0)));
+    assert_eq!(observer.stop(Signal::INT), (Vec::new(), Some(0)));
     let output = run(&server, &["elect", "e", "three", "--", "sh", "-c", "echo $ETCD_ELECTION_KEY"]);
     assert!(output.status.success() && output.stdout.starts_with(b"e/"), "{output:?}");
 }
 
 #[test]
-fn a_mirror_has_what_was_there_and_what_changes() {
+fn a_mirror_copies_existing_keys_and_later_changes() {
     let (source, destination) =
-        (Server::start(&[]).expect("a member"), Server::start(&[]).expect("a member"));
+        (Server::start(&[]).expect("the member starts"), Server::start(&[]).expect("the member starts"));
     // More keys than fit into one page of a range, or into one txn.
     let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
     for part in script.collect::<Vec<_>>().chunks(100) {
-        let mut child =
-            command(&source, &["txn"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it runs");
+        let mut child = command(&source, &["txn"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("gravenctl runs");
         let text = format!("\n{}\n\n", part.concat());
-        child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("it reads");
-        assert!(child.wait().expect("it ends").success());
+        child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("gravenctl reads its input");
+        assert!(child.wait().expect("gravenctl exits").success());
     }
     run(&source, &["put", "b", "not of the prefix"]);
     let address = destination.endpoint();
@@ -143,7 +150,7 @@ fn a_mirror_has_what_was_there_and_what_changes() {
     run(&source, &["del", "a/0000"]);
     run(&source, &["put", "a/0001", "new"]);
     wait("m/0001", "new");
-    assert_eq!(value(&destination, "m/0000"), "", "changes come in their order");
+    assert_eq!(value(&destination, "m/0000"), "", "changes are mirrored in order");
     drop(mirror);
     // With `--rev` and no `--dest-prefix`, the keys keep their prefix.
     let _mirror = Running::start(&source, &["make-mirror", "--prefix", "a/", "--rev", "2", &address]);

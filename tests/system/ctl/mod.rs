@@ -17,17 +17,17 @@ fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8
     let mut command = Command::new(program);
     command.env_clear().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("the program was built");
+    let mut child = command.spawn().expect("gravenctl starts");
     // The command may exit before it reads its input.
     _ = child.stdin.take().expect("a pipe").write_all(stdin);
-    let output = child.wait_with_output().expect("it ends");
+    let output = child.wait_with_output().expect("gravenctl exits");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.stdout, stderr, output.status.code().unwrap_or(-1))
 }
 
 #[test]
-fn what_people_have_is_stored_as_they_mean_it() {
-    let server = Server::start(&[]).expect("a member");
+fn stores_files_and_scripts_of_any_encoding_correctly() {
+    let server = Server::start(&[]).expect("the member starts");
     let run = |words: &[&str], stdin: &[u8]| run(&binary("gravenctl"), &server, words, stdin);
     let value = |key: &str| run(&["get", key, "--print-value-only"], b"").0;
 
@@ -56,15 +56,15 @@ fn what_people_have_is_stored_as_they_mean_it() {
 }
 
 #[test]
-fn scripts_learn_that_a_lease_is_gone() {
-    let server = Server::start(&[]).expect("a member");
-    let folder = tempfile::tempdir().expect("a folder");
-    let etcdctl = folder.path().join("etcdctl");
+fn the_exit_code_reports_an_expired_lease() {
+    let server = Server::start(&[]).expect("the member starts");
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let etcdctl = dir.path().join("etcdctl");
     std::os::unix::fs::symlink(binary("gravenctl"), &etcdctl).expect("a link");
     let gone = b"lease 0000000000000001 already expired\n".to_vec();
-    let question = ["lease", "timetolive", "1"];
-    assert_eq!(run(&binary("gravenctl"), &server, &question, b""), (gone.clone(), String::new(), 1));
-    assert_eq!(run(&etcdctl, &server, &question, b""), (gone, String::new(), 0));
+    let args = ["lease", "timetolive", "1"];
+    assert_eq!(run(&binary("gravenctl"), &server, &args, b""), (gone.clone(), String::new(), 1));
+    assert_eq!(run(&etcdctl, &server, &args, b""), (gone, String::new(), 0));
     assert_eq!(run(&binary("gravenctl"), &server, &["lease", "keep-alive", "1"], b"").2, 1);
     assert_eq!(run(&etcdctl, &server, &["lease", "keep-alive", "1"], b"").2, 0);
 }

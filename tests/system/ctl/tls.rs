@@ -9,10 +9,10 @@ use tls::testing::Authority;
 use crate::member::{Member, graven};
 
 /// Starts a member that serves only TLS. Returns it with its HOST:PORT.
-fn start(folder: &Path, flags: &[&str]) -> (Member, String) {
+fn start(dir: &Path, flags: &[&str]) -> (Member, String) {
     let mut command = graven(Path::new("data"));
     command.args(["--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"]);
-    command.args(flags).current_dir(folder);
+    command.args(flags).current_dir(dir);
     let mut member = Member::start(command);
     let address = member.address().to_string();
     (member, address)
@@ -20,11 +20,11 @@ fn start(folder: &Path, flags: &[&str]) -> (Member, String) {
 
 /// Expects a command to fail with `error`. gravenctl retries until its timeout, which therefore starts short, and grows
 /// while no handshake has finished in time.
-fn fails_with(folder: &Path, words: &[&str], error: &str) {
+fn fails_with(dir: &Path, words: &[&str], error: &str) {
     let mut stderr = String::new();
     let is_reported = ["500ms", "5s", "60s"].iter().any(|timeout| {
         let code;
-        (_, stderr, code) = run(folder, &[words, &["--command-timeout", timeout]].concat());
+        (_, stderr, code) = run(dir, &[words, &["--command-timeout", timeout]].concat());
         assert_ne!(code, 0, "{words:?}");
         stderr.contains(error)
     });
@@ -32,39 +32,34 @@ fn fails_with(folder: &Path, words: &[&str], error: &str) {
 }
 
 /// stdout, stderr, exit code.
-fn run(folder: &Path, words: &[&str]) -> (String, String, i32) {
+fn run(dir: &Path, words: &[&str]) -> (String, String, i32) {
     let mut command = Command::new(binary("gravenctl"));
-    let output = command
-        .env_clear()
-        .current_dir(folder)
-        .args(super::TIMEOUTS)
-        .args(words)
-        .stdin(Stdio::null())
-        .output();
-    let output = output.expect("the program was built");
+    let output =
+        command.env_clear().current_dir(dir).args(super::TIMEOUTS).args(words).stdin(Stdio::null()).output();
+    let output = output.expect("gravenctl starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code().unwrap_or(-1))
 }
 
 /// Writes two CAs, and a server and a client certificate that the first has signed.
-fn certificates(folder: &Path) {
+fn certificates(dir: &Path) {
     let (ours, others) = (Authority::new(), Authority::new());
-    std::fs::write(folder.join("ours.pem"), ours.pem()).expect("a file");
-    std::fs::write(folder.join("others.pem"), others.pem()).expect("a file");
+    std::fs::write(dir.join("ours.pem"), ours.pem()).expect("a file");
+    std::fs::write(dir.join("others.pem"), others.pem()).expect("a file");
     for name in ["server", "client"] {
-        ours.identity(name).write(folder, name);
+        ours.identity(name).write(dir, name);
     }
 }
 
 #[test]
-fn certificates_decide_who_is_let_in() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path();
-    certificates(folder);
+fn both_sides_verify_certificates() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = dir.path();
+    certificates(dir);
     let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
-    let (_member, address) = start(folder, &[&flags[..], &["--client-cert-auth"]].concat());
+    let (_member, address) = start(dir, &[&flags[..], &["--client-cert-auth"]].concat());
     let endpoint = format!("https://{address}");
-    let run = |words: &[&str]| run(folder, &[&["--endpoints", &endpoint][..], words].concat());
+    let run = |words: &[&str]| run(dir, &[&["--endpoints", &endpoint][..], words].concat());
 
     let known = ["--cacert", "ours.pem", "--cert", "client.crt", "--key", "client.key"];
     let (stdout, stderr, code) = run(&[&known[..], &["put", "a", "1"]].concat());
@@ -73,40 +68,40 @@ fn certificates_decide_who_is_let_in() {
     let (stdout, stderr, code) = run(&[&known[..], &check].concat());
     assert!(code == 0 && stdout.contains("PASS: Approximate system memory used"), "{stdout}{stderr}");
 
-    for (words, why) in [
+    for (words, error) in [
         (&["--cacert", "others.pem"][..], "x509: certificate signed by unknown authority"),
         (&["--cacert", "ours.pem"], "remote error: tls: certificate required"),
         (&["--cacert", "ours.pem", "--cert", "client.crt"], "KeyFile and CertFile must both be present"),
     ] {
         // A put is retried only if no server can have received it, which is the case here.
-        fails_with(folder, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), why);
+        fails_with(dir, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), error);
     }
     assert_eq!(run(&[&known[..], &["get", "a"]].concat()).0, "a\n1\n");
 }
 
 /// Otherwise the holder of any certificate from a trusted CA could impersonate the server.
 #[test]
-fn s11_a_server_must_be_the_one_that_was_asked_for() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (folder, authority) = (folder.path(), Authority::new());
-    std::fs::write(folder.join("ours.pem"), authority.pem()).expect("a file");
-    authority.identity_at("server", &["elsewhere.example", "127.0.0.9"]).write(folder, "server");
-    let (_member, address) = start(folder, &["--cert-file", "server.crt", "--key-file", "server.key"]);
+fn s11_the_server_certificate_must_match_the_endpoint() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (dir, ca) = (dir.path(), Authority::new());
+    std::fs::write(dir.join("ours.pem"), ca.pem()).expect("a file");
+    ca.identity_at("server", &["elsewhere.example", "127.0.0.9"]).write(dir, "server");
+    let (_member, address) = start(dir, &["--cert-file", "server.crt", "--key-file", "server.key"]);
     let endpoint = format!("https://{address}");
     let put = ["--endpoints", &endpoint, "--cacert", "ours.pem", "put", "a", "1"];
-    fails_with(folder, &put, "x509: certificate is valid for 127.0.0.9, not 127.0.0.1");
-    let (stdout, stderr, code) = run(folder, &[&put[..], &["--insecure-skip-tls-verify"]].concat());
+    fails_with(dir, &put, "x509: certificate is valid for 127.0.0.9, not 127.0.0.1");
+    let (stdout, stderr, code) = run(dir, &[&put[..], &["--insecure-skip-tls-verify"]].concat());
     assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
 }
 
 /// Like etcdctl, gravenctl trusts an `--auto-tls` certificate that is given as the CA.
 #[test]
-fn a_member_with_a_certificate_of_its_own_making_is_known_by_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_member, address) = start(folder.path(), &["--auto-tls"]);
+fn trusts_an_auto_tls_certificate_given_as_the_ca() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (_member, address) = start(dir.path(), &["--auto-tls"]);
     for trust in [&["--cacert", "data/fixtures/client/cert.pem"][..], &["--insecure-skip-tls-verify"]] {
         let words = [&["--endpoints", &address, "put", "a", "1"][..], trust].concat();
-        let (stdout, stderr, code) = run(folder.path(), &words);
+        let (stdout, stderr, code) = run(dir.path(), &words);
         assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{trust:?}: {stderr}");
     }
 }

@@ -6,10 +6,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{Expect, From, Row};
+use super::{Case, Expect, Origin};
 use crate::member::Launcher;
 
-const POWERLESS: [&str; 4] = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--ambient-caps=-all"];
+const WITHOUT_CAPABILITIES: [&str; 4] =
+    ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--ambient-caps=-all"];
 /// Mounts the directory `$0` read-only, then runs the remaining arguments.
 const READ_ONLY: &str = "mount --bind \"$0\" \"$0\" && mount -o remount,bind,ro \"$0\" && exec \"$@\"";
 
@@ -22,42 +23,55 @@ fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|meta| meta.uid() == 0)
 }
 
-pub(crate) fn rows() -> Vec<Row> {
+pub(crate) fn cases() -> Vec<Case> {
     let mut wrapper = Vec::new();
     if is_root() {
-        if !works(Command::new(POWERLESS[0]).args(&POWERLESS[1..]).arg("true")) {
-            println!("modes and owners are not tried: root, and setpriv does not work here");
+        if !works(Command::new(WITHOUT_CAPABILITIES[0]).args(&WITHOUT_CAPABILITIES[1..]).arg("true")) {
+            println!("skipped modes and owners: running as root, and setpriv does not work");
             return Vec::new();
         }
-        wrapper.extend(POWERLESS.map(str::to_owned));
+        wrapper.extend(WITHOUT_CAPABILITIES.map(str::to_owned));
     }
     let mode = |path: &'static str, mode: u32| {
         move |data: &Path| fs::set_permissions(data.join(path), fs::Permissions::from_mode(mode)).unwrap()
     };
-    let mut rows = vec![
-        Row::new(
+    let mut cases = vec![
+        Case::new(
             "access",
-            "a database nobody may read",
-            From::Whole,
+            "an unreadable database",
+            Origin::FullWal,
             Expect::Unknown("member/db".to_owned()),
             mode("member/db", 0),
         ),
-        Row::new(
+        Case::new(
             "access",
-            "a marker nobody may read",
-            From::Whole,
+            "an unreadable marker",
+            Origin::FullWal,
             Expect::Unknown("GRAVEN".to_owned()),
             mode("GRAVEN", 0),
         ),
-        Row::new("access", "a log nobody may list", From::Whole, Expect::Refused, mode("member/wal", 0)),
-        Row::new("access", "a directory nobody may enter", From::Whole, Expect::Refused, mode("", 0)),
+        Case::new(
+            "access",
+            "an unreadable WAL directory",
+            Origin::FullWal,
+            Expect::Rejected,
+            mode("member/wal", 0),
+        ),
+        Case::new("access", "an inaccessible directory", Origin::FullWal, Expect::Rejected, mode("", 0)),
     ];
     if is_root() {
         let owner = |data: &Path| std::os::unix::fs::chown(data, Some(65_534), Some(65_534)).unwrap();
-        rows.push(Row::new("access", "a directory of somebody else", From::Whole, Expect::Refused, owner));
+        cases.push(Case::new(
+            "access",
+            "a directory of another user",
+            Origin::FullWal,
+            Expect::Rejected,
+            owner,
+        ));
     }
-    rows.into_iter()
-        .map(|row| Row { trial: Launcher { wrapper: wrapper.clone(), ..Launcher::default() }, ..row })
+    cases
+        .into_iter()
+        .map(|case| Case { launcher: Launcher { wrapper: wrapper.clone(), ..Launcher::default() }, ..case })
         .collect()
 }
 

@@ -13,8 +13,8 @@ use api::etcdserverpb::{
 use tempfile::TempDir;
 use tests::Clients;
 
-use super::From;
-use super::truth::Truth;
+use super::Origin;
+use super::served_state::ServedState;
 use crate::member::{Launcher, Member, Outcome};
 
 /// Small segments, so that there are several.
@@ -27,7 +27,7 @@ const CHECKPOINTS: [&str; 2] = ["--checkpoint-bytes", "49152"];
 /// A data directory, and the state that a server must serve from it.
 pub(crate) struct Base {
     pub(crate) data: PathBuf,
-    pub(crate) truth: Truth,
+    pub(crate) served_state: ServedState,
     /// A copy of its database from halfway through the load.
     pub(crate) earlier: Vec<u8>,
 }
@@ -53,36 +53,36 @@ impl Bases {
         Ok(Bases { _dir: dir, whole, released, other })
     }
 
-    pub(crate) fn of(&self, from: From) -> &Base {
+    pub(crate) fn of(&self, from: Origin) -> &Base {
         match from {
-            From::Whole => &self.whole,
-            From::Released => &self.released,
+            Origin::FullWal => &self.whole,
+            Origin::ReleasedWal => &self.released,
         }
     }
 }
 
 /// The launcher with the flags that all these directories need.
-pub(crate) fn trial() -> Launcher {
+pub(crate) fn launcher() -> Launcher {
     Launcher { flags: FLAGS.map(str::to_owned).to_vec(), ..Launcher::default() }
 }
 
 /// Runs `steps` with checkpoints and then more without, so that the database lags behind a WAL of several segments.
 fn make(data: &Path, steps: i64, token: &str) -> anyhow::Result<Base> {
-    let mut trial = trial();
-    trial.flags.extend(["--initial-cluster-token", token].map(str::to_owned));
+    let mut launcher = launcher();
+    launcher.flags.extend(["--initial-cluster-token", token].map(str::to_owned));
     let with_checkpoints = Launcher {
-        flags: [trial.flags.clone(), CHECKPOINTS.map(str::to_owned).to_vec()].concat(),
+        flags: [launcher.flags.clone(), CHECKPOINTS.map(str::to_owned).to_vec()].concat(),
         ..Launcher::default()
     };
     let (server, endpoint) = serve(&with_checkpoints, data)?;
     run(load(&endpoint, 0, steps))?;
-    ensure!(server.terminate()?.code().is_none_or(|code| code == 0), "it did not stop as it should");
+    ensure!(server.terminate()?.code().is_none_or(|code| code == 0), "the server did not stop cleanly");
     let earlier = fs::read(data.join("member/db"))?;
-    let (server, endpoint) = serve(&trial, data)?;
+    let (server, endpoint) = serve(&launcher, data)?;
     run(load(&endpoint, 1, 150))?;
-    let truth = run(Truth::of(&endpoint))?;
+    let served_state = run(ServedState::of(&endpoint))?;
     server.terminate()?;
-    Ok(Base { data: data.to_owned(), truth, earlier })
+    Ok(Base { data: data.to_owned(), served_state, earlier })
 }
 
 /// Runs a future on its own runtime, so that its connections are closed on return.
@@ -90,10 +90,10 @@ pub(crate) fn run<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-fn serve(trial: &Launcher, data: &Path) -> anyhow::Result<(Member, String)> {
-    match trial.serve(data)? {
+fn serve(launcher: &Launcher, data: &Path) -> anyhow::Result<(Member, String)> {
+    match launcher.serve(data)? {
         Outcome::Serving(member, endpoint) => Ok((member, endpoint)),
-        Outcome::Exited(_, said) => anyhow::bail!("refused: {said}"),
+        Outcome::Exited(_, log) => anyhow::bail!("the server exited: {log}"),
     }
 }
 
@@ -129,7 +129,7 @@ async fn load(endpoint: &str, half: i64, steps: i64) -> anyhow::Result<()> {
             clients.kv.compact(compaction).await?;
         }
     }
-    ensure!(revision > steps * 3 / 4, "the load was not taken");
+    ensure!(revision > steps * 3 / 4, "too few writes were applied");
     Ok(())
 }
 

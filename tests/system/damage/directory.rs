@@ -5,37 +5,37 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::base::Bases;
-use super::{Expect, From, Row};
+use super::{Case, Expect, Origin};
 
 const MARKER: &str = "GRAVEN";
 
-pub(crate) fn rows(bases: &Bases) -> Vec<Row> {
-    let row = |kind, what: &str, expect, spoil: Box<dyn Fn(&Path) + Send + Sync>| {
-        Row::new(kind, what, From::Whole, expect, spoil)
+pub(crate) fn cases(bases: &Bases) -> Vec<Case> {
+    let case = |kind, what: &str, expect, corrupt: Box<dyn Fn(&Path) + Send + Sync>| {
+        Case::new(kind, what, Origin::FullWal, expect, corrupt)
     };
-    let mut rows = Vec::new();
+    let mut cases = Vec::new();
     for (what, text) in [
         ("an empty marker", &b""[..]),
         ("a marker of nonsense", b"\xff\xfe\0\0"),
         ("a marker without its second line", b"graven data directory\n"),
         ("a marker of format 0", b"graven data directory\nformat 0\n"),
     ] {
-        let spoil = Box::new(move |data: &Path| fs::write(data.join(MARKER), text).unwrap());
-        rows.push(row("marker", what, Row::damaged(MARKER), spoil));
+        let corrupt = Box::new(move |data: &Path| fs::write(data.join(MARKER), text).unwrap());
+        cases.push(case("marker", what, Case::corrupt_file(MARKER), corrupt));
     }
-    rows.push(row(
+    cases.push(case(
         "future",
-        "a directory of a format to come",
+        "a directory of a future format",
         Expect::Unknown(MARKER.to_owned()),
         Box::new(|data| fs::write(data.join(MARKER), "graven data directory\nformat 999\n").unwrap()),
     ));
-    rows.push(row(
+    cases.push(case(
         "marker",
         "no marker",
-        Row::damaged(MARKER),
+        Case::corrupt_file(MARKER),
         Box::new(|data| fs::remove_file(data.join(MARKER)).unwrap()),
     ));
-    rows.push(row(
+    cases.push(case(
         "file",
         "the marker is a directory",
         Expect::Unknown(MARKER.to_owned()),
@@ -44,7 +44,7 @@ pub(crate) fn rows(bases: &Bases) -> Vec<Row> {
             fs::create_dir(data.join(MARKER)).unwrap();
         }),
     ));
-    rows.push(row(
+    cases.push(case(
         "file",
         "the marker is a link to itself",
         Expect::Unknown(MARKER.to_owned()),
@@ -53,45 +53,45 @@ pub(crate) fn rows(bases: &Bases) -> Vec<Row> {
             std::os::unix::fs::symlink(data.join(MARKER), data.join(MARKER)).unwrap();
         }),
     ));
-    rows.push(row(
+    cases.push(case(
         "mode",
         "writable by everybody",
-        Expect::Sound,
+        Expect::Intact,
         Box::new(|data| fs::set_permissions(data, fs::Permissions::from_mode(0o777)).unwrap()),
     ));
-    rows.push(row(
+    cases.push(case(
         "file",
         "lost+found beside the marker",
-        Expect::Sound,
+        Expect::Intact,
         Box::new(|data| fs::create_dir(data.join("lost+found")).unwrap()),
     ));
-    rows.push(row(
+    cases.push(case(
         "file",
-        "a file in the place of the directory",
-        Expect::Refused,
+        "a file instead of the directory",
+        Expect::Rejected,
         Box::new(|data| {
             fs::remove_dir_all(data).unwrap();
             fs::write(data, "a file").unwrap();
         }),
     ));
-    rows.push(row(
+    cases.push(case(
         "file",
-        "a link to itself in the place of the directory",
-        Expect::Refused,
+        "a link to itself instead of the directory",
+        Expect::Rejected,
         Box::new(|data| {
             fs::remove_dir_all(data).unwrap();
             std::os::unix::fs::symlink(data, data).unwrap();
         }),
     ));
     let theirs = bases.other.data.join("member/wal");
-    rows.push(row(
-        "together",
+    cases.push(case(
+        "whole file",
         "another member's log",
-        Row::damaged("member/db"),
+        Case::corrupt_file("member/db"),
         Box::new(move |data| {
             fs::remove_dir_all(data.join("member/wal")).unwrap();
             super::base::copy(&theirs, &data.join("member/wal")).unwrap();
         }),
     ));
-    rows
+    cases
 }

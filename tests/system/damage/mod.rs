@@ -21,108 +21,108 @@ mod access;
 mod base;
 mod database;
 mod directory;
-mod judge;
+mod invariants;
 mod log;
 mod pages;
-mod truth;
+mod served_state;
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use test_support::binary;
-use tests::{Dice, picture};
+use tests::{SeededRng, dir_contents};
 
 use crate::member::{Launcher, Outcome};
 use base::Bases;
-use judge::Checker;
+use invariants::Checker;
 
 /// One in this many bulk cases also runs the server.
-const SERVED: usize = 60;
+const SERVER_SAMPLE: usize = 60;
 
 /// The data directory that a case starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum From {
+pub(crate) enum Origin {
     /// Its WAL begins with the first entry.
-    Whole,
+    FullWal,
     /// The beginning of its WAL has been released.
-    Released,
+    ReleasedWal,
 }
 
 /// What `check` must find.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Expect {
     /// No finding other than notes.
-    Sound,
+    Intact,
     /// Exit code 1, with a finding in the file whose path ends with this.
-    Damaged(String),
+    Corrupt(String),
     /// Exit code 2, because this file cannot be checked.
     Unknown(String),
     /// Exit code 1 or 2.
-    Refused,
+    Rejected,
     /// Any result that satisfies the invariants.
-    Lawful,
+    Any,
 }
 
-type Spoil = Box<dyn Fn(&Path) + Send + Sync>;
+type Corruption = Box<dyn Fn(&Path) + Send + Sync>;
 
 /// One case of the catalog.
-pub(crate) struct Row {
+pub(crate) struct Case {
     /// The group of the case, by which the planted checker faults select their cases.
     pub(crate) kind: &'static str,
     pub(crate) what: String,
-    pub(crate) from: From,
-    pub(crate) spoil: Spoil,
+    pub(crate) origin: Origin,
+    pub(crate) corrupt: Corruption,
     pub(crate) expect: Expect,
     pub(crate) serve: bool,
-    pub(crate) trial: Launcher,
+    pub(crate) launcher: Launcher,
 }
 
-impl Row {
+impl Case {
     pub(crate) fn new(
         kind: &'static str,
         what: impl Into<String>,
-        from: From,
+        origin: Origin,
         expect: Expect,
-        spoil: impl Fn(&Path) + Send + Sync + 'static,
-    ) -> Row {
-        let (what, spoil) = (what.into(), Box::new(spoil));
-        Row { kind, what, from, spoil, expect, serve: true, trial: Launcher::default() }
+        corrupt: impl Fn(&Path) + Send + Sync + 'static,
+    ) -> Case {
+        let (what, corrupt) = (what.into(), Box::new(corrupt));
+        Case { kind, what, origin, corrupt, expect, serve: true, launcher: Launcher::default() }
     }
 
     /// Marks a bulk case, of which only a sample runs the server.
-    pub(crate) fn one_of_many(self, number: usize) -> Row {
-        Row { serve: number.is_multiple_of(SERVED), ..self }
+    pub(crate) fn sampled(self, number: usize) -> Case {
+        Case { serve: number.is_multiple_of(SERVER_SAMPLE), ..self }
     }
 
-    pub(crate) fn damaged(file: &str) -> Expect {
-        Expect::Damaged(file.to_owned())
+    pub(crate) fn corrupt_file(file: &str) -> Expect {
+        Expect::Corrupt(file.to_owned())
     }
 }
 
-fn catalogue(bases: &Bases, dice: &mut Dice) -> Vec<Row> {
-    let mut rows = vec![
-        Row::new("nothing", "nothing at all", From::Whole, Expect::Sound, |_| {}),
-        Row::new("nothing", "nothing at all", From::Released, Expect::Sound, |_| {}),
+fn catalog(bases: &Bases, rng: &mut SeededRng) -> Vec<Case> {
+    let mut cases = vec![
+        Case::new("nothing", "nothing at all", Origin::FullWal, Expect::Intact, |_| {}),
+        Case::new("nothing", "nothing at all", Origin::ReleasedWal, Expect::Intact, |_| {}),
     ];
-    rows.extend(database::rows(bases, dice));
-    rows.extend(log::rows(bases, dice));
-    rows.extend(directory::rows(bases));
-    rows.extend(access::rows());
-    rows
+    cases.extend(database::cases(bases, rng));
+    cases.extend(log::cases(bases, rng));
+    cases.extend(directory::cases(bases));
+    cases.extend(access::cases());
+    cases
 }
 
 /// Runs all cases on two threads and returns the failures.
-fn judge_all(bases: &Bases, rows: &[Row], checker: Checker) -> Vec<String> {
+fn run_cases(bases: &Bases, cases: &[Case], checker: Checker) -> Vec<String> {
     let next = AtomicUsize::new(0);
     let work = || {
-        let mut complaints = Vec::new();
-        while let Some(row) = rows.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(why) = judge::judge(bases, row, checker) {
-                complaints.push(format!("{} / {} ({:?}): {why:#}", row.kind, row.what, row.from));
+        let mut failures = Vec::new();
+        while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Err(error) = invariants::run_case(bases, case, checker) {
+                failures.push(format!("{} / {} ({:?}): {error:#}", case.kind, case.what, case.origin));
             }
         }
-        complaints
+        failures
     };
     std::thread::scope(|scope| {
         let threads = [scope.spawn(work), scope.spawn(work)];
@@ -131,60 +131,60 @@ fn judge_all(bases: &Bases, rows: &[Row], checker: Checker) -> Vec<String> {
 }
 
 #[test]
-fn every_row_of_the_catalogue() {
+fn check_and_the_server_agree_on_every_kind_of_corruption() {
     let seed = std::env::var("GRAVEN_DAMAGE_SEED").map_or(14, |text| text.parse().unwrap());
     println!("seed {seed}");
     let bases = Bases::make().unwrap();
-    let rows = catalogue(&bases, &mut Dice::new(seed));
-    let served = rows.iter().filter(|row| row.serve).count();
-    println!("{} rows, {served} of them with a server", rows.len());
-    let complaints = judge_all(&bases, &rows, Checker::Real);
+    let cases = catalog(&bases, &mut SeededRng::new(seed));
+    let served = cases.iter().filter(|case| case.serve).count();
+    println!("{} cases, {served} of them with a server", cases.len());
+    let failures = run_cases(&bases, &cases, Checker::Real);
     assert!(
-        complaints.is_empty(),
+        failures.is_empty(),
         "seed {seed}, {} of {}:\n{}",
-        complaints.len(),
-        rows.len(),
-        complaints.join("\n")
+        failures.len(),
+        cases.len(),
+        failures.join("\n")
     );
 
     // A checker that misses one kind of corruption must fail the cases of that kind.
     for (kind, blind) in [
         ("page", Checker::Blind("member/db")),
         ("segment", Checker::Blind(".wal")),
-        ("together", Checker::Blind("member/db")),
+        ("whole file", Checker::Blind("member/db")),
         ("marker", Checker::Blind("GRAVEN")),
     ] {
-        let few: Vec<Row> = catalogue(&bases, &mut Dice::new(seed))
+        let few: Vec<Case> = catalog(&bases, &mut SeededRng::new(seed))
             .into_iter()
-            .filter(|row| row.kind == kind)
+            .filter(|case| case.kind == kind)
             .take(12)
-            .map(|row| Row { serve: false, ..row })
+            .map(|case| Case { serve: false, ..case })
             .collect();
-        assert!(!few.is_empty(), "no rows of {kind}");
-        let complaints = judge_all(&bases, &few, blind);
-        assert!(!complaints.is_empty(), "a checker that does not see {kind} passes");
+        assert!(!few.is_empty(), "no cases of {kind}");
+        let failures = run_cases(&bases, &few, blind);
+        assert!(!failures.is_empty(), "a checker that misses {kind} passes");
     }
 }
 
 /// `check` works on a read-only file system, but the server does not start.
 #[test]
-fn a_read_only_file_system() {
+fn only_check_works_on_a_read_only_file_system() {
     let bases = Bases::make().unwrap();
-    let data = &bases.of(From::Whole).data;
+    let data = &bases.of(Origin::FullWal).data;
     let Some(read_only) = access::read_only(data) else {
-        println!("not tried: no read-only mount can be made here");
+        println!("skipped: cannot create a read-only mount");
         return;
     };
-    let before = picture(data);
-    let trial = Launcher { wrapper: read_only.wrapper, ..base::trial() };
-    let looked = trial.wrap(Command::new(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
-    assert!(looked.status.success(), "{}", String::from_utf8_lossy(&looked.stderr));
-    match trial.serve(data).unwrap() {
-        Outcome::Exited(status, said) => {
-            assert_eq!(status.code(), Some(1), "{said}");
-            assert!(said.contains("Read-only file system"), "{said}");
+    let before = dir_contents(data);
+    let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };
+    let output = launcher.wrap(Command::new(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    match launcher.serve(data).unwrap() {
+        Outcome::Exited(status, log) => {
+            assert_eq!(status.code(), Some(1), "{log}");
+            assert!(log.contains("Read-only file system"), "{log}");
         }
-        Outcome::Serving(..) => panic!("it serves what it can't write"),
+        Outcome::Serving(..) => panic!("the server started on a read-only file system"),
     }
-    assert!(picture(data) == before, "something changed");
+    assert!(dir_contents(data) == before, "something changed");
 }

@@ -20,7 +20,7 @@ fn next(reader: &mut impl BufRead) -> Value {
 
 /// APISIX watches its configuration like this: a prefix, from a revision on, read line by line.
 #[test]
-fn a_watch_tells_what_was_and_what_comes() {
+fn a_watch_streams_past_and_new_events() {
     let server = Server::start(&[]).unwrap();
     let put = |value: &str| {
         let body = format!(r#"{{"key":"L2FwaXNpeC9yb3V0ZXMvMQ==","value":"{value}"}}"#);
@@ -30,8 +30,8 @@ fn a_watch_tells_what_was_and_what_comes() {
     let create = r#"{"create_request":{"key":"L2FwaXNpeC8=","range_end":"L2FwaXNpeDA=","start_revision":2,"prev_kv":true,"progress_notify":true}}"#;
     let mut watch = http::Connection::open(server.endpoint()).unwrap();
     watch.send(http::request("POST", "/v3/watch", &[], create)).unwrap();
-    let answer = watch.read_head().unwrap();
-    assert_eq!((answer.status, answer.header("transfer-encoding")), (200, Some("chunked")));
+    let response = watch.read_head().unwrap();
+    assert_eq!((response.status, response.header("transfer-encoding")), (200, Some("chunked")));
     assert_eq!(next(watch.stream())["result"]["created"], true);
     let event = next(watch.stream())["result"]["events"][0].clone();
     assert_eq!((&event["kv"]["value"], &event["kv"]["mod_revision"]), (&"MQ==".into(), &"2".into()));
@@ -52,12 +52,12 @@ impl WebSocket {
             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
         ];
         let mut connection = http::Connection::open(endpoint).unwrap();
-        let answer =
+        let response =
             connection.exchange(http::request("GET", path, &[&upgrade, headers].concat(), "")).unwrap();
-        assert_eq!(answer.status, 101);
-        assert_eq!(answer.header("sec-websocket-accept"), Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
+        assert_eq!(response.status, 101);
+        assert_eq!(response.header("sec-websocket-accept"), Some("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
         let offered = headers.iter().any(|(name, _)| *name == "Sec-WebSocket-Protocol");
-        assert_eq!(answer.header("sec-websocket-protocol"), offered.then_some("Bearer"));
+        assert_eq!(response.header("sec-websocket-protocol"), offered.then_some("Bearer"));
         WebSocket(connection)
     }
 
@@ -88,13 +88,13 @@ impl WebSocket {
 
     fn next(&mut self) -> Value {
         let (kind, text) = self.receive();
-        assert_eq!(kind, 1, "no text: {text}");
+        assert_eq!(kind, 1, "not a text frame: {text}");
         serde_json::from_str(&text).unwrap()
     }
 }
 
 #[test]
-fn a_websocket_goes_both_ways() {
+fn a_websocket_streams_in_both_directions() {
     let server = Server::start(&[]).unwrap();
     let mut socket =
         WebSocket::open(&server.endpoint(), "/v3/watch", &[("Sec-WebSocket-Protocol", "Bearer, some.token")]);
@@ -112,6 +112,6 @@ fn a_websocket_goes_both_ways() {
         let mut socket = WebSocket::open(&server.endpoint(), "/v3/kv/range", &[]);
         socket.send(1, r#"{"key":"Zm9v"}"#);
         assert_eq!(socket.next()["count"], "1");
-        assert_eq!(socket.receive().0, 8, "it closes the socket");
+        assert_eq!(socket.receive().0, 8, "the server sends a close frame");
     }
 }

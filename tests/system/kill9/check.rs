@@ -52,7 +52,7 @@ pub(crate) struct Round {
 }
 
 /// Checks a round that started in the state `base`.
-pub(crate) fn verdict(base: &State, round: &Round) -> anyhow::Result<()> {
+pub(crate) fn check_round(base: &State, round: &Round) -> anyhow::Result<()> {
     let highest = round.acks.iter().map(|ack| ack.revision).max().unwrap_or(0);
     let revision = round.after.revision;
     ensure!(
@@ -86,15 +86,15 @@ pub(crate) fn verdict(base: &State, round: &Round) -> anyhow::Result<()> {
                 let at = pending
                     .iter()
                     .position(|write| matches(write, events, &keys))
-                    .with_context(|| format!("nobody wrote what revision {revision} holds: {events:?}"))?;
+                    .with_context(|| format!("no write explains revision {revision}: {events:?}"))?;
                 pending.swap_remove(at);
             }
         }
         for event in events {
-            play(&mut keys, event)?;
+            apply(&mut keys, event)?;
         }
     }
-    ensure!(last == revision, "the history ends with revision {last}, the server says {revision}");
+    ensure!(last == revision, "the history ends with revision {last}, the server reports {revision}");
     if let Some((revision, write)) = acked.first_key_value() {
         bail!("revision {revision}, acknowledged for {write:?}, is not in the history");
     }
@@ -143,7 +143,7 @@ fn changes_keys(write: &Write, base: &State, replayed: &[Event], revision: i64) 
             let mut keys = base.keys.clone();
             for event in replayed.iter().take_while(|event| modified(event) < revision) {
                 // The main pass reports events that cannot be applied.
-                _ = play(&mut keys, event);
+                _ = apply(&mut keys, event);
             }
             // If the lease had no keys, the revocation's header repeats the revision of another write.
             keys.values().any(|kv| kv.lease == *id)
@@ -179,7 +179,7 @@ fn matches(write: &Write, events: &[Event], keys: &BTreeMap<Bytes, KeyValue>) ->
     }
 }
 
-fn play(keys: &mut BTreeMap<Bytes, KeyValue>, event: &Event) -> anyhow::Result<()> {
+fn apply(keys: &mut BTreeMap<Bytes, KeyValue>, event: &Event) -> anyhow::Result<()> {
     let kv = event.kv.as_ref().context("an event has a key")?;
     let old = keys.remove(&kv.key);
     if event.r#type() == EventType::Delete {
@@ -204,19 +204,19 @@ fn leases(base: &State, round: &Round) -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let unsure =
+    let is_in_flight =
         |id: i64| round.pending.iter().any(|write| *write == Write::Grant(id) || *write == Write::Revoke(id));
-    for (id, there) in &expected {
+    for (id, exists) in &expected {
         ensure!(
-            unsure(*id) || round.after.leases.contains_key(id) == *there,
-            "lease {id} should be there: {there}"
+            is_in_flight(*id) || round.after.leases.contains_key(id) == *exists,
+            "lease {id} should be there: {exists}"
         );
     }
-    for (id, said) in &round.after.leases {
-        ensure!(unsure(*id) || expected.contains_key(id), "nobody granted lease {id}");
+    for (id, reported) in &round.after.leases {
+        ensure!(is_in_flight(*id) || expected.contains_key(id), "no client granted lease {id}");
         let owned: Vec<_> =
             round.after.keys.values().filter(|kv| kv.lease == *id).map(|kv| kv.key.clone()).collect();
-        ensure!(*said == owned, "lease {id} has the keys {said:?}, but {owned:?} are attached to it");
+        ensure!(*reported == owned, "lease {id} has the keys {reported:?}, but {owned:?} are attached to it");
     }
     for kv in round.after.keys.values().filter(|kv| kv.lease != 0) {
         ensure!(
@@ -260,7 +260,7 @@ mod tests {
     }
 
     /// A valid round with puts, a delete, a txn, leases, and a write that was in flight and got applied.
-    fn good() -> (State, Round) {
+    fn valid_round() -> (State, Round) {
         let base = State { revision: 1, leases: [(7, vec![]), (8, vec![])].into(), ..State::default() };
         let history = vec![
             put("a", "1", 2, 2, 1, 7),
@@ -297,9 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn a_good_round_passes() {
-        let (base, round) = good();
-        verdict(&base, &round).unwrap();
+    fn accepts_a_valid_round() {
+        let (base, round) = valid_round();
+        check_round(&base, &round).unwrap();
     }
 
     /// Each planted fault is detected on its own, with the expected error.
@@ -319,7 +319,7 @@ mod tests {
                 |r| {
                     r.acks[2] = ack(8, Write::Put("q".into(), "9".into(), 0));
                 },
-                "nobody wrote what revision 4",
+                "no write explains revision 4",
             ),
             (
                 "value altered",
@@ -365,7 +365,7 @@ mod tests {
                 },
                 "from revision 4 to 6",
             ),
-            ("write of nobody", |r| r.pending.clear(), "nobody wrote what revision 8"),
+            ("unexplained write", |r| r.pending.clear(), "no write explains revision 8"),
             ("revision lower", |r| r.after.revision = 7, "the history ends with revision 8"),
             (
                 "one revision for two",
@@ -388,9 +388,9 @@ mod tests {
             ),
         ];
         for (name, plant, reason) in faults {
-            let (base, mut round) = good();
+            let (base, mut round) = valid_round();
             plant(&mut round);
-            let found = verdict(&base, &round).expect_err(name);
+            let found = check_round(&base, &round).expect_err(name);
             assert!(format!("{found:#}").contains(reason), "{name}: {found:#}");
         }
     }

@@ -8,7 +8,7 @@ use api::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
 };
 use bytes::Bytes;
-use tests::{Clients, Dice};
+use tests::{Clients, SeededRng};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
@@ -31,7 +31,7 @@ pub(crate) struct Load {
 pub(crate) async fn start(
     endpoint: &str,
     base: &State,
-    dice: &mut Dice,
+    rng: &mut SeededRng,
     round: usize,
 ) -> anyhow::Result<Load> {
     let mut connections = Vec::new();
@@ -50,7 +50,7 @@ pub(crate) async fn start(
         tasks.spawn(key_client(
             connection,
             leases.clone(),
-            Dice::new(dice.any()),
+            SeededRng::new(rng.next_u64()),
             exists,
             format!("{round}.{client}"),
         ));
@@ -74,24 +74,24 @@ impl Load {
 async fn key_client(
     mut clients: Clients,
     leases: Arc<Mutex<Vec<i64>>>,
-    mut dice: Dice,
+    mut rng: SeededRng,
     mut exists: BTreeMap<Bytes, bool>,
     name: String,
 ) -> (Vec<Ack>, Option<Write>) {
     let mut acks = Vec::new();
     let keys: Vec<_> = exists.keys().cloned().collect();
     for sequence in 0.. {
-        let key = dice.pick(&keys).clone();
-        let length = dice.below(300);
+        let key = rng.pick(&keys).clone();
+        let length = rng.below(300);
         let value = Bytes::from([format!("{name}.{sequence} ").into_bytes(), vec![b'.'; length]].concat());
-        let lease = if dice.once_in(6) {
+        let lease = if rng.one_in(6) {
             let known = leases.lock().await;
-            if known.is_empty() { 0 } else { *dice.pick(&known) }
+            if known.is_empty() { 0 } else { *rng.pick(&known) }
         } else {
             0
         };
         // A revocation may have deleted the key without this client knowing. The delete then creates no revision.
-        let write = match dice.below(10) {
+        let write = match rng.below(10) {
             0 if exists[&key] => Write::Delete(key),
             1 => {
                 let other = keys.iter().find(|other| **other != key).cloned().unwrap_or_default();
@@ -115,7 +115,7 @@ async fn key_client(
             Err(_) => return (acks, Some(write)),
         }
     }
-    unreachable!("the numbers do not end")
+    unreachable!("the range is endless")
 }
 
 async fn lease_client(
@@ -125,11 +125,11 @@ async fn lease_client(
 ) -> (Vec<Ack>, Option<Write>) {
     let mut acks = Vec::new();
     for sequence in 1.. {
-        let crowded = {
+        let oldest = {
             let mut known = leases.lock().await;
             if known.len() >= LEASES { Some(known.remove(0)) } else { None }
         };
-        let write = match crowded {
+        let write = match oldest {
             Some(id) => Write::Revoke(id),
             None => Write::Grant((round * 100_000_000 + sequence) as i64),
         };
@@ -144,7 +144,7 @@ async fn lease_client(
             Err(_) => return (acks, Some(write)),
         }
     }
-    unreachable!("the numbers do not end")
+    unreachable!("the range is endless")
 }
 
 /// Returns the revision of the acknowledgment, or `None` for a delete that found no key.
@@ -159,11 +159,11 @@ async fn send(clients: &mut Clients, write: &Write) -> Result<Option<i64>, Statu
         Write::Put(key, value, lease) => clients.kv.put(put(key, value, *lease)).await?.into_inner().header,
         Write::Delete(key) => {
             let request = DeleteRangeRequest { key: key.clone(), ..Default::default() };
-            let answer = clients.kv.delete_range(request).await?.into_inner();
-            if answer.deleted == 0 {
+            let response = clients.kv.delete_range(request).await?.into_inner();
+            if response.deleted == 0 {
                 return Ok(None);
             }
-            answer.header
+            response.header
         }
         Write::Txn(puts) => {
             let success = puts

@@ -19,7 +19,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::Event;
 use test_support::{Server, TIMEOUT, is_graven};
-use tests::{BUSY, Clients, Dice, Upkeep};
+use tests::{Clients, FREQUENT_CHECKPOINTS, MaintenanceLoop, SeededRng};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
@@ -34,21 +34,24 @@ fn number(name: &str, default: usize) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_kill_9() {
     let rounds = number("GRAVEN_KILL_ROUNDS", 3);
-    let seed = Dice::seed("GRAVEN_KILL_SEED");
+    let seed = SeededRng::seed("GRAVEN_KILL_SEED");
     println!("seed {seed}, {rounds} rounds");
-    let mut dice = Dice::new(seed);
-    let flags: &[&str] = if is_graven() { &BUSY } else { &[] };
+    let mut rng = SeededRng::new(seed);
+    let flags: &[&str] = if is_graven() { &FREQUENT_CHECKPOINTS } else { &[] };
     let mut server = Server::start(flags).unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     let mut base = state(&mut clients).await.unwrap();
-    let (mut acknowledged, mut kept_up, mut loaded) = (0, [0, 0], Duration::ZERO);
+    let (mut acknowledged, mut maintenance_counts, mut loaded) = (0, [0, 0], Duration::ZERO);
     let mut compacted = 0;
     for round in 1..=rounds {
-        let outcome = one_round(&mut server, &mut dice, &mut base, &mut compacted, round).await;
+        let outcome = one_round(&mut server, &mut rng, &mut base, &mut compacted, round).await;
         match outcome {
-            Ok((acks, upkeep, time)) => {
+            Ok((acks, maintenance_loop, time)) => {
                 acknowledged += acks;
-                kept_up = [kept_up[0] + upkeep[0], kept_up[1] + upkeep[1]];
+                maintenance_counts = [
+                    maintenance_counts[0] + maintenance_loop[0],
+                    maintenance_counts[1] + maintenance_loop[1],
+                ];
                 loaded += time;
             }
             Err(error) => {
@@ -57,14 +60,14 @@ async fn acknowledged_writes_survive_kill_9() {
         }
     }
     let rate = acknowledged as f64 / loaded.as_secs_f64();
-    let [compactions, defragmentations] = kept_up;
+    let [compactions, defragmentations] = maintenance_counts;
     println!(
-        "{rounds} kills, {acknowledged} acknowledged writes, {rate:.0} a second, {compactions} compactions, \
+        "{rounds} kills, {acknowledged} acknowledged writes, {rate:.0} per second, {compactions} compactions, \
          {defragmentations} times defragmented"
     );
     assert!(
         rate >= number("GRAVEN_KILL_RATE", 0) as f64,
-        "the load was too light: {rate:.0} writes a second"
+        "the load was too light: {rate:.0} writes per second"
     );
     assert!(defragmentations > 0 && (rounds < 2 || compactions > 0), "nothing was compacted or defragmented");
     server.terminate().unwrap();
@@ -74,29 +77,31 @@ async fn acknowledged_writes_survive_kill_9() {
 /// load. History up to `compacted` may have been compacted.
 async fn one_round(
     server: &mut Server,
-    dice: &mut Dice,
+    rng: &mut SeededRng,
     base: &mut State,
     compacted: &mut i64,
     round: usize,
 ) -> anyhow::Result<(usize, [usize; 2], Duration)> {
     let endpoint = server.endpoint();
     let follower = tokio::spawn(follow(watch(&endpoint, base.revision + 1).await?));
-    let upkeep = Upkeep::start(&endpoint, *compacted, base.revision).await?;
+    let maintenance_loop = MaintenanceLoop::start(&endpoint, *compacted, base.revision).await?;
     let compacts = base.revision > *compacted;
     *compacted = base.revision;
-    let load = load::start(&endpoint, base, dice, round).await?;
+    let load = load::start(&endpoint, base, rng, round).await?;
     let started = Instant::now();
-    let run = Duration::from_millis(dice.any() % 500);
+    let run = Duration::from_millis(rng.next_u64() % 500);
     tokio::time::sleep(run).await;
     // The first rounds wait for a compaction and a defragmentation, so that even a slow machine covers both.
-    while round <= 2 && (upkeep.defragmentations() == 0 || compacts && upkeep.compactions() == 0) {
-        ensure!(started.elapsed() < TIMEOUT, "upkeep is never carried out");
+    while round <= 2
+        && (maintenance_loop.defragmentations() == 0 || compacts && maintenance_loop.compactions() == 0)
+    {
+        ensure!(started.elapsed() < TIMEOUT, "no compaction or defragmentation finished");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     server.kill()?;
     let time = started.elapsed();
-    let kept_up = [upkeep.compactions(), upkeep.defragmentations()];
-    drop(upkeep);
+    let maintenance_counts = [maintenance_loop.compactions(), maintenance_loop.defragmentations()];
+    drop(maintenance_loop);
     let (acks, pending) = load.finish().await?;
     let mut resumed = follower.await?;
 
@@ -113,9 +118,9 @@ async fn one_round(
     resumed.extend(events_until(&endpoint, seen + 1, after.revision).await.context("resumed watcher")?);
     let replayed = events_until(&endpoint, base.revision + 1, after.revision).await.context("replay")?;
     let count = acks.len();
-    check::verdict(base, &Round { acks, pending, resumed, replayed, after: after.clone() })?;
+    check::check_round(base, &Round { acks, pending, resumed, replayed, after: after.clone() })?;
     *base = after;
-    Ok((count, kept_up, time))
+    Ok((count, maintenance_counts, time))
 }
 
 fn modified(event: &Event) -> i64 {
@@ -130,16 +135,16 @@ fn tail(log: &str) -> String {
 /// Reads all keys, all leases, and the keys that each lease reports.
 async fn state(clients: &mut Clients) -> anyhow::Result<State> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let answer = clients.kv.range(all).await?.into_inner();
-    let revision = answer.header.context("a header")?.revision;
+    let response = clients.kv.range(all).await?.into_inner();
+    let revision = response.header.context("a header")?.revision;
     let mut leases = std::collections::BTreeMap::new();
     for lease in clients.lease.lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases {
-        let ask = LeaseTimeToLiveRequest { id: lease.id, keys: true };
-        let mut left = clients.lease.lease_time_to_live(ask).await?.into_inner();
+        let request = LeaseTimeToLiveRequest { id: lease.id, keys: true };
+        let mut left = clients.lease.lease_time_to_live(request).await?.into_inner();
         left.keys.sort();
         leases.insert(lease.id, left.keys);
     }
-    let keys = answer.kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+    let keys = response.kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
     Ok(State { revision, keys, leases })
 }
 

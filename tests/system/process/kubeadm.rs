@@ -36,8 +36,8 @@ const ARGUMENTS: [&str; 19] = [
 ];
 
 /// Whether a client with this certificate gets a response to `/version`.
-fn lets_in(address: SocketAddr, authority: &Authority, identity: Option<&Identity>) -> bool {
-    let mut config = config(&[authority], identity, DEFAULT_VERSIONS);
+fn is_served(address: SocketAddr, ca: &Authority, identity: Option<&Identity>) -> bool {
+    let mut config = config(&[ca], identity, DEFAULT_VERSIONS);
     config.alpn_protocols.clear();
     let socket = TcpStream::connect(address).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -48,12 +48,12 @@ fn lets_in(address: SocketAddr, authority: &Authority, identity: Option<&Identit
 }
 
 #[test]
-fn the_pod_of_kubeadm_starts_and_answers_its_probes() {
+fn the_kubeadm_pod_starts_and_passes_its_probes() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, pki, authority) = (dir.path().join("etcd"), dir.path().join("pki"), Authority::new());
+    let (data, pki, ca) = (dir.path().join("etcd"), dir.path().join("pki"), Authority::new());
     fs::create_dir(&pki).unwrap();
-    fs::write(pki.join("ca.crt"), authority.pem()).unwrap();
-    authority.identity("server").write(&pki, "server");
+    fs::write(pki.join("ca.crt"), ca.pem()).unwrap();
+    ca.identity("server").write(&pki, "server");
     let mut command = Command::new(server_binary());
     let [data, pki] = [&data, &pki].map(|path| path.to_str().unwrap());
     command.args(ARGUMENTS.map(|argument| argument.replace("{dir}", data).replace("{pki}", pki)));
@@ -64,8 +64,8 @@ fn the_pod_of_kubeadm_starts_and_answers_its_probes() {
         assert_eq!(status(metrics, probe), Some(200), "{probe}");
     }
     for address in clients {
-        let caller = authority.identity("caller");
-        assert_eq!([Some(&caller), None].map(|caller| lets_in(address, &authority, caller)), [true, false]);
+        let caller = ca.identity("caller");
+        assert_eq!([Some(&caller), None].map(|caller| is_served(address, &ca, caller)), [true, false]);
     }
     member.signal(Signal::TERM).unwrap();
     assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());

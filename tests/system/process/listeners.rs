@@ -27,7 +27,7 @@ fn speaks_grpc(address: SocketAddr) -> bool {
 }
 
 #[test]
-fn metrics_and_health_have_listeners_of_their_own() {
+fn metrics_and_health_have_their_own_listeners() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(dir.path());
     command.args(["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
@@ -50,7 +50,7 @@ fn metrics_and_health_have_listeners_of_their_own() {
 }
 
 #[test]
-fn http_can_be_served_apart_from_grpc() {
+fn http_and_grpc_can_use_separate_listeners() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(dir.path());
     command.args(["--listen-client-http-urls", "http://127.0.0.1:0"]);

@@ -2,8 +2,8 @@
 
 mod kubeadm;
 mod listeners;
-mod secure;
 mod settings;
+mod tls_listeners;
 mod traces;
 
 use std::fs;
@@ -20,12 +20,12 @@ use crate::member::{Member, graven, wrapped};
 const TERMINATED: i32 = 128 + 15;
 
 #[test]
-fn systemd_is_told_when_clients_are_served_that_it_lives_and_that_it_stops() {
+fn notifies_systemd_of_readiness_liveness_and_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
     systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let heard = || {
+    let next_notification = || {
         let mut buffer = [0; 64];
         let bytes = systemd.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..bytes]).into_owned()
@@ -33,18 +33,18 @@ fn systemd_is_told_when_clients_are_served_that_it_lives_and_that_it_stops() {
     let mut command = graven(&dir.path().join("data"));
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "30000");
     let mut member = Member::start(command);
-    assert_eq!(heard(), "READY=1");
+    assert_eq!(next_notification(), "READY=1");
     TcpStream::connect(member.address()).unwrap();
-    assert_eq!([heard(), heard(), heard()], ["WATCHDOG=1"; 3]);
+    assert_eq!([next_notification(), next_notification(), next_notification()], ["WATCHDOG=1"; 3]);
     member.signal(Signal::TERM).unwrap();
-    let last = std::iter::repeat_with(heard).find(|state| state != "WATCHDOG=1");
+    let last = std::iter::repeat_with(next_notification).find(|state| state != "WATCHDOG=1");
     assert_eq!(last.as_deref(), Some("STOPPING=1"));
     assert_eq!(member.exit_code(), TERMINATED);
 }
 
 /// Startup hangs here because the member reads a FIFO that has no writer.
 #[test]
-fn a_signal_ends_a_member_that_is_still_starting() {
+fn a_signal_stops_a_member_during_startup() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path();
     fs::create_dir(data.join("member")).unwrap();
@@ -78,11 +78,11 @@ fn a_second_signal_does_not_wait_for_clients() {
     let mut client = TcpStream::connect(member.address()).unwrap();
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
     client.write_all(&UNFINISHED_CALL.concat()).unwrap();
-    let mut answers = Vec::new();
-    while !answers.ends_with(b"-answer-") {
+    let mut responses = Vec::new();
+    while !responses.ends_with(b"-answer-") {
         let mut byte = [0];
         client.read_exact(&mut byte).unwrap();
-        answers.extend(byte);
+        responses.extend(byte);
     }
     member.signal(Signal::INT).unwrap();
     member.line("received signal; shutting down");
@@ -93,12 +93,12 @@ fn a_second_signal_does_not_wait_for_clients() {
 
 /// In a container the member is PID 1, which the default action of a signal does not terminate.
 #[test]
-fn the_first_process_of_a_container_ends_with_success() {
+fn pid_1_exits_with_success_on_sigterm() {
     let dir = tempfile::tempdir().unwrap();
     let unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let possible = wrapped(&unshare, &Command::new("true")).status();
     if !possible.is_ok_and(|status| status.success()) {
-        println!("not tried: no namespace of its own can be made here");
+        println!("skipped: cannot create a PID namespace");
         return;
     }
     let mut member = Member::start(wrapped(&unshare, &graven(dir.path())));

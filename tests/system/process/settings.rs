@@ -15,7 +15,7 @@ fn with_file(path: &Path) -> Member {
 }
 
 #[test]
-fn a_file_has_all_settings_and_the_log_goes_to_several_places() {
+fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
     let dir = tempfile::tempdir().unwrap();
     let (file, log) = (dir.path().join("graven.yml"), dir.path().join("logs/graven.log"));
     let settings = format!(
@@ -48,7 +48,7 @@ fn a_file_has_all_settings_and_the_log_goes_to_several_places() {
 
 /// The permission to lock memory depends on the user who runs the test, so both outcomes are accepted.
 #[test]
-fn the_database_stays_in_memory_or_the_member_does_not_start() {
+fn memory_mlock_locks_the_database_or_fails_the_start() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(dir.path());
     command.arg("--memory-mlock");

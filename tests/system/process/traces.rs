@@ -19,7 +19,7 @@ const CALLER: &str = "00f067aa0ba902b7";
 
 /// A decoded span. The field numbers are those of opentelemetry-proto's trace.proto.
 #[derive(Debug)]
-struct Told {
+struct Span {
     name: String,
     trace: String,
     id: String,
@@ -42,14 +42,14 @@ impl<'a> Field<'a> {
     fn number(self) -> u64 {
         match self {
             Field::Number(number) => number,
-            Field::Bytes(bytes) => panic!("no number: {bytes:?}"),
+            Field::Bytes(bytes) => panic!("not a number: {bytes:?}"),
         }
     }
 
     fn bytes(self) -> &'a [u8] {
         match self {
             Field::Bytes(bytes) => bytes,
-            Field::Number(number) => panic!("no bytes: {number}"),
+            Field::Number(number) => panic!("not bytes: {number}"),
         }
     }
 
@@ -118,12 +118,12 @@ fn attributes(message: &[u8], number: u64) -> BTreeMap<String, String> {
     all(message, number).map(attribute).collect()
 }
 
-fn told(span: &[u8]) -> Told {
+fn decode_span(span: &[u8]) -> Span {
     let text = |number| one(span, number).map(Field::text).unwrap_or_default();
     let hex = |number| one(span, number).map(Field::hex).unwrap_or_default();
     let number = |number| one(span, number).unwrap().number();
     let status = one(span, 15).map(Field::bytes).filter(|status| one(status, 3).is_some());
-    Told {
+    Span {
         name: text(5),
         trace: hex(1),
         id: hex(2),
@@ -161,11 +161,11 @@ fn collect() -> (SocketAddr, Receiver<Bytes>) {
                         message.extend(chunk);
                     }
                     let head = http::Response::builder().header("content-type", "application/grpc");
-                    let mut answer = respond.send_response(head.body(()).unwrap(), false).unwrap();
-                    answer.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
+                    let mut response = respond.send_response(head.body(()).unwrap(), false).unwrap();
+                    response.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
                     let status =
                         http::HeaderMap::from_iter([("grpc-status".parse().unwrap(), "0".parse().unwrap())]);
-                    answer.send_trailers(status).unwrap();
+                    response.send_trailers(status).unwrap();
                     // The test may have dropped the receiver.
                     let _ = send.send(Bytes::from(message.split_off(5)));
                 });
@@ -175,7 +175,7 @@ fn collect() -> (SocketAddr, Receiver<Bytes>) {
     (address, requests)
 }
 
-fn traced(data: &Path, collector: SocketAddr) -> Member {
+fn start_traced(data: &Path, collector: SocketAddr) -> Member {
     let mut command = graven(data);
     command
         .args(["--enable-distributed-tracing", "--distributed-tracing-address", &collector.to_string()])
@@ -193,7 +193,7 @@ fn with_client(member: &mut Member, work: impl AsyncFnOnce(KvClient<Channel>)) {
 }
 
 /// Adds a `traceparent` header. The flags `01` mean sampled, `00` not sampled.
-fn followed<T>(request: T, flags: &str) -> Request<T> {
+fn with_traceparent<T>(request: T, flags: &str) -> Request<T> {
     let mut request = Request::new(request);
     let parent = format!("00-{TRACE}-{CALLER}-{flags}");
     request.metadata_mut().insert("traceparent", parent.parse().unwrap());
@@ -205,7 +205,7 @@ fn put(key: &'static [u8]) -> PutRequest {
 }
 
 /// Stops the member, which flushes its spans, and returns all exported spans.
-fn spans_at_the_end(member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
+fn stop_and_collect_spans(member: Member, requests: &Receiver<Bytes>) -> Vec<Span> {
     member.signal(Signal::TERM).unwrap();
     member.exit_code();
 
@@ -214,10 +214,15 @@ fn spans_at_the_end(member: Member, requests: &Receiver<Bytes>) -> Vec<Told> {
         requests.iter().flat_map(|request| all(request, 1).map(Field::bytes)).collect();
     let mut spans = Vec::new();
     for resource in resources {
-        let about = attributes(one(resource, 1).unwrap().bytes(), 1);
+        let resource_attributes = attributes(one(resource, 1).unwrap().bytes(), 1);
         let expected = [("service.name", "store"), ("service.instance.id", "m1")];
-        assert_eq!(about, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
-        spans.extend(all(resource, 2).flat_map(|scope| all(scope.bytes(), 2).map(|span| told(span.bytes()))));
+        assert_eq!(
+            resource_attributes,
+            expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+        );
+        spans.extend(
+            all(resource, 2).flat_map(|scope| all(scope.bytes(), 2).map(|span| decode_span(span.bytes()))),
+        );
     }
     assert!(spans.iter().all(|span| span.trace == TRACE), "{spans:#?}");
     spans
@@ -232,7 +237,7 @@ fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -
 fn s22_no_password_token_or_value_reaches_the_collector() {
     let dir = tempfile::tempdir().unwrap();
     let (collector, requests) = collect();
-    let mut member = traced(dir.path(), collector);
+    let mut member = start_traced(dir.path(), collector);
     let (address, parent) = (member.address(), format!("00-{TRACE}-{CALLER}-01"));
     let root = r#"{"name":"root","user":"root","role":"root","password":"canary"}"#;
     let [.., login] = ["auth/user/add", "auth/user/grant", "auth/enable", "auth/authenticate"]
@@ -245,21 +250,21 @@ fn s22_no_password_token_or_value_reaches_the_collector() {
         &[("traceparent", &parent), ("Authorization", token)],
         r#"{"key":"aw==","value":"Y2FuYXJ5"}"#,
     );
-    let told = format!("{:?}", spans_at_the_end(member, &requests));
-    assert!(told.contains("Auth/Authenticate") && told.contains("\"put\""), "{told}");
-    assert!(!told.contains("canary") && !told.contains(token), "{told}");
+    let exported = format!("{:?}", stop_and_collect_spans(member, &requests));
+    assert!(exported.contains("Auth/Authenticate") && exported.contains("\"put\""), "{exported}");
+    assert!(!exported.contains("canary") && !exported.contains(token), "{exported}");
 }
 
 #[test]
-fn calls_through_the_gateway_are_told_too() {
+fn traces_calls_through_the_gateway() {
     let dir = tempfile::tempdir().unwrap();
     let (collector, requests) = collect();
-    let mut member = traced(dir.path(), collector);
+    let mut member = start_traced(dir.path(), collector);
     let address = member.address();
     for name in ["Grpc-Metadata-Traceparent", "traceparent", "unrelated"] {
         post(address, "kv/put", &[(name, &format!("00-{TRACE}-{CALLER}-01"))], r#"{"key":"aw=="}"#);
     }
-    let spans = spans_at_the_end(member, &requests);
+    let spans = stop_and_collect_spans(member, &requests);
     let (calls, work): (Vec<_>, Vec<_>) = spans.iter().partition(|span| span.parent == CALLER);
     assert_eq!((calls.len(), work.len()), (2, 2), "{spans:#?}");
     for call in calls {
@@ -271,21 +276,21 @@ fn calls_through_the_gateway_are_told_too() {
 }
 
 #[test]
-fn a_put_is_told_as_a_part_of_its_callers_trace() {
+fn traces_a_put_as_a_child_of_the_callers_span() {
     let dir = tempfile::tempdir().unwrap();
     let (address, requests) = collect();
-    let mut member = traced(dir.path(), address);
+    let mut member = start_traced(dir.path(), address);
     with_client(&mut member, async |mut kv| {
         // At sampling rate 0, requests without a sampled parent are not traced.
         kv.put(put(b"silent")).await.unwrap();
-        kv.put(followed(put(b"silent"), "00")).await.unwrap();
-        kv.put(followed(put(b"k\xff"), "01")).await.unwrap();
-        let refused = kv.put(followed(put(b""), "01")).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
+        kv.put(with_traceparent(put(b"silent"), "00")).await.unwrap();
+        kv.put(with_traceparent(put(b"k\xff"), "01")).await.unwrap();
+        let rejected = kv.put(with_traceparent(put(b""), "01")).await.unwrap_err();
+        assert_eq!(rejected.code(), Code::InvalidArgument);
     });
-    let spans = spans_at_the_end(member, &requests);
+    let spans = stop_and_collect_spans(member, &requests);
     let named = |name: &str| spans.iter().filter(move |span| span.name == name).collect::<Vec<_>>();
-    let [work] = named("put")[..] else { panic!("one put has come to its handler: {spans:#?}") };
+    let [work] = named("put")[..] else { panic!("expected one put span: {spans:#?}") };
     let calls = named("etcdserverpb.KV/Put");
     assert_eq!((calls.len(), spans.len()), (2, 3), "{spans:#?}");
     let call = calls.iter().find(|call| call.id == work.parent).expect("the call is the parent of its work");
@@ -299,21 +304,24 @@ fn a_put_is_told_as_a_part_of_its_callers_trace() {
         calls.iter().map(|call| &*call.attributes["rpc.response.status_code"]).collect::<Vec<_>>();
     codes.sort_unstable();
     assert_eq!(codes, ["INVALID_ARGUMENT", "OK"]);
-    assert!(calls.iter().all(|call| call.status.is_none()), "the caller is to blame: {calls:#?}");
+    assert!(
+        calls.iter().all(|call| call.status.is_none()),
+        "a client error must not set the span status: {calls:#?}"
+    );
 }
 
 /// The member has more spans than its queue holds, and the collector closes every connection.
 #[test]
-fn a_collector_that_fails_costs_spans_and_no_call() {
+fn a_failing_collector_loses_spans_but_fails_no_call() {
     let dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || listener.incoming().for_each(drop));
-    let mut member = traced(dir.path(), address);
+    let mut member = start_traced(dir.path(), address);
     with_client(&mut member, async |mut kv| {
         for _ in 0..2000 {
             let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-            kv.range(followed(range, "01")).await.unwrap();
+            kv.range(with_traceparent(range, "01")).await.unwrap();
         }
     });
     member.signal(Signal::TERM).unwrap();

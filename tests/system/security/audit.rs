@@ -12,8 +12,8 @@ fn post(address: SocketAddr, path: &str, token: &str, body: &str) -> String {
 }
 
 fn log_in(address: SocketAddr, user: &str) -> String {
-    let answer = post(address, "auth/authenticate", "", user);
-    answer.split(r#""token":""#).nth(1).unwrap().split('"').next().unwrap().to_owned()
+    let response = post(address, "auth/authenticate", "", user);
+    response.split(r#""token":""#).nth(1).unwrap().split('"').next().unwrap().to_owned()
 }
 
 #[test]

@@ -27,17 +27,17 @@ pub(crate) struct Client(SendRequest<Bytes>);
 
 /// The gRPC code and message of a failed call, or the transport error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refused(pub(crate) String);
+pub(crate) struct Rejected(pub(crate) String);
 
-impl fmt::Display for Refused {
+impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl From<h2::Error> for Refused {
-    fn from(error: h2::Error) -> Refused {
-        Refused(format!("HTTP/2: {error}"))
+impl From<h2::Error> for Rejected {
+    fn from(error: h2::Error) -> Rejected {
+        Rejected(format!("HTTP/2: {error}"))
     }
 }
 
@@ -48,7 +48,7 @@ impl Client {
 
     pub(crate) async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> Result<Client, Refused> {
+    ) -> Result<Client, Rejected> {
         Client::with_window(stream, 4 << 20).await
     }
 
@@ -56,10 +56,10 @@ impl Client {
     pub(crate) async fn with_window(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         window: u32,
-    ) -> Result<Client, Refused> {
+    ) -> Result<Client, Rejected> {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(window).initial_connection_window_size(4 * window);
-        let (send, connection) = within(builder.handshake(stream)).await?;
+        let (send, connection) = with_timeout(builder.handshake(stream)).await?;
         tokio::spawn(connection);
         Ok(Client(send))
     }
@@ -69,9 +69,9 @@ impl Client {
         &self,
         path: &str,
         message: &impl Message,
-    ) -> Result<A, Refused> {
-        let answer = self.send(path, &[], framed(message)).await?;
-        Ok(A::decode(answer).unwrap())
+    ) -> Result<A, Rejected> {
+        let response = self.send(path, &[], framed(message)).await?;
+        Ok(A::decode(response).unwrap())
     }
 
     /// Sends `body` unchanged and returns the first response message.
@@ -80,36 +80,36 @@ impl Client {
         path: &str,
         headers: &[(&'static str, &str)],
         body: Bytes,
-    ) -> Result<Bytes, Refused> {
+    ) -> Result<Bytes, Rejected> {
         let (mut messages, mut sending) = self.open(path, headers).await?;
         sending.send_data(body, true)?;
-        messages.next().await?.ok_or_else(|| Refused("no message".to_owned()))
+        messages.next().await?.ok_or_else(|| Rejected("no message".to_owned()))
     }
 
     pub(crate) async fn open(
         &self,
         path: &str,
         headers: &[(&'static str, &str)],
-    ) -> Result<(Messages, SendStream<Bytes>), Refused> {
+    ) -> Result<(Messages, SendStream<Bytes>), Rejected> {
         let mut request = Request::post(format!("http://member{path}"))
             .header("te", "trailers")
             .header("content-type", "application/grpc");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let mut send = within(self.0.clone().ready()).await?;
+        let mut send = with_timeout(self.0.clone().ready()).await?;
         let (response, body) = send.send_request(request.body(()).unwrap(), false)?;
         Ok((Messages { response: Some(response), body: None, buffer: BytesMut::new() }, body))
     }
 
-    pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Refused> {
+    pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Rejected> {
         let request = PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
             ..PutRequest::default()
         };
-        let answer: PutResponse = self.call(PUT, &request).await?;
-        Ok(answer.header.unwrap().revision)
+        let response: PutResponse = self.call(PUT, &request).await?;
+        Ok(response.header.unwrap().revision)
     }
 }
 
@@ -129,12 +129,12 @@ pub(crate) struct Messages {
 
 impl Messages {
     /// Returns `None` after the last message of a successful call.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Rejected> {
         if let Some(response) = self.response.take() {
-            let response = within(response).await?;
-            verdict(response.headers())?;
+            let response = with_timeout(response).await?;
+            check_grpc_status(response.headers())?;
             if response.status() != 200 {
-                return Err(Refused(format!("HTTP {}", response.status().as_u16())));
+                return Err(Rejected(format!("HTTP {}", response.status().as_u16())));
             }
             self.body = Some(response.into_body());
         }
@@ -147,39 +147,39 @@ impl Messages {
                     return Ok(Some(self.buffer.split_to(length).freeze()));
                 }
             }
-            match within(body.data()).await {
+            match with_timeout(body.data()).await {
                 Some(chunk) => {
                     let chunk = chunk?;
                     body.flow_control().release_capacity(chunk.len())?;
                     self.buffer.extend_from_slice(&chunk);
                 }
                 None => {
-                    let trailers = within(body.trailers()).await?;
-                    return trailers.as_ref().map_or(Ok(()), verdict).map(|()| None);
+                    let trailers = with_timeout(body.trailers()).await?;
+                    return trailers.as_ref().map_or(Ok(()), check_grpc_status).map(|()| None);
                 }
             }
         }
     }
 }
 
-fn verdict(headers: &HeaderMap) -> Result<(), Refused> {
+fn check_grpc_status(headers: &HeaderMap) -> Result<(), Rejected> {
     let text = |name| headers.get(name).map_or("", |value| value.to_str().unwrap());
     match text("grpc-status") {
         "" | "0" => Ok(()),
-        code => Err(Refused(format!("{code} {}", text("grpc-message")))),
+        code => Err(Rejected(format!("{code} {}", text("grpc-message")))),
     }
 }
 
 /// Connects and completes a TLS handshake.
-pub(crate) async fn shake(
+pub(crate) async fn tls_connect(
     address: SocketAddr,
     config: Arc<ClientConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
-    within(TlsConnector::from(config).connect("127.0.0.1".try_into().unwrap(), socket)).await
+    with_timeout(TlsConnector::from(config).connect("127.0.0.1".try_into().unwrap(), socket)).await
 }
 
-pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    timeout(TIMEOUT, future).await.expect("an answer")
+pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
+    timeout(TIMEOUT, future).await.expect("no timeout")
 }

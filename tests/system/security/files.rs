@@ -15,10 +15,10 @@ use super::client::{Client, RANGE};
 use crate::member::{Member, graven, wrapped};
 
 /// The mode of a path and of everything below it.
-fn modes(folder: &Path) -> Vec<(PathBuf, u32)> {
-    let mut found = vec![(folder.to_owned(), fs::metadata(folder).unwrap().permissions().mode() & 0o7777)];
-    if folder.is_dir() {
-        for entry in fs::read_dir(folder).unwrap() {
+fn modes(dir: &Path) -> Vec<(PathBuf, u32)> {
+    let mut found = vec![(dir.to_owned(), fs::metadata(dir).unwrap().permissions().mode() & 0o7777)];
+    if dir.is_dir() {
+        for entry in fs::read_dir(dir).unwrap() {
             found.extend(modes(&entry.unwrap().path()));
         }
     }
@@ -26,7 +26,7 @@ fn modes(folder: &Path) -> Vec<(PathBuf, u32)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn s24_only_the_owner_reads_what_is_stored() {
+async fn s24_only_the_owner_can_read_stored_files() {
     let dir = tempfile::tempdir().unwrap();
     let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
     let mut plain = graven(&data);

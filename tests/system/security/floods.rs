@@ -52,27 +52,27 @@ const KEY: &[u8] = b"\0\0\0\0\x03\x0a\x01k";
 /// `prelude` is sent once. `round` returns the frames for one stream id.
 struct Flood {
     name: &'static str,
-    begins: Vec<u8>,
+    prelude: Vec<u8>,
     round: fn(u32) -> Vec<u8>,
     rounds: u32,
 }
 
 fn floods() -> Vec<Flood> {
-    let flood = |name, begins, rounds, round| Flood { name, begins, round, rounds };
+    let flood = |name, prelude, rounds, round| Flood { name, prelude, round, rounds };
     let open = |path| frame(HEADERS, END_HEADERS, 1, &head(path));
     vec![
         flood("rapid resets", Vec::new(), 100_000, |stream| {
             let call = frame(HEADERS, END_HEADERS, stream, &head(RANGE));
             [call, frame(RESET, 0, stream, &[0, 0, 0, 8])].concat()
         }),
-        flood("resets of calls that were answered", Vec::new(), 50_000, |stream| {
+        flood("resets of completed calls", Vec::new(), 50_000, |stream| {
             let call = frame(HEADERS, END_HEADERS, stream, &head(RANGE));
             [call, frame(DATA, END_STREAM, stream, KEY), frame(RESET, 0, stream, &[0, 0, 0, 8])].concat()
         }),
-        flood("a head without end", frame(HEADERS, 0, 1, &head(RANGE)), 10_000, |_| {
+        flood("endless headers", frame(HEADERS, 0, 1, &head(RANGE)), 10_000, |_| {
             frame(CONTINUATION, 0, 1, &literal("x", &"y".repeat(100)).repeat(100))
         }),
-        flood("an empty head without end", frame(HEADERS, 0, 1, &head(RANGE)), 200_000, |_| {
+        flood("endless empty headers", frame(HEADERS, 0, 1, &head(RANGE)), 200_000, |_| {
             frame(CONTINUATION, 0, 1, &[])
         }),
         flood("settings", Vec::new(), 200_000, |_| frame(SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 9])),
@@ -82,7 +82,7 @@ fn floods() -> Vec<Flood> {
         flood("empty data", open(WATCH), 200_000, |_| frame(DATA, 0, 1, &[])),
         flood("a byte of data at a time", open(WATCH), 200_000, |_| frame(DATA, 0, 1, &[0])),
         // One header of 4,000 bytes enters the dynamic table, and each later byte refers to it.
-        flood("heads that unpack to a hundred times their size", Vec::new(), 2_000, |stream| {
+        flood("an HPACK bomb", Vec::new(), 2_000, |stream| {
             let mut block = head(RANGE);
             if stream == 1 {
                 // A literal with indexing: its name, and a value of 127 + 3873 bytes.
@@ -91,15 +91,15 @@ fn floods() -> Vec<Flood> {
             block.extend([0xbe; 8_000]);
             frame(HEADERS, END_HEADERS, stream, &block)
         }),
-        flood("windows of a byte", frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]), 20_000, |stream| {
+        flood("one-byte windows", frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]), 20_000, |stream| {
             let call = frame(HEADERS, END_HEADERS, stream, &head(RANGE));
             let byte = frame(WINDOW_UPDATE, 0, stream, &[0, 0, 0, 1]);
             [call, frame(DATA, END_STREAM, stream, KEY), byte].concat()
         }),
-        flood("windows larger than can be", Vec::new(), 1_000, |_| {
+        flood("window overflow", Vec::new(), 1_000, |_| {
             frame(WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff])
         }),
-        flood("calls that are never made", Vec::new(), 50_000, |stream| {
+        flood("calls without a message", Vec::new(), 50_000, |stream| {
             frame(HEADERS, END_HEADERS, stream, &head(RANGE))
         }),
     ]
@@ -107,21 +107,21 @@ fn floods() -> Vec<Flood> {
 
 /// Whether the member closed the connection, stopped reading, or consumed the whole flood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum FloodResult {
     Closed,
-    HeldBack,
-    WorkedOff,
+    Blocked,
+    Consumed,
 }
 
 /// Sends a flood. `reads` selects whether the client reads the responses.
-fn pour(address: SocketAddr, flood: &Flood, reads: bool) -> End {
+fn send_flood(address: SocketAddr, flood: &Flood, reads: bool) -> FloodResult {
     let mut socket = TcpStream::connect(address).unwrap();
     socket.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
     let mut reader = socket.try_clone().unwrap();
     let reading = reads.then(|| std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink())));
     let beginning =
-        [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(SETTINGS, 0, 0, &[])[..], &flood.begins].concat();
-    let mut end = End::WorkedOff;
+        [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(SETTINGS, 0, 0, &[])[..], &flood.prelude].concat();
+    let mut end = FloodResult::Consumed;
     let mut wire = beginning;
     for round in 0..flood.rounds {
         wire.extend((flood.round)(2 * round + 1));
@@ -130,10 +130,10 @@ fn pour(address: SocketAddr, flood: &Flood, reads: bool) -> End {
         }
         match socket.write_all(&wire) {
             Ok(()) => wire.clear(),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => end = End::HeldBack,
-            Err(_) => end = End::Closed,
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => end = FloodResult::Blocked,
+            Err(_) => end = FloodResult::Closed,
         }
-        if end != End::WorkedOff {
+        if end != FloodResult::Consumed {
             break;
         }
     }
@@ -146,7 +146,7 @@ fn pour(address: SocketAddr, flood: &Flood, reads: bool) -> End {
 }
 
 #[tokio::test]
-async fn s15_floods_of_frames_stay_with_their_connection() {
+async fn s15_frame_floods_affect_only_their_connection() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
@@ -156,15 +156,19 @@ async fn s15_floods_of_frames_stay_with_their_connection() {
     for flood in floods() {
         let name = flood.name;
         for reads in [true, false] {
-            let flood = Flood { begins: flood.begins.clone(), ..flood };
-            let pouring = tokio::task::spawn_blocking(move || pour(address, &flood, reads));
-            let mut most = 0;
-            while !pouring.is_finished() {
-                other.put("other", "1").await.unwrap_or_else(|refused| panic!("{name}: {refused}"));
-                most = most.max(member.resident_bytes().saturating_sub(before));
+            let flood = Flood { prelude: flood.prelude.clone(), ..flood };
+            let sending_flood = tokio::task::spawn_blocking(move || send_flood(address, &flood, reads));
+            let mut max = 0;
+            while !sending_flood.is_finished() {
+                other.put("other", "1").await.unwrap_or_else(|rejected| panic!("{name}: {rejected}"));
+                max = max.max(member.resident_bytes().saturating_sub(before));
             }
-            println!("{name}, answers are read: {reads}: {:?}, {} MiB", pouring.await.unwrap(), most >> 20);
-            assert!(most < 300 << 20, "{name}: {} MiB more than before", most >> 20);
+            println!(
+                "{name}, responses are read: {reads}: {:?}, {} MiB",
+                sending_flood.await.unwrap(),
+                max >> 20
+            );
+            assert!(max < 300 << 20, "{name}: {} MiB more than before", max >> 20);
         }
     }
     // New connections are still served.

@@ -12,12 +12,12 @@ use api::etcdserverpb::{
 use prost::Message;
 use test_support::{TIMEOUT, http, wait_until};
 
-use super::client::{Client, PUT, RANGE, Refused, framed};
+use super::client::{Client, PUT, RANGE, Rejected, framed};
 use crate::member::{Member, graven, wrapped};
 
 /// The default of `--max-request-bytes`. The gRPC message limit adds etcd's allowance for overhead.
-const REQUEST: usize = 1536 << 10;
-const MESSAGE: usize = REQUEST + (512 << 10);
+const MAX_REQUEST_BYTES: usize = 1536 << 10;
+const MAX_MESSAGE_BYTES: usize = MAX_REQUEST_BYTES + (512 << 10);
 
 fn put(bytes: usize) -> PutRequest {
     PutRequest { key: "k".into(), value: vec![b'v'; bytes].into(), ..PutRequest::default() }
@@ -41,42 +41,45 @@ async fn largest(mut low: usize, mut high: usize, mut passes: impl AsyncFnMut(us
 }
 
 #[tokio::test]
-async fn s16_requests_are_measured_to_the_byte() {
+async fn s16_request_limits_are_exact() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
 
     // A proposal adds a few bytes to the request.
-    let too_large = Refused("3 etcdserver: request is too large".to_owned());
-    let fits = largest(REQUEST - 100, REQUEST, async |bytes| {
-        let answer: Result<PutResponse, _> = client.call(PUT, &put(bytes)).await;
-        answer.inspect_err(|refused| assert_eq!(*refused, too_large)).is_ok()
+    let too_large = Rejected("3 etcdserver: request is too large".to_owned());
+    let fits = largest(MAX_REQUEST_BYTES - 100, MAX_REQUEST_BYTES, async |bytes| {
+        let response: Result<PutResponse, _> = client.call(PUT, &put(bytes)).await;
+        response.inspect_err(|rejected| assert_eq!(*rejected, too_large)).is_ok()
     });
-    assert!((REQUEST - 60..REQUEST - 10).contains(&fits.await));
+    assert!((MAX_REQUEST_BYTES - 60..MAX_REQUEST_BYTES - 10).contains(&fits.await));
 
     // The gRPC limit applies to the whole message, before it is decoded.
-    let around = put(MESSAGE - 100).encoded_len() - (MESSAGE - 100);
-    let answer: Result<PutResponse, _> = client.call(PUT, &put(MESSAGE - around)).await;
-    assert_eq!(answer.unwrap_err(), too_large);
-    let answer: Result<PutResponse, _> = client.call(PUT, &put(MESSAGE - around + 1)).await;
-    let text = format!("8 grpc: received message larger than max ({} vs. {MESSAGE})", MESSAGE + 1);
-    assert_eq!(answer.unwrap_err(), Refused(text));
+    let overhead = put(MAX_MESSAGE_BYTES - 100).encoded_len() - (MAX_MESSAGE_BYTES - 100);
+    let response: Result<PutResponse, _> = client.call(PUT, &put(MAX_MESSAGE_BYTES - overhead)).await;
+    assert_eq!(response.unwrap_err(), too_large);
+    let response: Result<PutResponse, _> = client.call(PUT, &put(MAX_MESSAGE_BYTES - overhead + 1)).await;
+    let text = format!(
+        "8 grpc: received message larger than max ({} vs. {MAX_MESSAGE_BYTES})",
+        MAX_MESSAGE_BYTES + 1
+    );
+    assert_eq!(response.unwrap_err(), Rejected(text));
 
     for (puts, passes) in [(128, true), (129, false)] {
-        let answer: Result<TxnResponse, _> = client.call("/etcdserverpb.KV/Txn", &txn(puts)).await;
-        assert_eq!(answer.is_ok(), passes, "{puts} operations: {answer:?}");
+        let response: Result<TxnResponse, _> = client.call("/etcdserverpb.KV/Txn", &txn(puts)).await;
+        assert_eq!(response.is_ok(), passes, "{puts} operations: {response:?}");
     }
     for (ttl, passes) in [(9_000_000_000, true), (9_000_000_001, false)] {
         let grant = LeaseGrantRequest { ttl, id: 0 };
-        let answer: Result<LeaseGrantResponse, _> =
+        let response: Result<LeaseGrantResponse, _> =
             client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await;
-        assert_eq!(answer.is_ok(), passes, "{ttl} s: {answer:?}");
+        assert_eq!(response.is_ok(), passes, "{ttl} s: {response:?}");
     }
 }
 
 /// HTTP/2 counts each header as its name, its value and 32 bytes.
 #[tokio::test]
-async fn s16_heads_of_calls_have_a_limit() {
+async fn s16_grpc_headers_have_a_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
@@ -95,13 +98,13 @@ fn status(address: SocketAddr, request: &[u8]) -> Option<u16> {
 }
 
 #[test]
-fn s16_heads_and_bodies_of_pages_have_a_limit() {
+fn s16_http_headers_and_bodies_have_a_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
     let head = |bytes: usize| {
-        let around = "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: \r\n\r\n".len();
-        let long = "x".repeat(bytes - around);
+        let overhead = "GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: \r\n\r\n".len();
+        let long = "x".repeat(bytes - overhead);
         format!("GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: {long}\r\n\r\n")
     };
     let headers = |count: usize| {
@@ -125,8 +128,7 @@ fn s16_heads_and_bodies_of_pages_have_a_limit() {
         assert_eq!(status(address, request.as_bytes()), Some(expected), "{shown} bytes");
     }
     // The member rejects this by its head alone: the body is never sent.
-    let (head, _) =
-        body((8 << 20) + 1).split_once("\r\n\r\n").map(|(head, _)| (format!("{head}\r\n\r\n"), ())).unwrap();
+    let head = format!("{}\r\n\r\n", body((8 << 20) + 1).split_once("\r\n\r\n").unwrap().0);
     assert_eq!(status(address, head.as_bytes()), Some(413));
 }
 
@@ -146,7 +148,7 @@ async fn s16_connections_leave_descriptors_for_storage() {
     }
     assert!(member.open_files() < 200, "{}", member.open_files());
     // The member closes the excess connections as it accepts them.
-    while idle.iter().filter(|stream| is_ended(stream)).count() < 400 - (200 - 64) {
+    while idle.iter().filter(|stream| is_closed(stream)).count() < 400 - (200 - 64) {
         client.put("meanwhile", "v").await.unwrap();
     }
     drop(idle);
@@ -157,14 +159,14 @@ async fn s16_connections_leave_descriptors_for_storage() {
 }
 
 /// Whether the member has closed the connection. An open one has nothing to read.
-fn is_ended(mut stream: &TcpStream) -> bool {
+fn is_closed(mut stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     !matches!(stream.read(&mut [0]), Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
 /// Many clients send the most expensive valid requests at once. Memory stays bounded, and other clients are served.
 #[tokio::test]
-async fn s16_dear_transactions_do_not_add_up() {
+async fn s16_expensive_txns_use_bounded_memory() {
     const CLIENTS: usize = 100;
     const ROUNDS: usize = 2;
     let dir = tempfile::tempdir().unwrap();
@@ -190,32 +192,32 @@ async fn s16_dear_transactions_do_not_add_up() {
             let client = Client::connect(address).await;
             for _ in 0..ROUNDS {
                 for request in [&reads, &deep] {
-                    let answer = client.send("/etcdserverpb.KV/Txn", &[], request.clone()).await;
+                    let response = client.send("/etcdserverpb.KV/Txn", &[], request.clone()).await;
                     // A temporary rejection with an etcd error is acceptable.
-                    let refused = answer.err().map(|refused| refused.0).unwrap_or_default();
-                    assert!(refused.is_empty() || refused.contains(" etcdserver: "), "{refused}");
+                    let rejected = response.err().map(|rejected| rejected.0).unwrap_or_default();
+                    assert!(rejected.is_empty() || rejected.contains(" etcdserver: "), "{rejected}");
                 }
             }
         });
     }
-    let (mut most, mut served) = (0, 0);
+    let (mut max, mut served) = (0, 0);
     while !greedy.is_empty() {
         served += usize::from(other.put("other", "1").await.is_ok());
-        most = most.max(member.resident_bytes().saturating_sub(before));
+        max = max.max(member.resident_bytes().saturating_sub(before));
         while let Some(ended) = greedy.try_join_next() {
             ended.unwrap();
         }
     }
     other.put("other", "after").await.unwrap();
-    println!("{} MiB more than before, {served} puts of somebody else", most >> 20);
+    println!("{} MiB more than before, {served} puts of another client", max >> 20);
     assert!(served > 0);
-    assert!(most < 2 << 30, "{} MiB more than before", most >> 20);
+    assert!(max < 2 << 30, "{} MiB more than before", max >> 20);
 }
 
 /// Clients request all keys and read nothing. Their buffered responses are bounded, and they are disconnected in the
 /// end.
 #[tokio::test]
-async fn s16_answers_that_nobody_reads_do_not_add_up() {
+async fn s16_unread_responses_use_bounded_memory() {
     const CLIENTS: usize = 60;
     const VALUES: usize = 8;
     let dir = tempfile::tempdir().unwrap();
@@ -228,30 +230,30 @@ async fn s16_answers_that_nobody_reads_do_not_add_up() {
     let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
     let before = member.resident_bytes();
     let mut greedy = Vec::new();
-    let (mut most, mut refused) = (0, 0);
+    let (mut max, mut rejected) = (0, 0);
     for _ in 0..CLIENTS {
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();
         let client = Client::with_window(socket, 65_535).await.unwrap();
         for _ in 0..3 {
-            let (answer, mut sending) = client.open(RANGE, &[]).await.unwrap();
+            let (response, mut sending) = client.open(RANGE, &[]).await.unwrap();
             sending.send_data(framed(&all), true).unwrap();
-            greedy.push((client.clone(), answer));
+            greedy.push((client.clone(), response));
         }
         // Small requests are still served. Large ones may be rejected, with a clear message.
         other.put("other", "1").await.unwrap();
-        let answer: Result<RangeResponse, _> = other.call(RANGE, &all).await;
-        match answer {
-            Ok(answer) => assert_eq!(answer.count, VALUES as i64),
-            Err(Refused(why)) => {
-                assert!(why.starts_with("8 etcdserver: no memory for the answer"), "{why}");
-                refused += 1;
+        let response: Result<RangeResponse, _> = other.call(RANGE, &all).await;
+        match response {
+            Ok(response) => assert_eq!(response.count, VALUES as i64),
+            Err(Rejected(error)) => {
+                assert!(error.starts_with("8 etcdserver: no memory for the answer"), "{error}");
+                rejected += 1;
             }
         }
-        most = most.max(member.resident_bytes().saturating_sub(before));
+        max = max.max(member.resident_bytes().saturating_sub(before));
     }
-    println!("{} MiB more than before, {refused} of {CLIENTS} refused", most >> 20);
-    assert!(refused > 0);
-    assert!(most < 768 << 20, "{} MiB more than before", most >> 20);
+    println!("{} MiB more than before, {rejected} of {CLIENTS} rejected", max >> 20);
+    assert!(rejected > 0);
+    assert!(max < 768 << 20, "{} MiB more than before", max >> 20);
     // The stalled clients have not left, but they do not block other reads for long.
     member.line("closing the connection of a client that does not read its answers");
     let begun = std::time::Instant::now();
@@ -264,13 +266,13 @@ async fn s16_answers_that_nobody_reads_do_not_add_up() {
 
 /// A client may create many watchers, so each must use little memory.
 #[tokio::test]
-async fn s16_a_stream_that_only_creates_watchers_is_answered_one_by_one() {
+async fn s16_many_watchers_on_one_stream_use_little_memory() {
     const WATCHERS: i64 = 20_000;
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
     let before = member.resident_bytes();
-    let (mut answers, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
+    let (mut responses, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
     let request = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
     let request = framed(&request);
@@ -278,8 +280,8 @@ async fn s16_a_stream_that_only_creates_watchers_is_answered_one_by_one() {
         sending.send_data(request.clone(), false).unwrap();
     }
     for number in 0..WATCHERS {
-        let answer = WatchResponse::decode(answers.next().await.unwrap().unwrap()).unwrap();
-        assert_eq!((answer.watch_id, answer.created, answer.canceled), (number, true, false));
+        let response = WatchResponse::decode(responses.next().await.unwrap().unwrap()).unwrap();
+        assert_eq!((response.watch_id, response.created, response.canceled), (number, true, false));
     }
     let each = member.resident_bytes().saturating_sub(before) / WATCHERS.unsigned_abs();
     assert!(each < 4 << 10, "{each} bytes for each watcher");

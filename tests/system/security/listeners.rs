@@ -12,28 +12,26 @@ use test_support::TIMEOUT;
 use tls::testing::{Authority, Identity, config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::client::{shake, within};
+use super::client::{tls_connect, with_timeout};
 use crate::member::{Member, address_in, graven};
 
 const REVOKED: u64 = 66;
 
 /// Each client's description, its certificate, and the error that is logged for it (empty if it is accepted).
-fn callers(authority: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6] {
-    const VERIFY: &str = "tls: failed to verify certificate: x509: certificate";
-    let adjusted =
-        |adjust: fn(&mut rcgen::CertificateParams)| Some(authority.identity_with("caller", adjust));
+fn callers(ca: &Authority) -> [(&'static str, Option<Identity>, &'static str); 6] {
+    let adjusted = |adjust: fn(&mut rcgen::CertificateParams)| Some(ca.identity_with("caller", adjust));
     [
-        ("good", Some(authority.identity("caller")), ""),
+        ("good", Some(ca.identity("caller")), ""),
         ("without a certificate", None, "tls: client didn't provide a certificate"),
         (
-            "of another authority",
+            "from another CA",
             Some(Authority::new().identity("caller")),
-            const_format(VERIFY, " signed by unknown authority"),
+            "tls: failed to verify certificate: x509: certificate signed by unknown authority",
         ),
         (
             "expired",
             adjusted(|params| params.not_after = date_time_ymd(2020, 1, 1)),
-            const_format(VERIFY, " has expired or is not yet valid"),
+            "tls: failed to verify certificate: x509: certificate has expired or is not yet valid",
         ),
         (
             "revoked",
@@ -48,16 +46,11 @@ fn callers(authority: &Authority) -> [(&'static str, Option<Identity>, &'static 
     ]
 }
 
-/// A text that lives as long as the test.
-fn const_format(begin: &str, end: &str) -> &'static str {
-    format!("{begin}{end}").leak()
-}
-
 /// Starts a member that requires TLS and an allowed certificate on its gRPC, HTTP, metrics and peer listeners.
-fn guarded(dir: &Path, authority: &Authority) -> Member {
-    authority.identity("server").write(dir, "server");
-    fs::write(dir.join("ca.crt"), authority.pem()).unwrap();
-    fs::write(dir.join("crl"), authority.revocations(&[REVOKED])).unwrap();
+fn with_client_auth(dir: &Path, ca: &Authority) -> Member {
+    ca.identity("server").write(dir, "server");
+    fs::write(dir.join("ca.crt"), ca.pem()).unwrap();
+    fs::write(dir.join("crl"), ca.revocations(&[REVOKED])).unwrap();
     let path = |name: &str| dir.join(name).display().to_string();
     let mut command = graven(&dir.join("data"));
     for listener in ["client", "client-http", "metrics", "peer"] {
@@ -76,54 +69,54 @@ fn guarded(dir: &Path, authority: &Authority) -> Member {
 }
 
 /// Whether a client gets a response: the SETTINGS frame if `path` is empty, otherwise status 200 for that path.
-async fn gets_in(address: SocketAddr, authority: &Authority, caller: Option<&Identity>, page: &str) -> bool {
-    let mut config = config(&[authority], caller, DEFAULT_VERSIONS);
-    let (protocol, says) = match page {
+async fn is_served(address: SocketAddr, ca: &Authority, caller: Option<&Identity>, path: &str) -> bool {
+    let mut config = config(&[ca], caller, DEFAULT_VERSIONS);
+    let (protocol, bytes) = match path {
         "" => ("h2", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_owned()),
-        page => ("http/1.1", format!("GET {page} HTTP/1.0\r\n\r\n")),
+        path => ("http/1.1", format!("GET {path} HTTP/1.0\r\n\r\n")),
     };
     config.alpn_protocols = vec![protocol.into()];
-    let Ok(mut stream) = shake(address, Arc::new(config)).await else { return false };
-    let mut answer = [0; 12];
+    let Ok(mut stream) = tls_connect(address, Arc::new(config)).await else { return false };
+    let mut response = [0; 12];
     // With TLS 1.3 a client learns of its rejection only when it reads.
-    let written = stream.write_all(says.as_bytes()).await;
+    let written = stream.write_all(bytes.as_bytes()).await;
     written.is_ok()
-        && within(stream.read_exact(&mut answer)).await.is_ok()
-        && (answer[3] == 4 || answer.ends_with(b" 200"))
+        && with_timeout(stream.read_exact(&mut response)).await.is_ok()
+        && (response[3] == 4 || response.ends_with(b" 200"))
 }
 
 /// GHSA-3wh4-j44w-pg92, CVE-2026-59818: a revocation list applies to every listener.
 #[tokio::test]
-async fn s12_every_listener_asks_callers_for_the_same() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
-    let mut member = guarded(dir.path(), &authority);
-    let mut listener = |serves, page| (address_in(&member.line(serves)), page);
+async fn s12_every_listener_verifies_client_certificates() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let mut member = with_client_auth(dir.path(), &ca);
+    let mut listener = |serves, path| (address_in(&member.line(serves)), path);
     let listeners = [
         listener("serving peer traffic", "/members"),
         listener("serving metrics", "/metrics"),
         listener("serving client traffic securely", ""),
         listener("serving client traffic securely", "/health"),
     ];
-    for (who, identity, refusal) in callers(&authority) {
-        for (address, page) in listeners {
-            let gets_in = gets_in(address, &authority, identity.as_ref(), page).await;
-            assert_eq!(gets_in, refusal.is_empty(), "{who}, {page:?}");
+    for (name, identity, rejection) in callers(&ca) {
+        for (address, path) in listeners {
+            let is_served = is_served(address, &ca, identity.as_ref(), path).await;
+            assert_eq!(is_served, rejection.is_empty(), "{name}, {path:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn s23_the_log_says_who_was_refused_and_why() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
-    let mut member = guarded(dir.path(), &authority);
+async fn s23_logs_the_address_and_reason_of_a_rejected_client() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let mut member = with_client_auth(dir.path(), &ca);
     let address = member.address();
-    for (who, identity, refusal) in
-        callers(&authority).into_iter().filter(|(.., refusal)| !refusal.is_empty())
+    for (name, identity, rejection) in
+        callers(&ca).into_iter().filter(|(.., rejection)| !rejection.is_empty())
     {
-        assert!(!gets_in(address, &authority, identity.as_ref(), "").await);
+        assert!(!is_served(address, &ca, identity.as_ref(), "").await);
         let line = member.line("rejected connection on client endpoint");
-        assert!(line.contains(&format!("\"error\":\"{refusal}")), "{who}: {line}");
-        assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{who}: {line}");
+        assert!(line.contains(&format!("\"error\":\"{rejection}")), "{name}: {line}");
+        assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{name}: {line}");
     }
     let mut plain = TcpStream::connect(address).unwrap();
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
@@ -136,7 +129,7 @@ async fn s23_the_log_says_who_was_refused_and_why() {
 }
 
 /// A ClientHello of TLS 1.2 or older, with one cipher suite and the elliptic-curve extensions.
-fn hello(version: u16, suite: u16) -> Vec<u8> {
+fn client_hello(version: u16, suite: u16) -> Vec<u8> {
     const EXTENSIONS: &[u8] = b"\0\x0a\0\x04\0\x02\0\x1d\0\x0b\0\x02\x01\0\0\x0d\0\x04\0\x02\x04\x03";
     let sized = |bytes: &[u8]| [&u16::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
     let body = [
@@ -152,7 +145,7 @@ fn hello(version: u16, suite: u16) -> Vec<u8> {
 }
 
 #[test]
-fn s10_old_versions_and_weak_suites_are_not_spoken() {
+fn s10_rejects_old_tls_versions_and_weak_cipher_suites() {
     const TLS12: u16 = 0x0303;
     const ECDHE_ECDSA_AES128_GCM: u16 = 0xc02b;
     const ECDHE_ECDSA_AES256_GCM: u16 = 0xc02c;
@@ -186,15 +179,15 @@ fn s10_old_versions_and_weak_suites_are_not_spoken() {
         command.args(["--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"]).args(flags);
         let mut member = Member::start(command);
         let address = member.address();
-        for (version, suite, spoken) in hellos {
+        for (version, suite, is_accepted) in hellos {
             let mut socket = TcpStream::connect(address).unwrap();
             socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-            socket.write_all(&hello(*version, *suite)).unwrap();
-            let mut answer = [0];
-            socket.read_exact(&mut answer).unwrap();
+            socket.write_all(&client_hello(*version, *suite)).unwrap();
+            let mut response = [0];
+            socket.read_exact(&mut response).unwrap();
             let (handshake, alert) = ([0x16], [0x15]);
-            let expected = if *spoken { handshake } else { alert };
-            assert_eq!(answer, expected, "{flags:?}: version {version:#x}, suite {suite:#x}");
+            let expected = if *is_accepted { handshake } else { alert };
+            assert_eq!(response, expected, "{flags:?}: version {version:#x}, suite {suite:#x}");
         }
     }
 }

@@ -16,11 +16,11 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, DEFAULT_VERSIONS, HandshakeKind, version};
 use tls::testing::{Authority, Identity, config};
 
-use super::client::{Client, RANGE, framed, shake};
+use super::client::{Client, RANGE, framed, tls_connect};
 use crate::member::{Member, graven};
 
 /// The number of clients that reconnect after every few calls.
-const COMERS: usize = 6;
+const RECONNECTING_CLIENTS: usize = 6;
 
 /// Replaces a file atomically.
 fn replace(path: &Path, contents: impl AsRef<[u8]>) {
@@ -56,22 +56,22 @@ struct Load {
     address: SocketAddr,
     /// The trusted CAs and the client certificate for new connections.
     config: Mutex<Arc<ClientConfig>>,
-    rounds: [AtomicUsize; COMERS],
-    is_over: AtomicBool,
+    rounds: [AtomicUsize; RECONNECTING_CLIENTS],
+    is_stopped: AtomicBool,
 }
 
 impl Load {
     async fn connect(&self) -> Client {
         let config = Arc::clone(&self.config.lock().unwrap());
-        Client::over(shake(self.address, config).await.unwrap()).await.unwrap()
+        Client::over(tls_connect(self.address, config).await.unwrap()).await.unwrap()
     }
 
     /// Connects, puts, gets and disconnects in a loop.
-    async fn come_and_go(self: Arc<Load>, number: usize) {
-        while !self.is_over.load(Ordering::SeqCst) {
+    async fn reconnect_loop(self: Arc<Load>, number: usize) {
+        while !self.is_stopped.load(Ordering::SeqCst) {
             let client = self.connect().await;
             let (key, value) =
-                (format!("comer/{number}"), self.rounds[number].load(Ordering::SeqCst).to_string());
+                (format!("reconnecting/{number}"), self.rounds[number].load(Ordering::SeqCst).to_string());
             client.put(&key, &value).await.unwrap();
             let range = RangeRequest { key: key.into(), ..RangeRequest::default() };
             let found: RangeResponse = client.call(RANGE, &range).await.unwrap();
@@ -82,11 +82,11 @@ impl Load {
 
     /// Waits until each reconnecting client has finished two more rounds, so that none still uses the old
     /// configuration.
-    async fn turn_over(&self) {
+    async fn wait_for_new_connections(&self) {
         for rounds in &self.rounds {
             let now = rounds.load(Ordering::SeqCst);
             while rounds.load(Ordering::SeqCst) < now + 2 {
-                assert!(!self.is_over.load(Ordering::SeqCst));
+                assert!(!self.is_stopped.load(Ordering::SeqCst));
                 tokio::task::yield_now().await;
             }
         }
@@ -94,35 +94,35 @@ impl Load {
 
     async fn switch(&self, config: ClientConfig) {
         *self.config.lock().unwrap() = Arc::new(config);
-        self.turn_over().await;
+        self.wait_for_new_connections().await;
     }
 }
 
 /// Uses one connection for the whole test: puts, and a watch that must report each of them.
-async fn stay(load: Arc<Load>, client: Client) {
+async fn put_and_watch(load: Arc<Load>, client: Client) {
     let (mut events, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
-    let create = WatchCreateRequest { key: "stayer".into(), ..WatchCreateRequest::default() };
+    let create = WatchCreateRequest { key: "long-lived".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
     sending.send_data(framed(&create), false).unwrap();
     events.next().await.unwrap().unwrap();
-    while !load.is_over.load(Ordering::SeqCst) {
-        let revision = client.put("stayer", "v").await.unwrap();
+    while !load.is_stopped.load(Ordering::SeqCst) {
+        let revision = client.put("long-lived", "v").await.unwrap();
         let seen = WatchResponse::decode(events.next().await.unwrap().unwrap()).unwrap();
         assert_eq!(seen.events[0].kv.as_ref().unwrap().mod_revision, revision);
     }
 }
 
 /// The certificate that the member presents to a new connection of the load.
-async fn shown(load: &Load) -> CertificateDer<'static> {
+async fn server_certificate(load: &Load) -> CertificateDer<'static> {
     let config = Arc::clone(&load.config.lock().unwrap());
-    let stream = shake(load.address, config).await.unwrap();
+    let stream = tls_connect(load.address, config).await.unwrap();
     stream.get_ref().1.peer_certificates().unwrap()[0].clone().into_owned()
 }
 
 /// Whether a client with this certificate is served.
 async fn is_served(load: &Load, trusted: &Authority, identity: &Identity) -> bool {
     let config = config(&[trusted], Some(identity), DEFAULT_VERSIONS);
-    let Ok(stream) = shake(load.address, Arc::new(config)).await else { return false };
+    let Ok(stream) = tls_connect(load.address, Arc::new(config)).await else { return false };
     match Client::over(stream).await {
         Ok(client) => client.put("guest", "v").await.is_ok(),
         Err(_) => false,
@@ -130,12 +130,12 @@ async fn is_served(load: &Load, trusted: &Authority, identity: &Identity) -> boo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_is_replaced_under_load_and_no_call_fails() {
+async fn rotates_all_tls_files_under_load_without_a_failed_call() {
     const OLD: u64 = 7;
     let dir = tempfile::tempdir().unwrap();
     let files = Files(dir.path().to_owned());
     let (old, new) = (Authority::new(), Authority::new());
-    let [old_server, new_server] = [&old, &new].map(|authority| authority.identity("server"));
+    let [old_server, new_server] = [&old, &new].map(|ca| ca.identity("server"));
     let old_client = old.identity_with("client", |params| params.serial_number = Some(OLD.into()));
     let new_client = new.identity("client");
     old_server.write(dir.path(), "server");
@@ -146,29 +146,29 @@ async fn everything_is_replaced_under_load_and_no_call_fails() {
         address: member.address(),
         config: Mutex::new(Arc::new(config(&[&old], Some(&old_client), DEFAULT_VERSIONS))),
         rounds: Default::default(),
-        is_over: AtomicBool::new(false),
+        is_stopped: AtomicBool::new(false),
     });
-    let stayer = load.connect().await;
+    let long_lived = load.connect().await;
     let mut clients = tokio::task::JoinSet::new();
-    clients.spawn(stay(Arc::clone(&load), stayer));
-    for number in 0..COMERS {
-        clients.spawn(Arc::clone(&load).come_and_go(number));
+    clients.spawn(put_and_watch(Arc::clone(&load), long_lived));
+    for number in 0..RECONNECTING_CLIENTS {
+        clients.spawn(Arc::clone(&load).reconnect_loop(number));
     }
-    load.turn_over().await;
+    load.wait_for_new_connections().await;
 
     // The member and its clients trust both CAs, and the clients have new certificates.
     replace(&files.path("ca.crt"), old.pem() + &new.pem());
     load.switch(config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
     // Certificate and key are two files. While they do not match, the member keeps using the old pair.
     replace(&files.path("server.crt"), &new_server.certificate);
-    load.turn_over().await;
+    load.wait_for_new_connections().await;
     assert_eq!(
-        shown(&load).await,
+        server_certificate(&load).await,
         CertificateDer::from_pem_slice(old_server.certificate.as_bytes()).unwrap()
     );
     replace(&files.path("server.key"), &new_server.key);
     assert_eq!(
-        shown(&load).await,
+        server_certificate(&load).await,
         CertificateDer::from_pem_slice(new_server.certificate.as_bytes()).unwrap()
     );
     load.switch(config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
@@ -180,9 +180,9 @@ async fn everything_is_replaced_under_load_and_no_call_fails() {
     assert!(is_served(&load, &new, &old_client).await);
     replace(&files.path("ca.crt"), new.pem());
     assert!(!is_served(&load, &new, &old_client).await);
-    load.turn_over().await;
+    load.wait_for_new_connections().await;
 
-    load.is_over.store(true, Ordering::SeqCst);
+    load.is_stopped.store(true, Ordering::SeqCst);
     while let Some(ended) = clients.join_next().await {
         ended.unwrap();
     }
@@ -194,7 +194,7 @@ async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Opti
     let config = Arc::new(config);
     let mut kind = None;
     for _ in 0..2 {
-        let stream = shake(address, Arc::clone(&config)).await.ok()?;
+        let stream = tls_connect(address, Arc::clone(&config)).await.ok()?;
         kind = stream.get_ref().1.handshake_kind();
         // The session ticket arrives with the first application data.
         Client::over(stream).await.ok()?.put("k", "v").await.ok()?;
@@ -205,37 +205,37 @@ async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Opti
 /// Without client certificates there is nothing to verify again, so resumption is safe. With them, each connection must
 /// present one.
 #[tokio::test]
-async fn sessions_are_resumed_only_where_no_certificate_is_asked_for() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+async fn resumes_sessions_only_without_client_certificates() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
     let files = Files(dir.path().to_owned());
-    authority.identity("server").write(dir.path(), "server");
-    fs::write(files.path("ca.crt"), authority.pem()).unwrap();
-    fs::write(files.path("crl"), authority.revocations(&[1])).unwrap();
+    ca.identity("server").write(dir.path(), "server");
+    fs::write(files.path("ca.crt"), ca.pem()).unwrap();
+    fs::write(files.path("crl"), ca.revocations(&[1])).unwrap();
     let mut open = graven(&files.path("open"));
     open.args(["--listen-client-urls", "https://127.0.0.1:0"]);
     open.arg("--cert-file").arg(files.path("server.crt")).arg("--key-file").arg(files.path("server.key"));
-    let (mut open, mut guarded) = (Member::start(open), files.member());
-    let (open, guarded) = (open.address(), guarded.address());
-    let client = authority.identity("client");
+    let (mut open, mut with_client_auth) = (Member::start(open), files.member());
+    let (open, with_client_auth) = (open.address(), with_client_auth.address());
+    let client = ca.identity("client");
     for version in [&version::TLS13, &version::TLS12] {
-        let config = |identity| config(&[&authority], identity, &[version]);
+        let config = |identity| config(&[&ca], identity, &[version]);
         assert_eq!(second_handshake(open, config(None)).await, Some(HandshakeKind::Resumed), "{version:?}");
         assert_eq!(
-            second_handshake(guarded, config(Some(&client))).await,
+            second_handshake(with_client_auth, config(Some(&client))).await,
             Some(HandshakeKind::Full),
             "{version:?}"
         );
     }
     // A new server certificate invalidates the old sessions.
-    let mut remembering = config(&[&authority], None, DEFAULT_VERSIONS);
-    remembering.resumption = Resumption::in_memory_sessions(8);
-    let remembering = Arc::new(remembering);
+    let mut with_session_cache = config(&[&ca], None, DEFAULT_VERSIONS);
+    with_session_cache.resumption = Resumption::in_memory_sessions(8);
+    let with_session_cache = Arc::new(with_session_cache);
     let mut kinds = Vec::new();
     for round in 0..3 {
         if round == 2 {
-            authority.identity("server").write(dir.path(), "server");
+            ca.identity("server").write(dir.path(), "server");
         }
-        let stream = shake(open, Arc::clone(&remembering)).await.unwrap();
+        let stream = tls_connect(open, Arc::clone(&with_session_cache)).await.unwrap();
         kinds.push(stream.get_ref().1.handshake_kind().unwrap());
         Client::over(stream).await.unwrap().put("k", "v").await.unwrap();
     }

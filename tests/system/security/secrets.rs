@@ -7,13 +7,13 @@ use api::etcdserverpb::{AuthUserAddRequest, AuthUserChangePasswordRequest, Authe
 use test_support::Signal;
 use tls::testing::{Authority, config};
 
-use super::client::{Client, framed, shake};
+use super::client::{Client, framed, tls_connect};
 use crate::member::{Member, address_in, graven};
 
 /// The files below a directory that contain one of the secrets.
-fn leaks(folder: &Path, secrets: &[&str]) -> Vec<String> {
+fn leaks(dir: &Path, secrets: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(leaks(&path, secrets));
@@ -21,19 +21,21 @@ fn leaks(folder: &Path, secrets: &[&str]) -> Vec<String> {
         }
         let bytes = fs::read(&path).unwrap();
         let text = String::from_utf8_lossy(&bytes);
-        let holds = |secret: &&&str| text.contains(**secret);
-        found.extend(secrets.iter().filter(holds).map(|secret| format!("{secret} in {}", path.display())));
+        let is_present = |secret: &&&str| text.contains(**secret);
+        found.extend(
+            secrets.iter().filter(is_present).map(|secret| format!("{secret} in {}", path.display())),
+        );
     }
     found
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn s22_secrets_are_written_nowhere() {
+async fn s22_secrets_reach_neither_log_nor_disk() {
     const PASSWORD: &str = "planted-password";
     const TOKEN: &str = "planted-token";
     const VALUE: &str = "planted-value";
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new());
-    let identity = authority.identity("server");
+    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new());
+    let identity = ca.identity("server");
     identity.write(dir.path(), "server");
     let mut command = graven(&dir.path().join("data"));
     command
@@ -49,8 +51,8 @@ async fn s22_secrets_are_written_nowhere() {
         .env("ETCD_ROOT_PASSWORD", PASSWORD);
     let mut member = Member::start(command);
     let address = address_in(&member.line("serving client traffic securely"));
-    let trusting = config(&[&authority], None, rustls::DEFAULT_VERSIONS);
-    let client = Client::over(shake(address, trusting.into()).await.unwrap()).await.unwrap();
+    let trusting = config(&[&ca], None, rustls::DEFAULT_VERSIONS);
+    let client = Client::over(tls_connect(address, trusting.into()).await.unwrap()).await.unwrap();
 
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
     let add = AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
@@ -86,7 +88,7 @@ async fn s22_secrets_are_written_nowhere() {
 
 /// The error for an invalid setting shows its value without the password.
 #[test]
-fn s22_refusals_of_settings_keep_passwords() {
+fn s22_errors_about_settings_hide_passwords() {
     const PASSWORD: &str = "planted-password";
     for (flag, url) in [
         ("--advertise-client-urls", "http://user:planted-password@127.0.0.1:1"),

@@ -12,14 +12,14 @@ use super::client::Client;
 use crate::member::{Member, address_in, graven};
 
 /// The number of connections that one member must withstand. It rejects those for which it has no file descriptors.
-const SILENT: usize = 20_000;
+const SILENT_CONNECTIONS: usize = 20_000;
 /// Below the usual limit of file descriptors.
-const A_CROWD: usize = 1000;
+const CONNECTIONS_PER_PROCESS: usize = 1000;
 /// This variable turns the test executable into a client process. It holds the member's addresses.
-const CROWD: &str = "GRAVEN_TEST_CROWD";
+const CLIENT_PROCESS_ENV: &str = "GRAVEN_TEST_CROWD";
 const CONNECTED: &str = "all are connected";
 /// Each client that does not read fills a whole socket buffer in the kernel.
-const UNREAD: usize = 50;
+const NON_READING_CLIENTS: usize = 50;
 
 /// Connects from one of many loopback addresses, because one address has too few ports and other tests need them too.
 fn connect(number: usize, to: SocketAddr) -> TcpStream {
@@ -32,28 +32,30 @@ fn connect(number: usize, to: SocketAddr) -> TcpStream {
 
 /// The bytes that a client sends before it goes silent.
 #[derive(Clone, Copy, Debug)]
-struct Beginning {
-    under_tls: bool,
-    says: &'static [u8],
+struct Prefix {
+    use_tls: bool,
+    bytes: &'static [u8],
 }
 
-const BEGINNINGS: [Beginning; 7] = [
-    Beginning { under_tls: false, says: b"" },
-    Beginning { under_tls: true, says: b"" },
+const PREFIXES: [Prefix; 7] = [
+    Prefix { use_tls: false, bytes: b"" },
+    Prefix { use_tls: true, bytes: b"" },
     // The start of a record with a ClientHello.
-    Beginning { under_tls: true, says: b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" },
-    Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n" },
+    Prefix { use_tls: true, bytes: b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" },
+    Prefix { use_tls: false, bytes: b"PRI * HTTP/2.0\r\n" },
     // The preface without SETTINGS.
-    Beginning { under_tls: false, says: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
-    Beginning { under_tls: false, says: b"GET /health HTTP/1.1\r\nHost: x\r\nX-" },
+    Prefix { use_tls: false, bytes: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
+    Prefix { use_tls: false, bytes: b"GET /health HTTP/1.1\r\nHost: x\r\nX-" },
     // A body that never arrives.
-    Beginning { under_tls: false, says: b"POST /health HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n" },
+    Prefix { use_tls: false, bytes: b"POST /health HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n" },
 ];
 
 /// Starts a client process and waits until it has connected. It keeps its connections until its stdin is closed.
-fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
+fn client_process(plain: SocketAddr, secure: SocketAddr) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["s14_silent_connections", "--nocapture"]).env(CROWD, format!("{plain} {secure}"));
+    command
+        .args(["s14_silent_connections", "--nocapture"])
+        .env(CLIENT_PROCESS_ENV, format!("{plain} {secure}"));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with(CONNECTED)));
@@ -61,25 +63,25 @@ fn crowd(plain: SocketAddr, secure: SocketAddr) -> Child {
 }
 
 #[expect(clippy::print_stdout, reason = "the test that started this process reads it")]
-fn be_a_crowd(addresses: &str) {
+fn run_client_process(addresses: &str) {
     let (plain, secure) = addresses.split_once(' ').unwrap();
     let begin = |number: usize| {
-        let Beginning { under_tls, says } = BEGINNINGS[number % BEGINNINGS.len()];
-        let mut client = connect(number, if under_tls { secure } else { plain }.parse().unwrap());
+        let Prefix { use_tls, bytes } = PREFIXES[number % PREFIXES.len()];
+        let mut client = connect(number, if use_tls { secure } else { plain }.parse().unwrap());
         // The member may have closed the connection already.
-        let _ = client.write_all(says);
+        let _ = client.write_all(bytes);
         client
     };
-    let _silent: Vec<_> = (0..A_CROWD).map(begin).collect();
+    let _silent: Vec<_> = (0..CONNECTIONS_PER_PROCESS).map(begin).collect();
     println!("{CONNECTED}");
     std::io::stdin().read_to_end(&mut Vec::new()).unwrap();
 }
 
 /// GHSA-6vch-q96h-7gc3, CVE-2026-73500: a TLS handshake also has a deadline.
 #[tokio::test]
-async fn s14_silent_connections_cost_little_and_are_let_go() {
-    if let Ok(addresses) = std::env::var(CROWD) {
-        return be_a_crowd(&addresses);
+async fn s14_silent_connections_use_little_memory_and_are_closed() {
+    if let Ok(addresses) = std::env::var(CLIENT_PROCESS_ENV) {
+        return run_client_process(&addresses);
     }
     let dir = tempfile::tempdir().unwrap();
     let mut command = graven(&dir.path().join("data"));
@@ -91,14 +93,14 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
     good.put("k", "before").await.unwrap();
     let (files, held) = (member.open_files(), member.resident_bytes());
 
-    let (mut crowds, mut most, mut more) = (Vec::new(), 0, 0);
-    for _ in 0..SILENT / A_CROWD {
-        crowds.push(crowd(plain, secure));
+    let (mut client_processes, mut max, mut more) = (Vec::new(), 0, 0);
+    for _ in 0..SILENT_CONNECTIONS / CONNECTIONS_PER_PROCESS {
+        client_processes.push(client_process(plain, secure));
         good.put("k", "meanwhile").await.unwrap();
-        most = member.open_files().saturating_sub(files).max(most);
+        max = member.open_files().saturating_sub(files).max(max);
         more = member.resident_bytes().saturating_sub(held).max(more);
     }
-    println!("{most} of {SILENT} connections at once, in {} MiB", more >> 20);
+    println!("{max} of {SILENT_CONNECTIONS} connections at once, in {} MiB", more >> 20);
     assert!(more < 200 << 20, "{} MiB more than before", more >> 20);
 
     // The member closes all of them, and keeps serving meanwhile.
@@ -106,15 +108,15 @@ async fn s14_silent_connections_cost_little_and_are_let_go() {
         good.put("k", "meanwhile").await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    for mut crowd in crowds {
-        assert!(crowd.wait().unwrap().success());
+    for mut process in client_processes {
+        assert!(process.wait().unwrap().success());
     }
     good.put("k", "after").await.unwrap();
 }
 
 /// Neither an occasional byte nor requests with unread responses keep a connection open.
 #[tokio::test]
-async fn s14_slow_heads_and_unread_answers_are_let_go() {
+async fn s14_closes_connections_with_slow_headers_or_unread_responses() {
     super::raise_open_file_limit();
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
@@ -126,13 +128,13 @@ async fn s14_slow_heads_and_unread_answers_are_let_go() {
     let mut slow: Vec<TcpStream> = (0..500).map(|number| connect(number, address)).collect();
     let head = b"GET /health HTTP/1.1\r\nHost: x\r\nX-Long: ";
     let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(200);
-    let unread: Vec<TcpStream> = (0..UNREAD).map(|number| connect(number, address)).collect();
+    let unread: Vec<TcpStream> = (0..NON_READING_CLIENTS).map(|number| connect(number, address)).collect();
     for mut client in &unread {
         client.write_all(&request).unwrap();
     }
-    let mut said = head.iter().chain(std::iter::repeat(&b'x'));
+    let mut bytes = head.iter().chain(std::iter::repeat(&b'x'));
     while member.open_files() > files + 5 {
-        let byte = [*said.next().unwrap()];
+        let byte = [*bytes.next().unwrap()];
         // A write fails once the member has closed the connection.
         slow.retain_mut(|client| client.write_all(&byte).is_ok());
         good.put("k", "meanwhile").await.unwrap();

@@ -6,13 +6,13 @@ use api::etcdserverpb::SnapshotRequest;
 use test_support::{TIMEOUT, http};
 use tokio::net::TcpStream;
 
-use super::client::{Client, Messages, Refused, framed};
+use super::client::{Client, Messages, Rejected, framed};
 use crate::member::{Member, graven};
 
-const MOST_SNAPSHOTS: usize = 64;
+const MAX_SNAPSHOTS: usize = 64;
 
 /// Requests a snapshot and reads only its first message.
-async fn begun(address: std::net::SocketAddr) -> Result<Messages, Refused> {
+async fn start_snapshot(address: std::net::SocketAddr) -> Result<Messages, Rejected> {
     let client = Client::with_window(TcpStream::connect(address).await.unwrap(), 65_535).await?;
     let (mut messages, mut sending) = client.open("/etcdserverpb.Maintenance/Snapshot", &[]).await?;
     sending.send_data(framed(&SnapshotRequest {}), true)?;
@@ -21,7 +21,7 @@ async fn begun(address: std::net::SocketAddr) -> Result<Messages, Refused> {
 }
 
 #[tokio::test]
-async fn s28_snapshots_are_limited_and_whoever_leaves_makes_room() {
+async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
@@ -29,23 +29,23 @@ async fn s28_snapshots_are_limited_and_whoever_leaves_makes_room() {
     for number in 0..6 {
         other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
     }
-    let slow: Vec<_> = (0..MOST_SNAPSHOTS).map(|_| tokio::spawn(begun(address))).collect();
+    let slow: Vec<_> = (0..MAX_SNAPSHOTS).map(|_| tokio::spawn(start_snapshot(address))).collect();
     let mut held = Vec::new();
     for each in slow {
         held.push(each.await.unwrap().unwrap());
     }
-    let refused = Refused("8 etcdserver: no further snapshot: 64 are being sent".into());
-    assert_eq!(begun(address).await.err(), Some(refused));
+    let rejected = Rejected("8 etcdserver: no further snapshot: 64 are being sent".into());
+    assert_eq!(start_snapshot(address).await.err(), Some(rejected));
     other.put("other", "1").await.unwrap();
     let written = Instant::now();
     while http::get(address, "/metrics").unwrap().body.contains("\ngraven_held_by_views_bytes 0\n") {
-        assert!(written.elapsed() < TIMEOUT, "no metric shows what is held for them");
+        assert!(written.elapsed() < TIMEOUT, "no metric reports the bytes that the snapshots retain");
         other.put("other", "2").await.unwrap();
     }
     drop(held);
     member.line("database snapshot was not sent");
     let left = Instant::now();
-    while begun(address).await.is_err() {
+    while start_snapshot(address).await.is_err() {
         assert!(left.elapsed() < TIMEOUT);
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::ValueEnum;
 use cluster_tests::Cluster;
-use tests::Dice;
+use tests::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disks::Disks;
-use crate::program::{Members, conclude};
+use crate::program::{Members, close_checked};
 use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
@@ -63,7 +63,7 @@ struct Fault {
 
 struct Run<'r> {
     options: &'r Options,
-    dice: &'r mut Dice,
+    rng: &'r mut SeededRng,
     began: Instant,
     traffic: Traffic,
     disks: Disks,
@@ -74,8 +74,8 @@ struct Run<'r> {
     faults: Vec<Fault>,
 }
 
-pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
-    let kinds = schedule(options, dice)?;
+pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
+    let kinds = schedule(options, rng)?;
     let mut cluster = options.members.prepare()?;
     let mut disks = Disks::default();
     if options.full_disks {
@@ -83,10 +83,10 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
     }
     cluster.start().await?;
     let (traffic, voters) =
-        (Traffic::start(&cluster, &options.members.programs, dice, options.rate), cluster.up());
+        (Traffic::start(&cluster, &options.members.programs, rng, options.rate), cluster.up());
     let mut run =
-        Run { options, dice, began: Instant::now(), traffic, disks, cluster, voters, faults: Vec::new() };
-    run.traffic.flows().await?;
+        Run { options, rng, began: Instant::now(), traffic, disks, cluster, voters, faults: Vec::new() };
+    run.traffic.wait_for_writes().await?;
     for kind in kinds {
         if kind.loses_member() && run.faults.iter().any(|fault| fault.kind.loses_member()) {
             run.end_all().await?;
@@ -102,17 +102,17 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
     for voter in &run.voters {
         run.cluster[*voter].ready().await?;
     }
-    run.traffic.judge(&run.cluster).await?;
+    run.traffic.finish_and_check(&run.cluster).await?;
     drop(run.disks);
-    conclude(run.cluster)
+    close_checked(run.cluster)
 }
 
-fn schedule(options: &Options, dice: &mut Dice) -> anyhow::Result<Vec<Kind>> {
+fn schedule(options: &Options, rng: &mut SeededRng) -> anyhow::Result<Vec<Kind>> {
     let mut kinds = Kind::value_variants().to_vec();
     kinds.retain(|kind| !options.without.contains(kind) && (options.full_disks || *kind != Kind::FullDisk));
     ensure!(!kinds.is_empty(), "--without leaves no kind of fault");
     let shuffled = std::iter::repeat_with(|| {
-        kinds.sort_by_cached_key(|_| dice.any());
+        kinds.sort_by_cached_key(|_| rng.next_u64());
         kinds.clone()
     });
     Ok(shuffled.flatten().take(options.faults).collect())
@@ -125,26 +125,26 @@ impl Kind {
 }
 
 impl Run<'_> {
-    async fn wait(&mut self, least_ms: i64, most_ms: i64) {
-        sleep(Duration::from_millis(self.dice.between(least_ms, most_ms).unsigned_abs())).await;
+    async fn wait(&mut self, min_ms: i64, max_ms: i64) {
+        sleep(Duration::from_millis(self.rng.between(min_ms, max_ms).unsigned_abs())).await;
     }
 
     /// The members without an active fault. Fails if one of them is not running.
-    fn spared(&self) -> anyhow::Result<Vec<usize>> {
-        let mut spared = self.voters.clone();
-        spared.retain(|n| self.faults.iter().all(|fault| fault.victim != *n));
-        for n in &spared {
+    fn healthy_members(&self) -> anyhow::Result<Vec<usize>> {
+        let mut healthy_members = self.voters.clone();
+        healthy_members.retain(|n| self.faults.iter().all(|fault| fault.victim != *n));
+        for n in &healthy_members {
             ensure!(self.cluster[*n].is_running(), "m{n} has ended by itself");
         }
-        Ok(spared)
+        Ok(healthy_members)
     }
 
     async fn begin(&mut self, kind: Kind) -> anyhow::Result<()> {
         let leader =
             timeout(Duration::from_millis(500), self.cluster.leader()).await.ok().and_then(Result::ok);
-        let spared = self.spared()?;
-        let (any, at_leader) = (*self.dice.pick(&spared), self.dice.once_in(2));
-        let victim = leader.filter(|leader| at_leader && spared.contains(leader)).unwrap_or(any);
+        let healthy_members = self.healthy_members()?;
+        let (any, at_leader) = (*self.rng.pick(&healthy_members), self.rng.one_in(2));
+        let victim = leader.filter(|leader| at_leader && healthy_members.contains(leader)).unwrap_or(any);
         let role = if leader == Some(victim) { ", the leader" } else { "" };
         println!("{:>8.1?} {kind:?} of m{victim}{role}", self.began.elapsed());
         let cuts = self.cuts(kind, victim);
@@ -155,7 +155,7 @@ impl Run<'_> {
             Kind::Partition | Kind::Bridge | Kind::OneWay => {
                 cuts.iter().for_each(|(from, to)| self.cluster.network().cut(*from, *to));
             }
-            Kind::Storm => self.storm(&spared).await?,
+            Kind::Storm => self.storm(&healthy_members).await?,
             Kind::Wipe => self.wipe(victim)?,
             Kind::FullDisk => self.disks.fill(&self.cluster[victim]).await?,
         }
@@ -165,13 +165,13 @@ impl Run<'_> {
 
     fn cuts(&mut self, kind: Kind, victim: usize) -> Vec<(usize, usize)> {
         let others: Vec<_> = self.voters.iter().copied().filter(|n| *n != victim).collect();
-        let both_ways = |other: &usize| [(victim, *other), (*other, victim)];
+        let both_directions = |other: &usize| [(victim, *other), (*other, victim)];
         match kind {
-            Kind::Partition => others.iter().flat_map(both_ways).collect(),
-            Kind::Bridge => both_ways(self.dice.pick(&others)).into(),
+            Kind::Partition => others.iter().flat_map(both_directions).collect(),
+            Kind::Bridge => both_directions(self.rng.pick(&others)).into(),
             Kind::OneWay => {
-                let way = self.dice.below(2);
-                others.iter().map(|other| both_ways(other)[way]).collect()
+                let direction = self.rng.below(2);
+                others.iter().map(|other| both_directions(other)[direction]).collect()
             }
             _ => Vec::new(),
         }
@@ -179,8 +179,8 @@ impl Run<'_> {
 
     async fn storm(&mut self, members: &[usize]) -> anyhow::Result<()> {
         for _ in 0..6 {
-            self.spared()?;
-            let member = &mut self.cluster[*self.dice.pick(members)];
+            self.healthy_members()?;
+            let member = &mut self.cluster[*self.rng.pick(members)];
             member.kill()?;
             member.start()?;
             self.wait(0, 400).await;
@@ -221,11 +221,11 @@ impl Run<'_> {
             Kind::Pause => self.cluster[victim].resume()?,
             Kind::Partition | Kind::Bridge | Kind::OneWay => {
                 let network = self.cluster.network();
-                if self.dice.once_in(2) {
+                if self.rng.one_in(2) {
                     network.reset();
                 }
                 let own = cuts.iter().filter(|cut| self.faults.iter().all(|other| !other.cuts.contains(cut)));
-                own.for_each(|(from, to)| network.mend(*from, *to));
+                own.for_each(|(from, to)| network.uncut(*from, *to));
             }
             Kind::Storm => {}
             Kind::Replace | Kind::Wipe => self.replace(victim).await?,

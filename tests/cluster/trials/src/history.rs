@@ -7,7 +7,7 @@ use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 
 /// Time since the start of the run, on one clock that all clients share.
-pub(crate) type Moment = Duration;
+pub(crate) type Timestamp = Duration;
 
 /// The revision of an empty store.
 pub(crate) const EMPTY: i64 = 1;
@@ -23,9 +23,9 @@ pub(crate) struct History {
     pub(crate) watches: Vec<Watch>,
     pub(crate) leases: Vec<Lease>,
     /// The key and the revision of each successful Lock call.
-    pub(crate) holds: Vec<(Bytes, i64)>,
+    pub(crate) lock_grants: Vec<(Bytes, i64)>,
     /// When each compaction was requested, and its revision.
-    pub(crate) compactions: Vec<(Moment, i64)>,
+    pub(crate) compactions: Vec<(Timestamp, i64)>,
     pub(crate) hashes: Vec<Hash>,
     /// The keys of each member at the end, after the last lease expired.
     pub(crate) contents: Vec<(usize, Vec<KeyValue>)>,
@@ -33,8 +33,8 @@ pub(crate) struct History {
 
 impl History {
     /// Whether `revision` may have been compacted by this time.
-    pub(crate) fn may_be_compacted(&self, revision: i64, by: Moment) -> bool {
-        self.compactions.iter().any(|(asked, up_to)| *asked <= by && revision < *up_to)
+    pub(crate) fn may_be_compacted(&self, revision: i64, by: Timestamp) -> bool {
+        self.compactions.iter().any(|(requested, up_to)| *requested <= by && revision < *up_to)
     }
 }
 
@@ -65,12 +65,12 @@ impl From<Event> for Change {
 
 /// One key, or all keys with a prefix.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Span {
+pub(crate) enum KeyRange {
     Key(Bytes),
     Prefix(&'static str),
 }
 
-impl Span {
+impl KeyRange {
     pub(crate) const ALL: Self = Self::Prefix("/");
 
     pub(crate) fn start(&self) -> Bytes {
@@ -100,7 +100,7 @@ impl Span {
 pub(crate) enum Op {
     /// `revision` 0 means the newest revision, and `limit` 0 means no limit.
     Get {
-        span: Span,
+        keys: KeyRange,
         revision: i64,
         limit: usize,
     },
@@ -109,12 +109,12 @@ pub(crate) enum Op {
         value: Bytes,
         lease: i64,
     },
-    Delete(Span),
+    Delete(KeyRange),
 }
 
 impl Op {
-    pub(crate) fn get(span: Span) -> Self {
-        Self::Get { span, revision: 0, limit: 0 }
+    pub(crate) fn get(keys: KeyRange) -> Self {
+        Self::Get { keys, revision: 0, limit: 0 }
     }
 }
 
@@ -142,7 +142,7 @@ impl From<Op> for Request {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
     /// For each operation, the keys that it read, replaced or deleted.
@@ -151,9 +151,9 @@ pub(crate) struct Answer {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    Answered(Answer),
+    Succeeded(Response),
     /// An error that guarantees that the request had no effect.
-    Refused,
+    Rejected,
     /// The requested revision is reported as compacted.
     Compacted,
     /// The request may have been applied, or may be applied later.
@@ -163,37 +163,37 @@ pub(crate) enum Outcome {
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) member: usize,
-    pub(crate) began: Moment,
-    pub(crate) ended: Moment,
+    pub(crate) began: Timestamp,
+    pub(crate) ended: Timestamp,
     pub(crate) request: Request,
     pub(crate) outcome: Outcome,
 }
 
 impl Call {
     /// The response, if it shows that this call created its revision.
-    pub(crate) fn written(&self) -> Option<&Answer> {
-        let Outcome::Answered(answer) = &self.outcome else { return None };
-        let mut ops = self.request.branch(answer.succeeded).iter().zip(&answer.found);
+    pub(crate) fn written(&self) -> Option<&Response> {
+        let Outcome::Succeeded(response) = &self.outcome else { return None };
+        let mut ops = self.request.branch(response.succeeded).iter().zip(&response.found);
         let wrote = ops.any(|(op, found)| match op {
             Op::Get { .. } => false,
             Op::Put { .. } => true,
             Op::Delete(_) => !found.is_empty(),
         });
-        wrote.then_some(answer)
+        wrote.then_some(response)
     }
 }
 
 /// The options of a watcher.
 #[derive(Clone, Debug)]
-pub(crate) struct Interest {
-    pub(crate) span: Span,
+pub(crate) struct WatchOptions {
+    pub(crate) keys: KeyRange,
     pub(crate) with_previous: bool,
     pub(crate) without_deletes: bool,
 }
 
-impl Interest {
+impl WatchOptions {
     pub(crate) fn covers(&self, change: &Change) -> bool {
-        self.span.contains(&change.kv.key) && !(self.without_deletes && change.deletes)
+        self.keys.contains(&change.kv.key) && !(self.without_deletes && change.deletes)
     }
 }
 
@@ -201,13 +201,13 @@ impl Interest {
 #[derive(Debug)]
 pub(crate) struct Watch {
     pub(crate) member: usize,
-    pub(crate) interest: Interest,
+    pub(crate) options: WatchOptions,
     pub(crate) start: i64,
-    pub(crate) notices: Vec<(Moment, Notice)>,
+    pub(crate) notifications: Vec<(Timestamp, Notification)>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Notice {
+pub(crate) enum Notification {
     Changes(Vec<Change>),
     /// Everything up to this revision has been sent.
     Progress(i64),
@@ -215,7 +215,7 @@ pub(crate) enum Notice {
     Compacted(i64),
 }
 
-impl Notice {
+impl Notification {
     /// The revision to resume at.
     pub(crate) fn next(&self) -> i64 {
         match self {
@@ -232,11 +232,11 @@ pub(crate) struct Lease {
     pub(crate) id: i64,
     pub(crate) ttl: Duration,
     /// When the last successful grant or keep-alive was sent.
-    pub(crate) renewed: Moment,
+    pub(crate) renewed: Timestamp,
     /// When its owner first sent a revoke or an unlock.
-    pub(crate) released: Option<Moment>,
+    pub(crate) released: Option<Timestamp>,
     /// When its owner first learned that it no longer exists.
-    pub(crate) missed: Option<Moment>,
+    pub(crate) missed: Option<Timestamp>,
 }
 
 /// A HashKV response.

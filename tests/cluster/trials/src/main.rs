@@ -13,7 +13,7 @@ mod program;
 mod traffic;
 
 use clap::{Parser, Subcommand};
-use tests::Dice;
+use tests::SeededRng;
 
 /// Runs clusters of Graven, of etcd or of both on loopback, and checks what their clients see.
 #[derive(Parser)]
@@ -41,21 +41,21 @@ enum Trial {
     /// Pauses the leader for longer than a lease TTL, under checked traffic
     Pause(drills::pause::Options),
     /// Corrupts the files of leader, follower and learner, which must repair themselves
-    Damage(drills::damage::Options),
+    Damage(drills::corruption::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
 }
 
 impl Trial {
-    async fn run(&self, dice: &mut Dice) -> anyhow::Result<()> {
+    async fn run(&self, rng: &mut SeededRng) -> anyhow::Result<()> {
         match self {
-            Self::Faults(options) => faults::run(options, dice).await,
-            Self::Mixed(options) => mixed::run(options, dice).await,
-            Self::Migration(options) => migration::run(options, dice).await,
+            Self::Faults(options) => faults::run(options, rng).await,
+            Self::Mixed(options) => mixed::run(options, rng).await,
+            Self::Migration(options) => migration::run(options, rng).await,
             Self::Failover(options) => drills::failover::run(options).await,
-            Self::Pause(options) => drills::pause::run(options, dice).await,
-            Self::Damage(options) => drills::damage::run(options, dice).await,
-            Self::CatchUp(options) => drills::catch_up::run(options, dice).await,
+            Self::Pause(options) => drills::pause::run(options, rng).await,
+            Self::Damage(options) => drills::corruption::run(options, rng).await,
+            Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
         }
     }
 }
@@ -63,10 +63,10 @@ impl Trial {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let Arguments { seed, runs, trial } = Arguments::parse();
-    let first = seed.unwrap_or_else(|| Dice::seed("GRAVEN_CLUSTER_SEED"));
+    let first = seed.unwrap_or_else(|| SeededRng::seed("GRAVEN_CLUSTER_SEED"));
     for seed in (0..runs).map(|run| first.wrapping_add(run)) {
         println!("seed {seed}");
-        let result = tokio::task::LocalSet::new().run_until(trial.run(&mut Dice::new(seed))).await;
+        let result = tokio::task::LocalSet::new().run_until(trial.run(&mut SeededRng::new(seed))).await;
         result.map_err(|error| error.context(format!("failed with --seed {seed}")))?;
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Migrates a cluster from etcd to Graven and back while its clients keep working.
 
 use anyhow::bail;
-use tests::Dice;
+use tests::SeededRng;
 
-use crate::program::{Members, Program, conclude};
+use crate::program::{Members, Program, close_checked};
 use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
@@ -17,13 +17,13 @@ pub(crate) struct Options {
     rate: u32,
 }
 
-pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let mut cluster = Members::of(&options.from).start().await?;
     let programs = [options.to.clone(), options.from.clone()];
-    let traffic = Traffic::start(&cluster, &programs, dice, options.rate);
+    let traffic = Traffic::start(&cluster, &programs, rng, options.rate);
     for program in &programs {
         for old in cluster.up() {
-            traffic.flows().await?;
+            traffic.wait_for_writes().await?;
             let new = program.add_to(&mut cluster, &programs).await?;
             println!("m{new} ({}) replaces m{old}", program.path.display());
             cluster[new].start()?;
@@ -31,16 +31,16 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
             cluster.promote(new).await?;
             traffic.include(&cluster, new);
             traffic.exclude(old);
-            if dice.once_in(2) {
+            if rng.one_in(2) {
                 cluster.move_leader(new).await?;
             }
             cluster.remove(old).await?;
-            cluster[old].ended().await?;
+            cluster[old].exited().await?;
             cluster[old].wipe()?;
         }
     }
-    if let Some(error) = traffic.judge(&cluster).await?.unusual {
+    if let Some(error) = traffic.finish_and_check(&cluster).await?.unexpected {
         bail!("a rolling restart of etcd does not give this error: {error}");
     }
-    conclude(cluster)
+    close_checked(cluster)
 }

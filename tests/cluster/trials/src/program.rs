@@ -19,10 +19,10 @@ impl FromStr for Program {
     type Err = anyhow::Error;
 
     fn from_str(path: &str) -> anyhow::Result<Self> {
-        let said = Command::new(path).arg("--version").output()?.stdout;
-        let said = String::from_utf8_lossy(&said).to_lowercase();
-        let version = said.lines().find_map(|line| line.strip_prefix("etcd version: "));
-        let etcd_version = match said.contains("graven") {
+        let output = Command::new(path).arg("--version").output()?.stdout;
+        let output = String::from_utf8_lossy(&output).to_lowercase();
+        let version = output.lines().find_map(|line| line.strip_prefix("etcd version: "));
+        let etcd_version = match output.contains("graven") {
             true => None,
             false => Some(version.context("it is neither Graven nor etcd")?.to_owned()),
         };
@@ -45,7 +45,7 @@ impl Program {
 
     /// Sets a short log, so that a member that was down needs a snapshot, and frequent corruption checks. In a mixed
     /// cluster Graven reports the oldest etcd version.
-    fn tune(&self, member: &mut Member, all: &[Program]) {
+    fn configure(&self, member: &mut Member, all: &[Program]) {
         let is_old = self.is_etcd("3.5");
         let prefix = if is_old { "--experimental-" } else { "--" };
         for setting in ["snapshot-catchup-entries=100", "corrupt-check-time=3s", "compact-hash-check-time=3s"]
@@ -61,7 +61,7 @@ impl Program {
             .chain(&["--snapshot-count=200", "--bcrypt-cost=4"])
             .for_each(|flag| member.set_flag(flag));
         if self.is_graven() {
-            tests::BUSY.chunks(2).for_each(|flag| member.set_flag(&flag.join("=")));
+            tests::FREQUENT_CHECKPOINTS.chunks(2).for_each(|flag| member.set_flag(&flag.join("=")));
             if let Some(version) = all.iter().filter_map(|other| other.etcd_version.as_ref()).min() {
                 member.set_flag(&format!("--reported-version={version}"));
             }
@@ -71,7 +71,7 @@ impl Program {
     /// Adds a learner with this binary to a cluster of `all`, without starting it.
     pub(crate) async fn add_to(&self, cluster: &mut Cluster, all: &[Program]) -> anyhow::Result<usize> {
         let new = cluster.add(&self.path, Role::Learner).await?;
-        self.tune(&mut cluster[new], all);
+        self.configure(&mut cluster[new], all);
         Ok(new)
     }
 }
@@ -103,7 +103,7 @@ impl Members {
     /// A cluster with the trial settings, behind proxies, not yet started.
     pub(crate) fn prepare(&self) -> anyhow::Result<Cluster> {
         let mut cluster = self.plan()?.proxied().prepare()?;
-        cluster.iter_mut().for_each(|member| self.program_of(member).tune(member, &self.programs));
+        cluster.iter_mut().for_each(|member| self.program_of(member).configure(member, &self.programs));
         Ok(cluster)
     }
 
@@ -122,7 +122,7 @@ impl Members {
 }
 
 /// Stops the cluster after a trial. Fails if a member has exited on its own or Graven has panicked.
-pub(crate) fn conclude(cluster: Cluster) -> anyhow::Result<()> {
+pub(crate) fn close_checked(cluster: Cluster) -> anyhow::Result<()> {
     for member in cluster.iter() {
         ensure!(member.exit_status().is_none(), "{} has ended by itself", member.name());
         ensure!(!member.log().contains("panicked at"), "{} has panicked", member.name());

@@ -3,50 +3,60 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::store::Store;
-use super::{Verdict, require};
-use crate::history::{Answer, Call, EMPTY, History, LOCK, Op, Outcome};
+use super::{CheckResult, require};
+use crate::history::{Call, EMPTY, History, LOCK, Op, Outcome, Response};
 
 /// Checks every response against the log and against real time.
-pub(super) fn answers(history: &History, store: &Store<'_>) -> Verdict {
+pub(super) fn responses(history: &History, store: &Store<'_>) -> CheckResult {
     for call in &history.calls {
         match &call.outcome {
-            Outcome::Answered(answer) => fits(call, answer, store)?,
+            Outcome::Succeeded(response) => check_response(call, response, store)?,
             Outcome::Compacted => {
                 let is_old = |revision| revision != 0 && history.may_be_compacted(revision, call.ended);
                 let is_right =
                     matches!(call.request.then[..], [Op::Get { revision, .. }] if is_old(revision));
                 require!(is_right, Consistent, "nobody had compacted what {call:?} reads");
             }
-            Outcome::Refused | Outcome::Unknown => {}
+            Outcome::Rejected | Outcome::Unknown => {}
         }
     }
     Ok(())
 }
 
-fn fits(call: &Call, answer: &Answer, store: &Store<'_>) -> Verdict {
+fn check_response(call: &Call, response: &Response, store: &Store<'_>) -> CheckResult {
     let wrote = call.written().is_some();
-    let met = answer.revision - i64::from(wrote);
-    let (expected, changes) = store.execute(&call.request, met);
-    let logged = store.changes(answer.revision);
+    let read_revision = response.revision - i64::from(wrote);
+    let (expected, changes) = store.execute(&call.request, read_revision);
+    let logged = store.changes(response.revision);
     require!(
-        answer.revision <= store.newest(),
+        response.revision <= store.newest(),
         Durable,
         "the log ends at {}, before {call:?}",
         store.newest()
     );
     require!(!wrote || changes == logged, Durable, "the log has {logged:?} instead of {call:?}");
-    require!(*answer == expected, Consistent, "m{} should have answered {expected:?}: {call:?}", call.member);
-    let outdated = store.heard_of(met + 1);
+    require!(
+        *response == expected,
+        Consistent,
+        "m{} should have answered {expected:?}: {call:?}",
+        call.member
+    );
+    let outdated = store.observed_at(read_revision + 1);
     let is_fresh = call.request.serializable || call.began <= outdated;
-    require!(is_fresh, RealTime, "revision {} was known at {outdated:?}, before {call:?}", met + 1);
+    require!(is_fresh, RealTime, "revision {} was known at {outdated:?}, before {call:?}", read_revision + 1);
     Ok(())
 }
 
 /// Checks that every revision was written by its own request.
-pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
+pub(super) fn writers(history: &History, store: &Store<'_>) -> CheckResult {
     let mut claimed = BTreeSet::new();
-    for answer in history.calls.iter().filter_map(Call::written) {
-        require!(claimed.insert(answer.revision), Once, "two writes were given revision {}", answer.revision);
+    for response in history.calls.iter().filter_map(Call::written) {
+        require!(
+            claimed.insert(response.revision),
+            Once,
+            "two writes were given revision {}",
+            response.revision
+        );
     }
     let may_write = |call: &&Call| {
         call.request.then.iter().chain(&call.request.otherwise).any(|op| !matches!(op, Op::Get { .. }))
@@ -65,12 +75,12 @@ pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
         if queues || store.lease_ended_by(revision).is_some() {
             continue;
         }
-        let heard = store.heard_of(revision);
-        let could =
-            |call: &Call| call.began <= heard && store.execute(&call.request, revision - 1).1 == changes;
-        matching.candidates.insert(revision, (0..open.len()).filter(|n| could(open[*n])).collect());
-        let has_author = matching.assign(revision, &mut BTreeSet::new());
-        require!(has_author, Once, "no request is left that could have made {changes:?}");
+        let observed = store.observed_at(revision);
+        let could_write =
+            |call: &Call| call.began <= observed && store.execute(&call.request, revision - 1).1 == changes;
+        matching.candidates.insert(revision, (0..open.len()).filter(|n| could_write(open[*n])).collect());
+        let has_writer = matching.assign(revision, &mut BTreeSet::new());
+        require!(has_writer, Once, "no request is left that could have made {changes:?}");
     }
     Ok(())
 }
@@ -80,7 +90,7 @@ pub(super) fn authors(history: &History, store: &Store<'_>) -> Verdict {
 #[derive(Default)]
 struct Matching {
     candidates: BTreeMap<i64, Vec<usize>>,
-    made: BTreeMap<usize, i64>,
+    assigned: BTreeMap<usize, i64>,
 }
 
 impl Matching {
@@ -88,9 +98,9 @@ impl Matching {
     fn assign(&mut self, revision: i64, tried: &mut BTreeSet<usize>) -> bool {
         for call in self.candidates[&revision].clone() {
             if tried.insert(call)
-                && self.made.get(&call).copied().is_none_or(|other| self.assign(other, tried))
+                && self.assigned.get(&call).copied().is_none_or(|other| self.assign(other, tried))
             {
-                self.made.insert(call, revision);
+                self.assigned.insert(call, revision);
                 return true;
             }
         }

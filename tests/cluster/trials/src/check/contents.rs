@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::store::Store;
-use super::{Verdict, require};
-use crate::history::{History, Span};
+use super::{CheckResult, require};
+use crate::history::{History, KeyRange};
 
-pub(super) fn check(history: &History, store: &Store<'_>) -> Verdict {
+pub(super) fn check(history: &History, store: &Store<'_>) -> CheckResult {
     let mut firsts = BTreeMap::new();
     for hash in &history.hashes {
         let first = firsts.entry((hash.compacted, hash.revision)).or_insert(hash);
         require!(first.hash == hash.hash, Equal, "m{} has {} against {first:?}", hash.member, hash.hash);
     }
-    let expected: Vec<_> = store.range(&Span::ALL, store.newest()).collect();
+    let expected: Vec<_> = store.range(&KeyRange::ALL, store.newest()).collect();
     for (member, held) in &history.contents {
         for at in 0..held.len().max(expected.len()) {
             let (held, expected) = (held.get(at), expected.get(at).copied());

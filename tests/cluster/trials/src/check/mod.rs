@@ -67,12 +67,12 @@ pub(crate) struct Violation {
     detail: String,
 }
 
-type Verdict = Result<(), Violation>;
+type CheckResult = Result<(), Violation>;
 
 macro_rules! require {
-    ($holds:expr, $rule:ident, $($detail:tt)+) => {
-        let holds: bool = $holds;
-        if !holds {
+    ($condition:expr, $rule:ident, $($detail:tt)+) => {
+        let condition: bool = $condition;
+        if !condition {
             return Err(super::Violation { rule: super::Rule::$rule, detail: format!($($detail)+) });
         }
     };
@@ -83,6 +83,6 @@ use require;
 pub(crate) fn violations(history: &History) -> Vec<Violation> {
     let store = Store::new(history);
     let checkers =
-        [calls::answers, calls::authors, watches::check, leases::lives, leases::locks, contents::check];
+        [calls::responses, calls::writers, watches::check, leases::lifetimes, leases::locks, contents::check];
     checkers.iter().filter_map(|check| check(history, &store).err()).collect()
 }

@@ -5,35 +5,36 @@ use std::collections::BTreeMap;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::history::{Answer, Change, EMPTY, History, Moment, Op, Outcome, Request, Span};
+use crate::history::{Change, EMPTY, History, KeyRange, Op, Outcome, Request, Response, Timestamp};
 
 pub(super) struct Store<'h> {
     log: &'h [Vec<Change>],
-    keys: BTreeMap<Bytes, Vec<&'h Change>>,
+    versions: BTreeMap<Bytes, Vec<&'h Change>>,
     /// For each revision, when a client first observed it or a later one.
-    heard: BTreeMap<i64, Moment>,
+    observed: BTreeMap<i64, Timestamp>,
 }
 
 impl<'h> Store<'h> {
     pub(super) fn new(history: &'h History) -> Self {
-        let mut keys = BTreeMap::<_, Vec<_>>::new();
+        let mut versions = BTreeMap::<_, Vec<_>>::new();
         for change in history.log.iter().flatten() {
-            keys.entry(change.kv.key.clone()).or_default().push(change);
+            versions.entry(change.kv.key.clone()).or_default().push(change);
         }
-        let answers = history.calls.iter().filter_map(|call| match &call.outcome {
-            Outcome::Answered(answer) => Some((call.ended, answer.revision)),
+        let responses = history.calls.iter().filter_map(|call| match &call.outcome {
+            Outcome::Succeeded(response) => Some((call.ended, response.revision)),
             _ => None,
         });
-        let notices = history.watches.iter().flat_map(|watch| &watch.notices);
-        let mut news: Vec<_> = answers.chain(notices.map(|(at, notice)| (*at, notice.next() - 1))).collect();
-        news.sort_unstable();
-        let mut heard = BTreeMap::new();
-        for (at, revision) in news {
-            if heard.last_key_value().is_none_or(|(newest, _)| revision > *newest) {
-                heard.insert(revision, at);
+        let notifications = history.watches.iter().flat_map(|watch| &watch.notifications);
+        let mut observations: Vec<_> =
+            responses.chain(notifications.map(|(at, notification)| (*at, notification.next() - 1))).collect();
+        observations.sort_unstable();
+        let mut observed = BTreeMap::new();
+        for (at, revision) in observations {
+            if observed.last_key_value().is_none_or(|(newest, _)| revision > *newest) {
+                observed.insert(revision, at);
             }
         }
-        Self { log: &history.log, keys, heard }
+        Self { log: &history.log, versions, observed }
     }
 
     pub(super) fn newest(&self) -> i64 {
@@ -46,32 +47,32 @@ impl<'h> Store<'h> {
     }
 
     /// The time by which a revision is known to have existed.
-    pub(super) fn heard_of(&self, revision: i64) -> Moment {
-        self.heard.range(revision..).next().map_or(Moment::MAX, |(_, at)| *at)
+    pub(super) fn observed_at(&self, revision: i64) -> Timestamp {
+        self.observed.range(revision..).next().map_or(Timestamp::MAX, |(_, at)| *at)
     }
 
     pub(super) fn get(&self, key: &[u8], revision: i64) -> Option<&'h KeyValue> {
-        as_of(self.keys.get(key)?, revision)
+        as_of(self.versions.get(key)?, revision)
     }
 
-    pub(super) fn range(&self, span: &Span, revision: i64) -> impl Iterator<Item = &'h KeyValue> {
-        let keys = self.keys.range(span.start()..).take_while(|(key, _)| span.contains(key));
+    pub(super) fn range(&self, keys: &KeyRange, revision: i64) -> impl Iterator<Item = &'h KeyValue> {
+        let keys = self.versions.range(keys.start()..).take_while(|(key, _)| keys.contains(key));
         keys.filter_map(move |(_, changes)| as_of(changes, revision))
     }
 
     /// The response and the changes of a request that is executed at revision `at`.
-    pub(super) fn execute(&self, request: &Request, at: i64) -> (Answer, Vec<Change>) {
+    pub(super) fn execute(&self, request: &Request, at: i64) -> (Response, Vec<Change>) {
         let modified = |key: &Bytes| self.get(key, at).map_or(0, |kv| kv.mod_revision);
         let succeeded = request.guard.as_ref().is_none_or(|(key, wanted)| modified(key) == *wanted);
         let mut changes = Vec::new();
         let found = request.branch(succeeded).iter().map(|op| self.operate(op, at, &mut changes)).collect();
-        (Answer { revision: at + i64::from(!changes.is_empty()), succeeded, found }, changes)
+        (Response { revision: at + i64::from(!changes.is_empty()), succeeded, found }, changes)
     }
 
     fn operate(&self, op: &Op, at: i64, changes: &mut Vec<Change>) -> Vec<KeyValue> {
         match op {
-            Op::Get { span, revision, limit } => {
-                let all = self.range(span, if *revision == 0 { at } else { *revision });
+            Op::Get { keys, revision, limit } => {
+                let all = self.range(keys, if *revision == 0 { at } else { *revision });
                 all.take(if *limit == 0 { usize::MAX } else { *limit }).cloned().collect()
             }
             Op::Put { key, value, lease } => {
@@ -86,9 +87,9 @@ impl<'h> Store<'h> {
                 }));
                 old.into_iter().cloned().collect()
             }
-            Op::Delete(span) => {
-                changes.extend(self.range(span, at).map(|old| Change::delete(old.key.clone(), at + 1)));
-                self.range(span, at).cloned().collect()
+            Op::Delete(keys) => {
+                changes.extend(self.range(keys, at).map(|old| Change::delete(old.key.clone(), at + 1)));
+                self.range(keys, at).cloned().collect()
             }
         }
     }
@@ -98,7 +99,7 @@ impl<'h> Store<'h> {
         let changes = self.changes(revision);
         let first = changes.first().filter(|first| first.deletes)?;
         let lease = self.get(&first.kv.key, revision - 1).filter(|kv| kv.lease != 0)?.lease;
-        let keys = self.range(&Span::ALL, revision - 1).filter(|kv| kv.lease == lease);
+        let keys = self.range(&KeyRange::ALL, revision - 1).filter(|kv| kv.lease == lease);
         keys.map(|kv| Change::delete(kv.key.clone(), revision)).eq(changes.iter().cloned()).then_some(lease)
     }
 }

@@ -3,30 +3,30 @@
 use std::collections::BTreeSet;
 
 use super::store::Store;
-use super::{Verdict, Violation, require};
-use crate::history::{Change, History, Moment, Notice, Watch};
+use super::{CheckResult, Violation, require};
+use crate::history::{Change, History, Notification, Timestamp, Watch};
 
-pub(super) fn check(history: &History, store: &Store<'_>) -> Verdict {
+pub(super) fn check(history: &History, store: &Store<'_>) -> CheckResult {
     history.watches.iter().try_for_each(|watch| {
-        shape(watch).and_then(|()| against_log(watch, history, store)).map_err(|violation| {
-            let Watch { member, interest, start, .. } = watch;
-            let detail = format!("{} (on m{member} from revision {start}, {interest:?})", violation.detail);
+        check_responses(watch).and_then(|()| check_against_log(watch, history, store)).map_err(|violation| {
+            let Watch { member, options, start, .. } = watch;
+            let detail = format!("{} (on m{member} from revision {start}, {options:?})", violation.detail);
             Violation { detail, ..violation }
         })
     })
 }
 
 /// The checks that need only the responses.
-fn shape(watch: &Watch) -> Verdict {
+fn check_responses(watch: &Watch) -> CheckResult {
     let mut seen = BTreeSet::new();
     let (mut newest, mut bookmark) = (0, 0);
-    for (_, notice) in &watch.notices {
+    for (_, notification) in &watch.notifications {
         let sent_before = newest;
-        match notice {
-            Notice::Changes(changes) => {
+        match notification {
+            Notification::Changes(changes) => {
                 for change in changes {
                     let revision = change.kv.mod_revision;
-                    require!(watch.interest.covers(change), Filtered, "{change:?} was not asked for");
+                    require!(watch.options.covers(change), Filtered, "{change:?} was not asked for");
                     require!(revision >= watch.start, Resumable, "{change:?} is before the start");
                     require!(seen.insert((revision, &change.kv.key[..])), Unique, "{change:?} came twice");
                     require!(revision >= newest, Ordered, "{change:?} came after revision {newest}");
@@ -35,25 +35,25 @@ fn shape(watch: &Watch) -> Verdict {
                     newest = revision;
                 }
             }
-            Notice::Progress(revision) => {
+            Notification::Progress(revision) => {
                 require!(*revision >= newest.max(bookmark), Bookmarkable, "progress went back to {revision}");
                 bookmark = *revision;
             }
-            Notice::Compacted(_) => {}
+            Notification::Compacted(_) => {}
         }
     }
     Ok(())
 }
 
-fn against_log(watch: &Watch, history: &History, store: &Store<'_>) -> Verdict {
+fn check_against_log(watch: &Watch, history: &History, store: &Store<'_>) -> CheckResult {
     let all = (watch.start..=store.newest()).flat_map(|revision| store.changes(revision));
-    let mut due = all.filter(|change| watch.interest.covers(change)).peekable();
+    let mut due = all.filter(|change| watch.options.covers(change)).peekable();
     let mut next = watch.start;
-    for (at, notice) in &watch.notices {
-        match notice {
-            Notice::Changes(changes) => {
+    for (at, notification) in &watch.notifications {
+        match notification {
+            Notification::Changes(changes) => {
                 for change in changes {
-                    past(change, *at, watch, history, store)?;
+                    check_previous(change, *at, watch, history, store)?;
                     let expected = due.next();
                     let is_due =
                         expected.is_some_and(|due| due.kv == change.kv && due.deletes == change.deletes);
@@ -64,31 +64,37 @@ fn against_log(watch: &Watch, history: &History, store: &Store<'_>) -> Verdict {
                     );
                     require!(is_due, Reliable, "{change:?} came instead of {expected:?}");
                 }
-                let rest = due.next_if(|due| due.kv.mod_revision < notice.next());
+                let rest = due.next_if(|due| due.kv.mod_revision < notification.next());
                 require!(rest.is_none(), Atomic, "a revision came without {rest:?}");
             }
-            Notice::Progress(revision) => {
+            Notification::Progress(revision) => {
                 let missed = due.next_if(|due| due.kv.mod_revision <= *revision);
                 require!(missed.is_none(), Bookmarkable, "progress {revision} came without {missed:?}");
                 require!(*revision <= store.newest(), Bookmarkable, "progress {revision} is beyond the log");
             }
-            Notice::Compacted(revision) => {
+            Notification::Compacted(revision) => {
                 let is_lost = next < *revision && history.may_be_compacted(revision - 1, *at);
                 require!(is_lost, Resumable, "canceled at {next} for a compaction at {revision}");
             }
         }
-        next = next.max(notice.next());
+        next = next.max(notification.next());
     }
     Ok(())
 }
 
 /// Checks what an event reports about the previous state of its key.
-fn past(change: &Change, at: Moment, watch: &Watch, history: &History, store: &Store<'_>) -> Verdict {
+fn check_previous(
+    change: &Change,
+    at: Timestamp,
+    watch: &Watch,
+    history: &History,
+    store: &Store<'_>,
+) -> CheckResult {
     let revision = change.kv.mod_revision;
     let old = store.get(&change.kv.key, revision - 1);
     let creates = change.kv.create_revision == revision;
     require!(creates == old.is_none(), Creation, "{change:?} follows {old:?}");
-    let is_right = change.previous.as_ref() == old.filter(|_| watch.interest.with_previous)
+    let is_right = change.previous.as_ref() == old.filter(|_| watch.options.with_previous)
         || change.previous.is_none() && history.may_be_compacted(revision - 1, at);
     require!(is_right, Previous, "{change:?} follows {old:?}");
     Ok(())

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, eventually, within};
 use test_support::TIMEOUT;
-use tests::Dice;
+use tests::SeededRng;
 
-use crate::program::{Members, Program, conclude};
+use crate::program::{Members, Program, close_checked};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -22,24 +22,24 @@ pub(crate) struct Options {
     value_bytes: u32,
 }
 
-pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let mut first = None;
     for program in &options.programs {
-        let took = measure(options, program, dice).await?;
+        let took = measure(options, program, rng).await?;
         let ratio = took.div_duration_f64(*first.get_or_insert(took));
         println!("{}: {} MiB in {took:.2?}, {ratio:.2} times the first", program.path.display(), options.mib);
     }
     Ok(())
 }
 
-async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyhow::Result<Duration> {
+async fn measure(options: &Options, program: &Program, rng: &mut SeededRng) -> anyhow::Result<Duration> {
     let mut cluster =
         Members::of(program).plan()?.flags(&["--quota-backend-bytes=8589934592"]).start().await?;
     let follower = cluster.follower().await?;
     cluster[follower].terminate().await?;
-    super::fill(&cluster, dice, options.mib, options.value_bytes as usize).await?;
+    super::fill(&cluster, rng, options.mib, options.value_bytes as usize).await?;
     cluster.put("last", "").await?;
-    rest(&cluster).await?;
+    wait_for_flush(&cluster).await?;
     let began = Instant::now();
     cluster[follower].start()?;
     let client = cluster[follower].client();
@@ -50,11 +50,11 @@ async fn measure(options: &Options, program: &Program, dice: &mut Dice) -> anyho
     .await?;
     let took = began.elapsed();
     cluster.converged().await?;
-    conclude(cluster).map(|()| took)
+    close_checked(cluster).map(|()| took)
 }
 
 /// Waits until the members have flushed their writes, because they share the follower's disk here.
-async fn rest(cluster: &Cluster) -> anyhow::Result<()> {
+async fn wait_for_flush(cluster: &Cluster) -> anyhow::Result<()> {
     let written =
         || cluster.iter().filter_map(|member| member.pid()).map(bytes_written).sum::<anyhow::Result<u64>>();
     eventually("two seconds with little written", async || {

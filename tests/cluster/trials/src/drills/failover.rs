@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use test_support::TIMEOUT;
 use tokio::time::{sleep, timeout};
 
-use crate::program::{Members, conclude};
+use crate::program::{Members, close_checked};
 use crate::traffic::is_outage;
 
 #[derive(clap::Args)]
@@ -42,13 +42,13 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
         cluster.converged().await?;
     }
     gaps.sort();
-    let [p50, p99, most] = [50, 99, 100].map(|percent| gaps[(gaps.len() * percent).div_ceil(100) - 1]);
+    let [p50, p99, max] = [50, 99, 100].map(|percent| gaps[(gaps.len() * percent).div_ceil(100) - 1]);
     let timeouts = p99.div_duration_f64(Duration::from_millis(election_ms));
     println!(
-        "{} kills: gap p50 {p50:.2?}, p99 {p99:.2?} ({timeouts:.2} election timeouts), longest {most:.2?}",
+        "{} kills: gap p50 {p50:.2?}, p99 {p99:.2?} ({timeouts:.2} election timeouts), longest {max:.2?}",
         gaps.len()
     );
-    conclude(cluster)?;
+    close_checked(cluster)?;
     ensure!(options.limit.is_none_or(|limit| timeouts <= limit), "the gap is over --limit");
     Ok(())
 }

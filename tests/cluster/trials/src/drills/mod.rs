@@ -1,7 +1,7 @@
 //! One kind of failure at a time, and the time to recover from it.
 
 pub(crate) mod catch_up;
-pub(crate) mod damage;
+pub(crate) mod corruption;
 pub(crate) mod failover;
 pub(crate) mod pause;
 
@@ -10,7 +10,7 @@ use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
 use cluster_tests::{Cluster, eventually};
 use futures_util::future::try_join_all;
-use tests::Dice;
+use tests::SeededRng;
 
 const WRITERS: usize = 32;
 const MIB: usize = 1 << 20;
@@ -19,9 +19,9 @@ const TXN_BYTES: usize = 64 << 10;
 const TXN_PUTS: usize = 128;
 
 /// Writes `mib` MiB of incompressible values under new keys.
-async fn fill(cluster: &Cluster, dice: &mut Dice, mib: usize, value_bytes: usize) -> anyhow::Result<()> {
+async fn fill(cluster: &Cluster, rng: &mut SeededRng, mib: usize, value_bytes: usize) -> anyhow::Result<()> {
     // Larger than a compressor's window.
-    let noise = Bytes::from(dice.bytes(mib.clamp(2, 64) * MIB));
+    let noise = Bytes::from(rng.bytes(mib.clamp(2, 64) * MIB));
     let client = cluster[cluster.leader().await?].client();
     let put = |n: usize| {
         let at = n * value_bytes % (noise.len() - value_bytes);

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use tests::Dice;
+use tests::SeededRng;
 
-use crate::program::{Members, conclude};
+use crate::program::{Members, close_checked};
 use crate::traffic::{TTL, Traffic};
 
 #[derive(clap::Args)]
@@ -17,16 +17,16 @@ pub(crate) struct Options {
     pauses: usize,
 }
 
-pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let mut cluster = options.members.start().await?;
-    let traffic = Traffic::start(&cluster, &options.members.programs, dice, 100);
+    let traffic = Traffic::start(&cluster, &options.members.programs, rng, 100);
     for _ in 0..options.pauses {
-        traffic.flows().await?;
+        traffic.wait_for_writes().await?;
         let leader = cluster.leader().await?;
         cluster[leader].pause()?;
-        tokio::time::sleep(Duration::from_secs((TTL + dice.between(1, 3)).unsigned_abs())).await;
+        tokio::time::sleep(Duration::from_secs((TTL + rng.between(1, 3)).unsigned_abs())).await;
         cluster[leader].resume()?;
     }
-    traffic.judge(&cluster).await?;
-    conclude(cluster)
+    traffic.finish_and_check(&cluster).await?;
+    close_checked(cluster)
 }

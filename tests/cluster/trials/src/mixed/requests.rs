@@ -4,7 +4,7 @@ use api::etcdserverpb::range_request::SortTarget;
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{RangeRequest, TxnRequest};
 use cluster_tests::Client;
-use tests::Dice;
+use tests::SeededRng;
 use tests::twin::Request;
 
 use super::users;
@@ -50,32 +50,32 @@ fn has_odd_range(txn: &TxnRequest) -> bool {
 /// Sends `count` requests, each as a random one of `callers`, or as `root` to change permissions. Returns how many were
 /// accepted.
 pub(super) async fn send(
-    drawn: impl Iterator<Item = Request>,
+    generated: impl Iterator<Item = Request>,
     count: usize,
     callers: &[Client],
     root: &Client,
-    mut dice: Dice,
+    mut rng: SeededRng,
 ) -> usize {
     let (mut sent, mut accepted) = (0, 0);
-    for request in drawn {
+    for request in generated {
         if sent == count {
             break;
         }
-        let client = dice.pick(callers);
+        let client = rng.pick(callers);
         let is_accepted = match request {
-            _ if dice.once_in(40) => users::change(root, &mut dice).await,
+            _ if rng.one_in(40) => users::change(root, &mut rng).await,
             Request::Range(range) => client.kv().range(range).await.is_ok(),
             Request::Put(put) => client.kv().put(put).await.is_ok(),
             Request::DeleteRange(delete) => client.kv().delete_range(delete).await.is_ok(),
             Request::Txn(txn) => client.kv().txn(txn).await.is_ok(),
             Request::LeaseGrant(mut grant) => {
-                if dice.once_in(3) {
+                if rng.one_in(3) {
                     grant.ttl = 1;
                 }
                 client.lease().lease_grant(grant).await.is_ok()
             }
             Request::LeaseRevoke(revoke) => client.lease().lease_revoke(revoke).await.is_ok(),
-            Request::LeaseTimeToLive(ask) => client.lease().lease_time_to_live(ask).await.is_ok(),
+            Request::LeaseTimeToLive(request) => client.lease().lease_time_to_live(request).await.is_ok(),
             Request::LeaseKeepAlive(id) => client.keep_alive(id).await.is_ok(),
             _ => continue,
         };

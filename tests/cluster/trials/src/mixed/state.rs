@@ -56,8 +56,8 @@ fn all_equal<T: PartialEq>(all: &[T]) -> bool {
 
 /// The compact revision and the hash of the history since then.
 async fn hash(client: &Client, revision: i64) -> anyhow::Result<(i64, u32)> {
-    let told = client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner();
-    Ok((told.compact_revision, told.hash))
+    let response = client.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner();
+    Ok((response.compact_revision, response.hash))
 }
 
 async fn state(client: &Client) -> anyhow::Result<State> {

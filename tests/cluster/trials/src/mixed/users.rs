@@ -3,7 +3,7 @@
 use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb::*;
 use cluster_tests::{Client, eventually};
-use tests::Dice;
+use tests::SeededRng;
 use tonic::{Code, Status};
 
 /// Root is the first.
@@ -19,8 +19,8 @@ pub(super) async fn create(client: &Client) -> anyhow::Result<()> {
         let user =
             AuthUserAddRequest { name: name.into(), password: name.into(), options, ..Default::default() };
         eventually("a user is added", async || {
-            unless_done(client.auth().user_add(user.clone()).await)?;
-            unless_done(client.auth().role_add(AuthRoleAddRequest { name: name.into() }).await)?;
+            ignore_already_exists(client.auth().user_add(user.clone()).await)?;
+            ignore_already_exists(client.auth().role_add(AuthRoleAddRequest { name: name.into() }).await)?;
             Ok(client
                 .auth()
                 .user_grant_role(AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
@@ -32,7 +32,7 @@ pub(super) async fn create(client: &Client) -> anyhow::Result<()> {
 }
 
 /// Ignores "already exists", because an attempt that timed out may have succeeded.
-fn unless_done<T>(result: Result<T, Status>) -> Result<(), Status> {
+fn ignore_already_exists<T>(result: Result<T, Status>) -> Result<(), Status> {
     result
         .map(drop)
         .or_else(|status| if status.code() == Code::FailedPrecondition { Ok(()) } else { Err(status) })
@@ -69,19 +69,19 @@ pub(super) async fn disable(client: &Client) -> anyhow::Result<()> {
 }
 
 /// Waits until a member has caught up, with auth enabled or disabled.
-pub(super) async fn reachable(client: &Client) -> anyhow::Result<()> {
+pub(super) async fn wait_until_caught_up(client: &Client) -> anyhow::Result<()> {
     eventually("a member catches up", async || Ok(as_root(client).await?.members().await?)).await.map(drop)
 }
 
 /// Makes a random change to a user or role other than root. Returns whether it was accepted.
-pub(super) async fn change(root: &Client, dice: &mut Dice) -> bool {
-    let [user, role] = [(); 2].map(|()| dice.pick(&NAMES[1..]).to_string());
-    let (key, range_end) = *dice.pick(&RANGES);
+pub(super) async fn change(root: &Client, rng: &mut SeededRng) -> bool {
+    let [user, role] = [(); 2].map(|()| rng.pick(&NAMES[1..]).to_string());
+    let (key, range_end) = *rng.pick(&RANGES);
     let (key, range_end) = (key.into(), range_end.into());
     let mut auth = root.auth();
-    match dice.weighted(&[12, 5, 6, 2, 4, 1]) {
+    match rng.weighted(&[12, 5, 6, 2, 4, 1]) {
         0 => {
-            let perm = Some(Permission { perm_type: *dice.pick(&[0, 1, 2, 2]), key, range_end });
+            let perm = Some(Permission { perm_type: *rng.pick(&[0, 1, 2, 2]), key, range_end });
             auth.role_grant_permission(AuthRoleGrantPermissionRequest { name: role, perm }).await.is_ok()
         }
         1 => auth

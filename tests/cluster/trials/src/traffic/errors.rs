@@ -25,21 +25,24 @@ const NO_LEASE: &str = "requested lease not found";
 
 /// Whether a rolling restart of etcd also causes this error.
 pub(crate) fn is_outage(status: &Status) -> bool {
-    status.source().is_some() || status.code() == Code::DeadlineExceeded || says(status, &OUTAGES)
+    status.source().is_some() || status.code() == Code::DeadlineExceeded || has_message(status, &OUTAGES)
 }
 
 /// What an error implies about the request's effect. A put that exceeds the quota fails but is still applied.
 pub(super) fn outcome(status: &Status) -> Outcome {
-    if says(status, &[COMPACTED]) {
+    if has_message(status, &[COMPACTED]) {
         Outcome::Compacted
-    } else if says(status, &[NO_LEASE, "too many requests", "raft proposal dropped", "tcp connect error"]) {
-        Outcome::Refused
+    } else if has_message(
+        status,
+        &[NO_LEASE, "too many requests", "raft proposal dropped", "tcp connect error"],
+    ) {
+        Outcome::Rejected
     } else {
         Outcome::Unknown
     }
 }
 
-fn says(status: &Status, texts: &[&str]) -> bool {
+fn has_message(status: &Status, texts: &[&str]) -> bool {
     texts.iter().any(|text| status.message().contains(text))
 }
 
@@ -47,7 +50,7 @@ fn says(status: &Status, texts: &[&str]) -> bool {
 pub(crate) struct Errors {
     counts: BTreeMap<String, usize>,
     /// The first that neither an outage nor the traffic itself explains.
-    pub(crate) unusual: Option<String>,
+    pub(crate) unexpected: Option<String>,
 }
 
 impl Errors {
@@ -56,8 +59,10 @@ impl Errors {
             Some(_) => "connection failed".to_owned(),
             None => format!("{:?}: {}", status.code(), status.message()),
         };
-        if !is_outage(status) && !says(status, &[COMPACTED, NO_LEASE, "session is expired", "lost watcher"]) {
-            self.unusual.get_or_insert_with(|| format!("{text} (m{member})"));
+        if !is_outage(status)
+            && !has_message(status, &[COMPACTED, NO_LEASE, "session is expired", "lost watcher"])
+        {
+            self.unexpected.get_or_insert_with(|| format!("{text} (m{member})"));
         }
         *self.counts.entry(text).or_default() += 1;
     }

@@ -15,12 +15,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use api::etcdserverpb::LeaseLeasesRequest;
 use cluster_tests::{Client, Cluster, eventually};
-use tests::Dice;
+use tests::SeededRng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::check;
-use crate::history::{History, Notice, Op, Outcome, Span};
+use crate::history::{History, KeyRange, Notification, Op, Outcome};
 use crate::program::Program;
 
 pub(crate) use errors::is_outage;
@@ -55,7 +55,7 @@ pub(crate) struct Traffic {
 
 impl Traffic {
     /// Offers about `rate` calls per second to an empty cluster of these binaries.
-    pub(crate) fn start(cluster: &Cluster, programs: &[Program], dice: &mut Dice, rate: u32) -> Self {
+    pub(crate) fn start(cluster: &Cluster, programs: &[Program], rng: &mut SeededRng, rate: u32) -> Self {
         let shared = Rc::new(Shared {
             began: Instant::now(),
             has_etcd: !programs.iter().all(Program::is_graven),
@@ -65,7 +65,7 @@ impl Traffic {
             stopping: Cell::new(false),
             last: Cell::new(i64::MAX),
         });
-        let mut session = || Session::new(shared.clone(), Dice::new(dice.any()));
+        let mut session = || Session::new(shared.clone(), SeededRng::new(rng.next_u64()));
         let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
         for _ in 0..rate.div_ceil(2 * CLIENT_RATE) {
             writers.spawn_local(keys::registers(session()));
@@ -75,7 +75,7 @@ impl Traffic {
             writers.spawn_local(leases::leases(session()));
         }
         for _ in 0..LATE_CLIENTS {
-            writers.spawn_local(leases::late(session()));
+            writers.spawn_local(leases::late_renewals(session()));
         }
         for _ in 0..LOCK_CLIENTS {
             writers.spawn_local(leases::locks(session()));
@@ -83,8 +83,8 @@ impl Traffic {
         writers.spawn_local(keys::compactions(session()));
         watchers.spawn_local(watches::log(session()));
         for _ in 0..3 {
-            watchers.spawn_local(watches::steady(session()));
-            watchers.spawn_local(watches::restless(session()));
+            watchers.spawn_local(watches::long_lived(session()));
+            watchers.spawn_local(watches::short_lived(session()));
         }
         Self { shared, writers, watchers }
     }
@@ -100,7 +100,7 @@ impl Traffic {
     }
 
     /// Waits until 100 more writes have been acknowledged.
-    pub(crate) async fn flows(&self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_for_writes(&self) -> anyhow::Result<()> {
         let before = self.shared.history.borrow().calls.len();
         eventually("clients write", async || {
             let written =
@@ -112,24 +112,24 @@ impl Traffic {
     }
 
     /// Stops the traffic on a healthy cluster and checks the history. Returns the errors that the clients received.
-    pub(crate) async fn judge(mut self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
-        self.flows().await?;
+    pub(crate) async fn finish_and_check(mut self, cluster: &Cluster) -> anyhow::Result<errors::Errors> {
+        self.wait_for_writes().await?;
         self.shared.stopping.set(true);
-        let lasted = self.shared.began.elapsed();
+        let duration = self.shared.began.elapsed();
         std::mem::take(&mut self.writers).join_all().await;
-        self.shared.last.set(settle(cluster).await?);
+        self.shared.last.set(wait_until_idle(cluster).await?);
         timeout(TIMEOUT, self.watchers.join_all())
             .await
             .context("a watcher never gets to the last revision")?;
         let mut history = self.shared.history.take();
         for n in cluster.up() {
-            let (client, all) = (cluster[n].client(), Op::get(Span::ALL).into());
+            let (client, all) = (cluster[n].client(), Op::get(KeyRange::ALL).into());
             let all =
                 eventually("a member lists its keys", async || Ok(wire::send(&client, &all).await?)).await?;
             history.contents.push((n, all.found.concat()));
         }
         let errors = self.shared.errors.take();
-        println!("{}{errors}", summary(&history, lasted));
+        println!("{}{errors}", summary(&history, duration));
         let violations: Vec<_> = check::violations(&history).iter().map(ToString::to_string).collect();
         ensure!(violations.is_empty(), "{}", violations.join("\n"));
         Ok(errors)
@@ -137,12 +137,12 @@ impl Traffic {
 }
 
 /// Waits until the store no longer changes. Returns the final revision.
-async fn settle(cluster: &Cluster) -> anyhow::Result<i64> {
+async fn wait_until_idle(cluster: &Cluster) -> anyhow::Result<i64> {
     for n in cluster.up() {
         let client = cluster[n].client();
         eventually(&format!("all leases run out on m{n}"), async || {
             // A write without effect, ordered after all proposals that this member has yet to forward.
-            wire::send(&client, &Op::Delete(Span::Key("nothing".into())).into()).await?;
+            wire::send(&client, &Op::Delete(KeyRange::Key("nothing".into())).into()).await?;
             let left = client.lease().lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases;
             ensure!(left.is_empty(), "there are {left:?}");
             Ok(())
@@ -152,21 +152,23 @@ async fn settle(cluster: &Cluster) -> anyhow::Result<i64> {
     cluster.converged().await
 }
 
-fn summary(history: &History, lasted: Duration) -> String {
-    let answered = history.calls.iter().filter(|call| matches!(call.outcome, Outcome::Answered(_))).count();
-    let events = history.watches.iter().flat_map(|watch| &watch.notices).map(|(_, notice)| match notice {
-        Notice::Changes(changes) => changes.len(),
-        Notice::Progress(_) | Notice::Compacted(_) => 0,
+fn summary(history: &History, duration: Duration) -> String {
+    let succeeded = history.calls.iter().filter(|call| matches!(call.outcome, Outcome::Succeeded(_))).count();
+    let events = history.watches.iter().flat_map(|watch| &watch.notifications).map(|(_, notification)| {
+        match notification {
+            Notification::Changes(changes) => changes.len(),
+            Notification::Progress(_) | Notification::Compacted(_) => 0,
+        }
     });
     format!(
-        "{answered} of {} calls answered in {lasted:.0?} ({:.0} a second); {} revisions, {} events, {} leases, \
+        "{succeeded} of {} calls answered in {duration:.0?} ({:.0} a second); {} revisions, {} events, {} leases, \
          {} locks, {} hashes",
         history.calls.len(),
-        answered as f64 / lasted.as_secs_f64(),
+        succeeded as f64 / duration.as_secs_f64(),
         history.log.len(),
         events.sum::<usize>(),
         history.leases.len(),
-        history.holds.len(),
+        history.lock_grants.len(),
         history.hashes.len(),
     )
 }

@@ -6,39 +6,39 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_tests::Client;
-use tests::Dice;
+use tests::SeededRng;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 use tonic::Status;
 
 use super::{CLIENT_RATE, Shared, errors, wire};
-use crate::history::{Answer, Call, EMPTY, History, Moment, Op, Outcome, Request};
+use crate::history::{Call, EMPTY, History, Op, Outcome, Request, Response, Timestamp};
 
-pub(super) const SHORT_WAIT: Duration = Duration::from_secs(1);
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Some calls wait longer than a fault lasts, because the late response of a deposed leader matters most.
-const LONG_WAIT: Duration = Duration::from_secs(8);
+const LONG_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Session {
     pub(super) shared: Rc<Shared>,
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
     /// The member that received the last call.
     pub(super) member: usize,
-    has_failed: bool,
+    must_switch: bool,
     pace: Interval,
 }
 
 impl Session {
-    pub(super) fn new(shared: Rc<Shared>, dice: Dice) -> Self {
+    pub(super) fn new(shared: Rc<Shared>, rng: SeededRng) -> Self {
         let mut pace = interval(Duration::from_secs(1) / CLIENT_RATE);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { shared, dice, member: 0, has_failed: true, pace }
+        Self { shared, rng, member: 0, must_switch: true, pace }
     }
 
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         !self.shared.stopping.get()
     }
 
-    pub(super) fn now(&self) -> Moment {
+    pub(super) fn now(&self) -> Timestamp {
         self.shared.began.elapsed()
     }
 
@@ -53,50 +53,55 @@ impl Session {
 
     /// A put of a unique value.
     pub(super) fn put(&mut self, key: &Bytes, lease: i64) -> Op {
-        let repeats = if self.dice.once_in(50) { 300 } else { 1 };
-        Op::Put { key: key.clone(), value: format!("{:016x}", self.dice.any()).repeat(repeats).into(), lease }
+        let repeats = if self.rng.one_in(50) { 300 } else { 1 };
+        Op::Put {
+            key: key.clone(),
+            value: format!("{:016x}", self.rng.next_u64()).repeat(repeats).into(),
+            lease,
+        }
     }
 
     /// Makes the next call choose a member again.
-    pub(super) fn move_on(&mut self) {
-        self.has_failed = true;
+    pub(super) fn switch_member(&mut self) {
+        self.must_switch = true;
     }
 
     /// Waits until the next call is due, and returns the client to send it with.
-    pub(super) async fn turn(&mut self) -> Client {
+    pub(super) async fn next_client(&mut self) -> Client {
         self.pace.tick().await;
         let members = self.shared.members.borrow();
-        if std::mem::take(&mut self.has_failed)
-            || self.dice.once_in(200)
+        if std::mem::take(&mut self.must_switch)
+            || self.rng.one_in(200)
             || !members.contains_key(&self.member)
         {
-            self.member = **self.dice.pick(&Vec::from_iter(members.keys()));
+            self.member = **self.rng.pick(&Vec::from_iter(members.keys()));
         }
         members[&self.member].clone()
     }
 
     /// Awaits a call with a timeout, and counts its error.
-    pub(super) async fn hear<T>(
+    pub(super) async fn with_timeout<T>(
         &mut self,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let wait = if self.dice.once_in(5) { LONG_WAIT } else { SHORT_WAIT };
-        let heard = timeout(wait, call)
+        let wait = if self.rng.one_in(5) { LONG_TIMEOUT } else { SHORT_TIMEOUT };
+        let result = timeout(wait, call)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("the client gave up")));
-        heard.inspect_err(|status| {
+        result.inspect_err(|status| {
             self.shared.errors.borrow_mut().count(self.member, status);
-            self.move_on();
+            self.switch_member();
         })
     }
 
     /// Sends a request and records it.
-    pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Answer> {
-        let (request, client) = (request.into(), self.turn().await);
+    pub(super) async fn call(&mut self, request: impl Into<Request>) -> Option<Response> {
+        let (request, client) = (request.into(), self.next_client().await);
         let began = self.now();
-        let heard = self.hear(wire::send(&client, &request)).await;
-        let outcome = heard.as_ref().map_or_else(errors::outcome, |answer| Outcome::Answered(answer.clone()));
+        let result = self.with_timeout(wire::send(&client, &request)).await;
+        let outcome =
+            result.as_ref().map_or_else(errors::outcome, |response| Outcome::Succeeded(response.clone()));
         self.history().calls.push(Call { member: self.member, began, ended: self.now(), request, outcome });
-        heard.ok()
+        result.ok()
     }
 }

@@ -12,15 +12,15 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use super::keys::{PODS, REGISTERS};
 use super::session::Session;
-use crate::history::{Change, EMPTY, Interest, Moment, Notice, Span, Watch};
+use crate::history::{Change, EMPTY, KeyRange, Notification, Timestamp, Watch, WatchOptions};
 
-const QUIET: Duration = Duration::from_millis(300);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Records every revision, switching between members.
 pub(super) async fn log(mut session: Session) {
-    let interest = Interest { span: Span::ALL, with_previous: false, without_deletes: false };
+    let options = WatchOptions { keys: KeyRange::ALL, with_previous: false, without_deletes: false };
     let shared = session.shared.clone();
-    let write_down = |change: &Change| {
+    let record = |change: &Change| {
         let log = &mut shared.history.borrow_mut().log;
         // A dropped or duplicated event shows up as a revision that no request explains.
         let at = usize::try_from(change.kv.mod_revision - EMPTY - 1).unwrap_or(0);
@@ -30,109 +30,110 @@ pub(super) async fn log(mut session: Session) {
     let mut next = EMPTY + 1;
     while next <= shared.last.get() {
         let until = session.now() + Duration::from_secs(2);
-        next = watch(&mut session, &interest, next, until, write_down).await;
+        next = watch(&mut session, &options, next, until, record).await;
     }
 }
 
 /// Resumes only when its stream ends, so that a member that loses a watcher is detected.
-pub(super) async fn steady(mut session: Session) {
-    let interest = any_interest(&mut session);
+pub(super) async fn long_lived(mut session: Session) {
+    let options = random_options(&mut session);
     let mut next = EMPTY + 1;
     while next <= session.shared.last.get() {
-        next = watch(&mut session, &interest, next, Moment::MAX, |_| ()).await;
+        next = watch(&mut session, &options, next, Timestamp::MAX, |_| ()).await;
     }
 }
 
 /// Starts short watches in the past, at the last compaction or in the future.
-pub(super) async fn restless(mut session: Session) {
-    while session.goes_on() {
-        let interest = any_interest(&mut session);
+pub(super) async fn short_lived(mut session: Session) {
+    while session.is_running() {
+        let options = random_options(&mut session);
         let compacted = session.history().compactions.last().map_or(EMPTY, |(_, revision)| *revision);
-        let start = if session.dice.once_in(4) {
-            compacted
-        } else {
-            session.logged() + session.dice.between(-200, 100)
-        };
-        let until = session.now() + Duration::from_secs(1 + session.dice.any() % 4);
-        watch(&mut session, &interest, start.max(EMPTY), until, |_| ()).await;
+        let start =
+            if session.rng.one_in(4) { compacted } else { session.logged() + session.rng.between(-200, 100) };
+        let until = session.now() + Duration::from_secs(1 + session.rng.next_u64() % 4);
+        watch(&mut session, &options, start.max(EMPTY), until, |_| ()).await;
     }
 }
 
-fn any_interest(session: &mut Session) -> Interest {
-    let spans =
-        [Span::ALL, Span::Prefix(PODS), Span::Prefix(REGISTERS), Span::Key(format!("{REGISTERS}0").into())];
-    let dice = &mut session.dice;
-    Interest {
-        span: dice.pick(&spans).clone(),
-        with_previous: dice.once_in(2),
-        without_deletes: dice.once_in(4),
+fn random_options(session: &mut Session) -> WatchOptions {
+    let ranges = [
+        KeyRange::ALL,
+        KeyRange::Prefix(PODS),
+        KeyRange::Prefix(REGISTERS),
+        KeyRange::Key(format!("{REGISTERS}0").into()),
+    ];
+    let rng = &mut session.rng;
+    WatchOptions {
+        keys: rng.pick(&ranges).clone(),
+        with_previous: rng.one_in(2),
+        without_deletes: rng.one_in(4),
     }
 }
 
 /// Runs one watcher on a random member. Returns the revision to resume at.
 async fn watch(
     session: &mut Session,
-    interest: &Interest,
+    options: &WatchOptions,
     start: i64,
-    until: Moment,
+    until: Timestamp,
     each: impl Fn(&Change),
 ) -> i64 {
-    let Some((requests, mut responses)) = open(session, interest, start).await else { return start };
-    let (mut next, mut notices, mut canceled) = (start, Vec::new(), false);
+    let Some((requests, mut responses)) = open(session, options, start).await else { return start };
+    let (mut next, mut notifications, mut canceled) = (start, Vec::new(), false);
     while !canceled && session.now() < until && next <= session.shared.last.get() {
-        let heard = timeout(QUIET, responses.message()).await;
-        if heard.is_err() || session.dice.once_in(50) {
+        let result = timeout(IDLE_TIMEOUT, responses.message()).await;
+        if result.is_err() || session.rng.one_in(50) {
             let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
             _ = requests.try_send(WatchRequest { request_union: Some(progress) });
         }
-        let Ok(heard) = heard else { continue };
-        let Ok(Some(response)) = heard else { break };
+        let Ok(result) = result else { continue };
+        let Ok(Some(response)) = result else { break };
         canceled = response.canceled;
-        let Some(notice) = notice(response) else { continue };
-        if let Notice::Changes(changes) = &notice {
+        let Some(notification) = notification(response) else { continue };
+        if let Notification::Changes(changes) = &notification {
             changes.iter().for_each(&each);
         }
-        next = next.max(notice.next());
-        notices.push((session.now(), notice));
+        next = next.max(notification.next());
+        notifications.push((session.now(), notification));
     }
     session.history().watches.push(Watch {
         member: session.member,
-        interest: interest.clone(),
+        options: options.clone(),
         start,
-        notices,
+        notifications,
     });
     next
 }
 
 async fn open(
     session: &mut Session,
-    interest: &Interest,
+    options: &WatchOptions,
     start_revision: i64,
 ) -> Option<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>)> {
     let create = RequestUnion::CreateRequest(WatchCreateRequest {
-        key: interest.span.start(),
-        range_end: interest.span.end(),
+        key: options.keys.start(),
+        range_end: options.keys.end(),
         start_revision,
-        prev_kv: interest.with_previous,
-        filters: Vec::from_iter(interest.without_deletes.then_some(FilterType::Nodelete.into())),
+        prev_kv: options.with_previous,
+        filters: Vec::from_iter(options.without_deletes.then_some(FilterType::Nodelete.into())),
         ..Default::default()
     });
     let (requests, queue) = mpsc::channel(2);
     requests.send(WatchRequest { request_union: Some(create) }).await.ok()?;
-    session.move_on();
-    let client = session.turn().await;
-    let responses = session.hear(client.watch().watch(ReceiverStream::new(queue))).await.ok()?;
+    session.switch_member();
+    let client = session.next_client().await;
+    let responses = session.with_timeout(client.watch().watch(ReceiverStream::new(queue))).await.ok()?;
     Some((requests, responses.into_inner()))
 }
 
-fn notice(response: WatchResponse) -> Option<Notice> {
+fn notification(response: WatchResponse) -> Option<Notification> {
     if response.compact_revision != 0 {
-        Some(Notice::Compacted(response.compact_revision))
+        Some(Notification::Compacted(response.compact_revision))
     } else if response.created || response.canceled {
         None
     } else if response.events.is_empty() {
-        Some(Notice::Progress(response.header.unwrap_or_default().revision))
+        Some(Notification::Progress(response.header.unwrap_or_default().revision))
     } else {
-        Some(Notice::Changes(response.events.into_iter().map(Change::from).collect()))
+        Some(Notification::Changes(response.events.into_iter().map(Change::from).collect()))
     }
 }

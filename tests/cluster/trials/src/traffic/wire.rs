@@ -1,44 +1,44 @@
 //! Converts recorded requests to RPCs, and RPC responses to recorded ones.
 
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use api::etcdserverpb::request_op::Request as Asked;
-use api::etcdserverpb::response_op::Response as Told;
+use api::etcdserverpb::request_op::Request as OpRequest;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use cluster_tests::Client;
 use tonic::Status;
 
-use crate::history::{Answer, Op, Request};
+use crate::history::{Op, Request, Response};
 
-pub(super) async fn send(client: &Client, request: &Request) -> Result<Answer, Status> {
+pub(super) async fn send(client: &Client, request: &Request) -> Result<Response, Status> {
     let mut kv = client.kv();
     Ok(decode(match encode(request) {
-        Asked::RequestRange(range) => Told::ResponseRange(kv.range(range).await?.into_inner()),
-        Asked::RequestPut(put) => Told::ResponsePut(kv.put(put).await?.into_inner()),
-        Asked::RequestDeleteRange(delete) => {
-            Told::ResponseDeleteRange(kv.delete_range(delete).await?.into_inner())
+        OpRequest::RequestRange(range) => OpResponse::ResponseRange(kv.range(range).await?.into_inner()),
+        OpRequest::RequestPut(put) => OpResponse::ResponsePut(kv.put(put).await?.into_inner()),
+        OpRequest::RequestDeleteRange(delete) => {
+            OpResponse::ResponseDeleteRange(kv.delete_range(delete).await?.into_inner())
         }
-        Asked::RequestTxn(txn) => Told::ResponseTxn(kv.txn(txn).await?.into_inner()),
+        OpRequest::RequestTxn(txn) => OpResponse::ResponseTxn(kv.txn(txn).await?.into_inner()),
     }))
 }
 
-fn encode(request: &Request) -> Asked {
+fn encode(request: &Request) -> OpRequest {
     let one = |op: &Op| match op.clone() {
-        Op::Get { span, revision, limit } => Asked::RequestRange(RangeRequest {
-            key: span.start(),
-            range_end: span.end(),
+        Op::Get { keys, revision, limit } => OpRequest::RequestRange(RangeRequest {
+            key: keys.start(),
+            range_end: keys.end(),
             revision,
             limit: limit as i64,
             serializable: request.serializable,
             ..Default::default()
         }),
         Op::Put { key, value, lease } => {
-            Asked::RequestPut(PutRequest { key, value, lease, prev_kv: true, ..Default::default() })
+            OpRequest::RequestPut(PutRequest { key, value, lease, prev_kv: true, ..Default::default() })
         }
-        Op::Delete(span) => Asked::RequestDeleteRange(DeleteRangeRequest {
-            key: span.start(),
-            range_end: span.end(),
+        Op::Delete(keys) => OpRequest::RequestDeleteRange(DeleteRangeRequest {
+            key: keys.start(),
+            range_end: keys.end(),
             prev_kv: true,
         }),
     };
@@ -52,25 +52,25 @@ fn encode(request: &Request) -> Asked {
         target_union: Some(TargetUnion::ModRevision(*revision)),
         ..Default::default()
     });
-    Asked::RequestTxn(TxnRequest {
+    OpRequest::RequestTxn(TxnRequest {
         compare: compare.collect(),
         success: branch(&request.then),
         failure: branch(&request.otherwise),
     })
 }
 
-fn decode(told: Told) -> Answer {
-    let (header, succeeded, found) = match told {
-        Told::ResponseRange(range) => (range.header, true, vec![detach(range.kvs)]),
-        Told::ResponsePut(put) => (put.header, true, vec![detach(put.prev_kv)]),
-        Told::ResponseDeleteRange(delete) => (delete.header, true, vec![detach(delete.prev_kvs)]),
-        Told::ResponseTxn(txn) => {
+fn decode(response: OpResponse) -> Response {
+    let (header, succeeded, found) = match response {
+        OpResponse::ResponseRange(range) => (range.header, true, vec![detach(range.kvs)]),
+        OpResponse::ResponsePut(put) => (put.header, true, vec![detach(put.prev_kv)]),
+        OpResponse::ResponseDeleteRange(delete) => (delete.header, true, vec![detach(delete.prev_kvs)]),
+        OpResponse::ResponseTxn(txn) => {
             let found =
                 txn.responses.into_iter().filter_map(|op| op.response).flat_map(|op| decode(op).found);
             (txn.header, txn.succeeded, found.collect())
         }
     };
-    Answer { revision: header.unwrap_or_default().revision, succeeded, found }
+    Response { revision: header.unwrap_or_default().revision, succeeded, found }
 }
 
 /// Copies the bytes, so that the history does not retain the receive buffer of every call.

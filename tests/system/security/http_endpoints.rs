@@ -18,7 +18,7 @@ fn start(dir: &std::path::Path, flags: &[&str]) -> (Member, [SocketAddr; 3]) {
 }
 
 #[test]
-fn s25_what_helps_to_debug_is_not_served_unasked() {
+fn s25_debug_endpoints_are_not_served_by_default() {
     let dir = tempfile::tempdir().unwrap();
     let (_member, addresses) = start(dir.path(), &[]);
     for address in addresses {
@@ -30,7 +30,7 @@ fn s25_what_helps_to_debug_is_not_served_unasked() {
 
 /// A foreign web page in a browser on the same machine can send requests to the member.
 #[tokio::test]
-async fn s26_no_page_changes_anything_or_lets_others_read_it() {
+async fn s26_cross_origin_requests_cannot_read_or_write() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--cors", "http://console.example:80", "--host-whitelist", "x"];
     let (_member, addresses) = start(dir.path(), &flags);
@@ -40,8 +40,9 @@ async fn s26_no_page_changes_anything_or_lets_others_read_it() {
     for address in addresses {
         for path in ["/metrics", "/health", "/livez", "/readyz", "/version", "/members", "/v3/kv/put", "/"] {
             for method in ["GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS"] {
-                let answer = http::call(address, method, path, &from, "").unwrap().head.to_ascii_lowercase();
-                assert!(!answer.contains("access-control-allow"), "{method} {path}: {answer}");
+                let response =
+                    http::call(address, method, path, &from, "").unwrap().head.to_ascii_lowercase();
+                assert!(!response.contains("access-control-allow"), "{method} {path}: {response}");
             }
         }
     }
@@ -78,7 +79,7 @@ async fn s06_paths_that_resemble_a_method_reach_none() {
         "/etcdserverpb.KV/Range?x=y",
         "/x/../etcdserverpb.KV/Range",
     ] {
-        let refused = client.send(path, &[], range.clone()).await.unwrap_err();
-        assert!(refused.0.starts_with("12 "), "{path}: {refused}");
+        let rejected = client.send(path, &[], range.clone()).await.unwrap_err();
+        assert!(rejected.0.starts_with("12 "), "{path}: {rejected}");
     }
 }

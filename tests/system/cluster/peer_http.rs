@@ -5,7 +5,7 @@ use cluster_tests::Plan;
 use test_support::http;
 
 #[tokio::test]
-async fn good_and_bad_questions() -> Result<()> {
+async fn responds_like_etcd_to_valid_and_invalid_requests() -> Result<()> {
     let cluster = Plan::of(1).start().await?;
     let stranger = "1";
     for (request, cluster_id, body, status, text) in [

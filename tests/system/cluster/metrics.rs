@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use cluster_tests::{Member, Plan};
 use test_support::http;
 
-use super::verdicts::until;
+use super::retry::until;
 
 /// Several heartbeat intervals, but less than an election timeout.
 const STALL: Duration = Duration::from_millis(400);

@@ -7,22 +7,22 @@ use cluster_tests::{Plan, eventually};
 use test_support::TIMEOUT;
 use tonic::codegen::tokio_stream;
 
-use super::verdicts::until;
+use super::retry::until;
 
 #[tokio::test]
-async fn the_lead_moves_on_request_and_on_sigterm() -> Result<()> {
+async fn transfers_leadership_on_request_and_on_sigterm() -> Result<()> {
     let mut cluster = Plan::of(3).start().await?;
-    until("only the leader hands over, and only to a voter", async || {
-        let mut said = Vec::new();
+    until("only the leader transfers, and only to a voter", async || {
+        let mut errors = Vec::new();
         for n in [cluster.leader().await?, cluster.follower().await?] {
             let outcome =
                 cluster[n].client().maintenance().move_leader(MoveLeaderRequest { target_id: 7 }).await;
-            said.extend(outcome.err().map(|status| status.message().to_owned()));
+            errors.extend(outcome.err().map(|status| status.message().to_owned()));
         }
-        Ok(said == ["etcdserver: bad leader transferee", "etcdserver: not leader"])
+        Ok(errors == ["etcdserver: bad leader transferee", "etcdserver: not leader"])
     })
     .await?;
-    until("the chosen leader hands over as it stops", async || {
+    until("the leader transfers leadership at shutdown", async || {
         cluster.start().await?;
         let chosen = cluster.follower().await?;
         cluster.move_leader(chosen).await?;
@@ -35,11 +35,11 @@ async fn the_lead_moves_on_request_and_on_sigterm() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_leader_with_a_slow_disk_hands_over_once_a_minute() -> Result<()> {
+async fn a_leader_with_a_slow_disk_transfers_leadership_at_most_once_a_minute() -> Result<()> {
     let begun = std::time::Instant::now();
     let cluster = Plan::of(2).flags(&["--disk-stall-warning=1ns"]).start().await?;
     let count = |n: usize, text: &str| cluster[n].log().matches(text).count() as u64;
-    until("the lead has gone there and back", async || {
+    until("leadership is transferred and returns", async || {
         cluster.put("key", "value").await?;
         let leader = cluster.leader().await?;
         Ok(count(leader, "handing over leadership: the disk") > 0)
@@ -68,15 +68,15 @@ async fn only_streams_that_require_a_leader_end_without_one() -> Result<()> {
         stream.message().await?;
         anyhow::Ok(stream)
     };
-    let (mut patient, mut demanding) =
+    let (mut any_stream, mut leader_stream) =
         (watch("false").await?, eventually("a watch", async || watch("true").await).await?);
     cluster[1].pause()?;
-    let end = tokio::time::timeout(TIMEOUT, demanding.message()).await?;
+    let end = tokio::time::timeout(TIMEOUT, leader_stream.message()).await?;
     assert_eq!(end.unwrap_err().message(), "etcdserver: no leader");
-    let refusal = watch("true").await.map(drop).unwrap_err().downcast::<tonic::Status>()?;
-    assert_eq!(refusal.message(), "etcdserver: no leader");
+    let rejection = watch("true").await.map(drop).unwrap_err().downcast::<tonic::Status>()?;
+    assert_eq!(rejection.message(), "etcdserver: no leader");
     cluster[1].resume()?;
     cluster.put("key", "value").await?;
-    assert!(patient.message().await?.is_some_and(|response| !response.events.is_empty()));
+    assert!(any_stream.message().await?.is_some_and(|response| !response.events.is_empty()));
     Ok(())
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Truth {
+pub(crate) struct ServedState {
     revision: i64,
     compact_revision: i64,
     keys: Vec<KeyValue>,
@@ -25,13 +25,13 @@ pub(crate) struct Truth {
     leases: BTreeMap<i64, Vec<Bytes>>,
 }
 
-impl Truth {
-    pub(crate) async fn of(endpoint: &str) -> anyhow::Result<Truth> {
-        tokio::time::timeout(TIMEOUT, read(endpoint)).await.context("it does not answer")?
+impl ServedState {
+    pub(crate) async fn of(endpoint: &str) -> anyhow::Result<ServedState> {
+        tokio::time::timeout(TIMEOUT, read(endpoint)).await.context("the server does not respond")?
     }
 }
 
-async fn read(endpoint: &str) -> anyhow::Result<Truth> {
+async fn read(endpoint: &str) -> anyhow::Result<ServedState> {
     let mut clients = Clients::connect(endpoint).await?;
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let range = clients.kv.range(all).await?.into_inner();
@@ -47,12 +47,12 @@ async fn read(endpoint: &str) -> anyhow::Result<Truth> {
     let oldest = clients.kv.range(then).await?.into_inner().kvs;
     let mut leases = BTreeMap::new();
     for lease in clients.lease.lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases {
-        let ask = LeaseTimeToLiveRequest { id: lease.id, keys: true };
-        let mut keys = clients.lease.lease_time_to_live(ask).await?.into_inner().keys;
+        let request = LeaseTimeToLiveRequest { id: lease.id, keys: true };
+        let mut keys = clients.lease.lease_time_to_live(request).await?.into_inner().keys;
         keys.sort();
         leases.insert(lease.id, keys);
     }
-    Ok(Truth { revision, compact_revision, keys: range.kvs, oldest, history, leases })
+    Ok(ServedState { revision, compact_revision, keys: range.kvs, oldest, history, leases })
 }
 
 /// The compact revision, and every event after it.

@@ -5,9 +5,9 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// A seeded random number generator.
 #[derive(Debug)]
-pub struct Dice(ChaCha8Rng);
+pub struct SeededRng(ChaCha8Rng);
 
-impl Dice {
+impl SeededRng {
     /// The seed determines all values.
     #[must_use]
     pub fn new(seed: u64) -> Self {
@@ -24,23 +24,23 @@ impl Dice {
     }
 
     /// A uniformly distributed number.
-    pub fn any(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0.next_u64()
     }
 
     /// A number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.any() % bound as u64).expect("the remainder is below a usize")
+        usize::try_from(self.next_u64() % bound as u64).expect("the remainder is below a usize")
     }
 
     /// A number from `low` to `high`, inclusive.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         let span = u64::try_from(high - low).expect("low is not above high") + 1;
-        low + i64::try_from(self.any() % span).expect("the span is of i64s")
+        low + i64::try_from(self.next_u64() % span).expect("the span is of i64s")
     }
 
     /// True with probability 1/`n`.
-    pub fn once_in(&mut self, n: usize) -> bool {
+    pub fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
 
@@ -71,13 +71,13 @@ impl Dice {
 
 #[cfg(test)]
 mod tests {
-    use super::Dice;
+    use super::SeededRng;
 
     #[test]
-    fn the_same_seed_makes_the_same_choices() {
-        let (mut a, mut b) = (Dice::new(7), Dice::new(7));
+    fn the_same_seed_gives_the_same_values() {
+        let (mut a, mut b) = (SeededRng::new(7), SeededRng::new(7));
         assert_eq!(a.bytes(100), b.bytes(100));
-        assert_ne!(a.bytes(8), Dice::new(8).bytes(8));
+        assert_ne!(a.bytes(8), SeededRng::new(8).bytes(8));
         for _ in 0..1000 {
             assert!((-3..=3).contains(&a.between(-3, 3)));
             assert!(a.weighted(&[1, 0, 5]) != 1);

@@ -24,19 +24,19 @@ async fn start() -> (Server, Clients, LockClient<tonic::transport::Channel>) {
 }
 
 /// Waits until `count` keys, one for each holder or waiter, exist under `name`.
-async fn queue_up(clients: &mut Clients, name: &str, count: i64) {
+async fn wait_for_queue(clients: &mut Clients, name: &str, count: i64) {
     let range = RangeRequest {
         key: format!("{name}/").into(),
         range_end: format!("{name}0").into(),
         count_only: true,
         ..RangeRequest::default()
     };
-    let asked = async {
+    let queued = async {
         while clients.kv.range(range.clone()).await.unwrap().into_inner().count != count {
             tokio::task::yield_now().await;
         }
     };
-    timeout(TIMEOUT, asked).await.expect("they queue up");
+    timeout(TIMEOUT, queued).await.expect("the waiters queue");
 }
 
 fn lock(lease: i64) -> LockRequest {
@@ -44,22 +44,23 @@ fn lock(lease: i64) -> LockRequest {
 }
 
 #[tokio::test]
-async fn a_lock_goes_from_one_to_the_next() {
+async fn a_lock_passes_to_the_next_waiter() {
     let (_server, mut clients, mut locks) = start().await;
     let first = locks.lock(lock(1)).await.unwrap().into_inner();
     assert_eq!(first.key, "l/1");
     let wait = |lease, mut locks: LockClient<_>| tokio::spawn(async move { locks.lock(lock(lease)).await });
     let second = wait(2, locks.clone());
-    queue_up(&mut clients, "l", 2).await;
+    wait_for_queue(&mut clients, "l", 2).await;
     let third = wait(3, locks.clone());
-    queue_up(&mut clients, "l", 3).await;
+    wait_for_queue(&mut clients, "l", 3).await;
 
     // A canceled call leaves the queue.
     second.abort();
-    queue_up(&mut clients, "l", 2).await;
+    wait_for_queue(&mut clients, "l", 2).await;
     assert!(!third.is_finished(), "the first still holds it");
     locks.unlock(UnlockRequest { key: first.key }).await.unwrap();
-    let third = timeout(TIMEOUT, third).await.expect("its turn").unwrap().unwrap().into_inner();
+    let third =
+        timeout(TIMEOUT, third).await.expect("the next waiter proceeds").unwrap().unwrap().into_inner();
     assert_eq!(third.key, "l/3");
 
     // So does a call that times out. If it times out while its key is being written, the key stays on the lease, as in
@@ -67,76 +68,86 @@ async fn a_lock_goes_from_one_to_the_next() {
     let mut waits = [200, 2000, 10_000, 60_000].into_iter().map(Duration::from_millis);
     loop {
         let mut short = Request::new(lock(1));
-        short.set_timeout(waits.next().expect("it gives up the place"));
-        let late = locks.lock(short).await.expect_err("it is taken");
+        short.set_timeout(waits.next().expect("the waiter leaves the queue"));
+        let late = locks.lock(short).await.expect_err("the lock is held");
         assert!(matches!(late.code(), Code::DeadlineExceeded | Code::Cancelled), "{late:?}");
-        if timeout(Duration::from_secs(5), queue_up(&mut clients, "l", 1)).await.is_ok() {
+        if timeout(Duration::from_secs(5), wait_for_queue(&mut clients, "l", 1)).await.is_ok() {
             break;
         }
     }
 
     let again = locks.lock(lock(3)).await.unwrap().into_inner();
-    assert_eq!(again.key, third.key, "who holds it has it");
+    assert_eq!(again.key, third.key, "the holder acquires its own lock again");
 }
 
 #[tokio::test]
-async fn who_waits_without_a_lease_waits_in_vain() {
+async fn a_waiter_fails_when_its_lease_is_revoked() {
     let (_server, mut clients, mut locks) = start().await;
     let first = locks.lock(lock(1)).await.unwrap().into_inner();
     let mut other = locks.clone();
     let second = tokio::spawn(async move { other.lock(lock(2)).await });
-    queue_up(&mut clients, "l", 2).await;
+    wait_for_queue(&mut clients, "l", 2).await;
     clients.lease.lease_revoke(LeaseRevokeRequest { id: 2 }).await.unwrap();
     if !is_graven() {
         // etcd reports the expiry only when the waiter would get the lock.
         locks.unlock(UnlockRequest { key: first.key }).await.unwrap();
     }
-    let expired = timeout(TIMEOUT, second).await.expect("an answer").unwrap().expect_err("it has no lease");
+    let expired =
+        timeout(TIMEOUT, second).await.expect("the call returns").unwrap().expect_err("the lease is revoked");
     assert_eq!((expired.code(), expired.message()), (Code::Unknown, "mutex: session is expired"));
 }
 
 #[tokio::test]
-async fn an_office_and_those_who_watch_it() {
+async fn an_election_passes_leadership_and_notifies_observers() {
     let (server, mut clients, _) = start().await;
     let mut elections = ElectionClient::new(connect(&server.endpoint()).await.unwrap());
     let name = || LeaderRequest { name: "e".into() };
-    let none = elections.leader(name()).await.expect_err("nobody leads");
+    let none = elections.leader(name()).await.expect_err("there is no leader");
     assert_eq!((none.code(), none.message()), (Code::Unknown, "election: no leader"));
     let mut observer = elections.clone();
     let observed = tokio::spawn(async move {
         let mut stream = observer.observe(name()).await.unwrap().into_inner();
         let mut seen = Vec::new();
         while seen.len() < 3 {
-            let leader = stream.message().await.unwrap().expect("it goes on").kv.unwrap();
+            let leader = stream.message().await.unwrap().expect("the stream stays open").kv.unwrap();
             seen.push((leader.key, leader.value));
         }
         seen
     });
     // The observer may miss values proclaimed before it started, but it must see the current leader.
-    let stand = |lease, value: &'static str| CampaignRequest { name: "e".into(), lease, value: value.into() };
-    let won = elections.campaign(stand(1, "a")).await.unwrap().into_inner().leader.unwrap();
+    let campaign =
+        |lease, value: &'static str| CampaignRequest { name: "e".into(), lease, value: value.into() };
+    let won = elections.campaign(campaign(1, "a")).await.unwrap().into_inner().leader.unwrap();
     assert_eq!((&won.key[..], won.lease), (&b"e/1"[..], 1));
     let mut other = elections.clone();
-    let next = tokio::spawn(async move { other.campaign(stand(2, "c")).await });
-    queue_up(&mut clients, "e", 2).await;
-    let say = |value: &'static str| ProclaimRequest { leader: Some(won.clone()), value: value.into() };
-    let mut said = 0;
+    let next = tokio::spawn(async move { other.campaign(campaign(2, "c")).await });
+    wait_for_queue(&mut clients, "e", 2).await;
+    let proclamation =
+        |value: &'static str| ProclaimRequest { leader: Some(won.clone()), value: value.into() };
+    let mut proclaimed = 0;
     while !observed.is_finished() {
         // Repeats until the observer has seen three values of the first leader.
-        elections.proclaim(say("b")).await.unwrap();
-        said += 1;
-        assert!(said < 10_000, "nobody observes");
+        elections.proclaim(proclamation("b")).await.unwrap();
+        proclaimed += 1;
+        assert!(proclaimed < 10_000, "the observer receives nothing");
     }
     let seen = timeout(TIMEOUT, observed).await.unwrap().unwrap();
     assert!(seen.iter().all(|(key, _)| key == "e/1"), "{seen:?}");
 
     elections.resign(ResignRequest { leader: Some(won.clone()) }).await.unwrap();
-    let next = timeout(TIMEOUT, next).await.expect("its turn").unwrap().unwrap().into_inner().leader.unwrap();
+    let next = timeout(TIMEOUT, next)
+        .await
+        .expect("the next waiter proceeds")
+        .unwrap()
+        .unwrap()
+        .into_inner()
+        .leader
+        .unwrap();
     assert_eq!(next.key, "e/2");
-    let lost = elections.proclaim(say("d")).await.expect_err("it has resigned");
+    let lost = elections.proclaim(proclamation("d")).await.expect_err("the leader has resigned");
     assert_eq!((lost.code(), lost.message()), (Code::Unknown, "election: not leader"));
     let leader = elections.leader(name()).await.unwrap().into_inner().kv.unwrap();
     assert_eq!((&leader.key[..], &leader.value[..]), (&b"e/2"[..], &b"c"[..]));
     clients.kv.delete_range(DeleteRangeRequest { key: next.key, ..Default::default() }).await.unwrap();
-    elections.leader(name()).await.expect_err("nobody leads");
+    elections.leader(name()).await.expect_err("there is no leader");
 }

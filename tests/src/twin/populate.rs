@@ -9,23 +9,23 @@ use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, TxnRequest};
 use tonic::Code;
 
 use super::endpoint::Endpoint;
-use super::generator::{Generator, Known};
-use super::request::{Answer, Request};
+use super::generator::{Generator, KnownState};
+use super::request::{Request, Response};
 
 /// Sends this many requests, except watches, to an empty server. Returns how many were rejected.
-pub async fn work(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<usize> {
+pub async fn populate(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<usize> {
     let mut endpoint = Endpoint::connect(endpoint, &[]).await?;
-    let mut known = Known { compacted: -1, ..Known::default() };
+    let mut known = KnownState { compacted: -1, ..KnownState::default() };
     let mut generator = Generator::new(seed);
-    let mut refused = 0;
+    let mut rejected = 0;
     for _ in 0..requests {
         let steps = match generator.next(&known) {
             Request::Watch(..) | Request::CancelWatch(..) | Request::Progress => continue,
             Request::UnderAlarms(mut alarms, requests) => {
                 // An unknown alarm type crashes etcd 3.5.
                 alarms.retain(|alarm| alarm.alarm <= AlarmType::Corrupt as i32);
-                let ask = |action: AlarmAction| {
-                    let ask = move |alarm: &AlarmMember| {
+                let alarm_request = |action: AlarmAction| {
+                    let alarm_request = move |alarm: &AlarmMember| {
                         let action = action as i32;
                         Request::Alarm(AlarmRequest {
                             action,
@@ -33,9 +33,10 @@ pub async fn work(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<
                             alarm: alarm.alarm,
                         })
                     };
-                    alarms.iter().map(ask).collect::<Vec<_>>()
+                    alarms.iter().map(alarm_request).collect::<Vec<_>>()
                 };
-                [ask(AlarmAction::Activate), requests, ask(AlarmAction::Deactivate)].concat()
+                [alarm_request(AlarmAction::Activate), requests, alarm_request(AlarmAction::Deactivate)]
+                    .concat()
             }
             request => vec![request],
         };
@@ -45,14 +46,15 @@ pub async fn work(endpoint: &str, seed: u64, requests: usize) -> anyhow::Result<
                 Request::Txn(txn) => without_reads(txn),
                 _ => {}
             }
-            let answer = endpoint.answer(&request).await?;
-            let is_gone = matches!(&answer, Answer::Refused(code, _) if *code == Code::Unavailable as i32);
-            ensure!(!is_gone, "the server has ended: {answer:?} to {request:?}");
-            known.learn(&request, &answer);
-            refused += usize::from(matches!(answer, Answer::Refused(..)));
+            let response = endpoint.response(&request).await?;
+            let is_gone =
+                matches!(&response, Response::Rejected(code, _) if *code == Code::Unavailable as i32);
+            ensure!(!is_gone, "the server has ended: {response:?} to {request:?}");
+            known.update(&request, &response);
+            rejected += usize::from(matches!(response, Response::Rejected(..)));
         }
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 fn without_reads(txn: &mut TxnRequest) {

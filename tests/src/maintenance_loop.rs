@@ -11,28 +11,29 @@ use crate::Clients;
 
 /// Graven's flags for the smallest WAL segments that fit the default request size, and a checkpoint after a few changed
 /// pages.
-pub const BUSY: [&str; 4] = ["--wal-segment-bytes", "3276800", "--checkpoint-bytes", "131072"];
+pub const FREQUENT_CHECKPOINTS: [&str; 4] =
+    ["--wal-segment-bytes", "3276800", "--checkpoint-bytes", "131072"];
 
 /// Runs until the server exits or this value is dropped.
 #[derive(Debug)]
-pub struct Upkeep {
+pub struct MaintenanceLoop {
     task: JoinHandle<()>,
-    done: Arc<Done>,
+    counters: Arc<Counters>,
 }
 
 /// The successful calls.
 #[derive(Debug, Default)]
-struct Done {
+struct Counters {
     compactions: AtomicUsize,
     defragmentations: AtomicUsize,
 }
 
-impl Upkeep {
+impl MaintenanceLoop {
     /// Defragments in a loop. Before each call it compacts one step further, from `compacted` up to `until`.
-    pub async fn start(endpoint: &str, compacted: i64, until: i64) -> anyhow::Result<Upkeep> {
+    pub async fn start(endpoint: &str, compacted: i64, until: i64) -> anyhow::Result<MaintenanceLoop> {
         let mut clients = Clients::connect(endpoint).await?;
-        let done = Arc::new(Done::default());
-        let counted = Arc::clone(&done);
+        let counters = Arc::new(Counters::default());
+        let task_counters = Arc::clone(&counters);
         let task = tokio::spawn(async move {
             let mut at = compacted;
             let step = ((until - compacted) / 8).max(1);
@@ -40,33 +41,33 @@ impl Upkeep {
                 if at < until {
                     at = (at + step).min(until);
                     let compaction = CompactionRequest { revision: at, physical: false };
-                    if count(clients.kv.compact(compaction).await, &counted.compactions) {
+                    if count(clients.kv.compact(compaction).await, &task_counters.compactions) {
                         return;
                     }
                 }
                 let defragmentation = clients.maintenance.defragment(DefragmentRequest {});
-                if count(defragmentation.await, &counted.defragmentations) {
+                if count(defragmentation.await, &task_counters.defragmentations) {
                     return;
                 }
             }
         });
-        Ok(Upkeep { task, done })
+        Ok(MaintenanceLoop { task, counters })
     }
 
     /// The number of successful defragmentations.
     #[must_use]
     pub fn defragmentations(&self) -> usize {
-        self.done.defragmentations.load(Ordering::Relaxed)
+        self.counters.defragmentations.load(Ordering::Relaxed)
     }
 
     /// The number of successful compactions.
     #[must_use]
     pub fn compactions(&self) -> usize {
-        self.done.compactions.load(Ordering::Relaxed)
+        self.counters.compactions.load(Ordering::Relaxed)
     }
 }
 
-impl Drop for Upkeep {
+impl Drop for MaintenanceLoop {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -74,10 +75,10 @@ impl Drop for Upkeep {
 
 /// Counts a successful call. Returns whether the server is gone. Other errors are ignored: the revision may be
 /// compacted already.
-fn count<T>(answer: Result<T, tonic::Status>, done: &AtomicUsize) -> bool {
-    match answer {
+fn count<T>(response: Result<T, tonic::Status>, counters: &AtomicUsize) -> bool {
+    match response {
         Ok(_) => {
-            done.fetch_add(1, Ordering::Relaxed);
+            counters.fetch_add(1, Ordering::Relaxed);
             false
         }
         Err(status) => matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled),

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role};
 use test_support::{binary, server_binary};
 
-use super::restored::checkpoint_has;
+use super::restore::wait_for_checkpoint;
 
 const DATABASE: &str = "member/db";
 const FIRST_PEERS: &str = "member/first-peers";
@@ -19,14 +19,14 @@ fn check(member: &Member) -> Result<Output> {
     Ok(Command::new(binary("gravenutl")).arg("check").arg(member.data_dir()).output()?)
 }
 
-fn ensure_sound(member: &Member) -> Result<()> {
+fn ensure_intact(member: &Member) -> Result<()> {
     let output = check(member)?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
 
 /// Installs this database, and returns whether `check` reports that it belongs to another member.
-fn is_stranger_to(member: &Member, database: &[u8]) -> Result<bool> {
+fn is_foreign_database(member: &Member, database: &[u8]) -> Result<bool> {
     fs::write(member.data_dir().join(DATABASE), database)?;
     let output = check(member)?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
@@ -36,7 +36,7 @@ fn is_stranger_to(member: &Member, database: &[u8]) -> Result<bool> {
 /// Stops the member and returns its database, which contains all committed entries.
 async fn database_of(member: &mut Member) -> Result<Vec<u8>> {
     let index = member.client().status().await?.raft_index;
-    checkpoint_has(member, index).await?;
+    wait_for_checkpoint(member, index).await?;
     member.terminate().await?;
     Ok(fs::read(member.data_dir().join(DATABASE))?)
 }
@@ -54,10 +54,10 @@ async fn joined() -> Result<(Cluster, Vec<u8>)> {
 #[tokio::test]
 async fn a_joining_member_need_not_be_in_its_database() -> Result<()> {
     let (cluster, before) = joined().await?;
-    ensure_sound(&cluster[1])?;
-    assert!(!is_stranger_to(&cluster[1], &before)?);
+    ensure_intact(&cluster[1])?;
+    assert!(!is_foreign_database(&cluster[1], &before)?);
     fs::remove_file(cluster[1].data_dir().join(FIRST_PEERS))?;
-    assert!(is_stranger_to(&cluster[1], &before)?);
+    assert!(is_foreign_database(&cluster[1], &before)?);
     Ok(())
 }
 
@@ -67,10 +67,10 @@ async fn a_removed_member_still_belongs_to_its_database() -> Result<()> {
     // From its second start on, a member no longer counts as joining.
     cluster.start().await?;
     cluster.remove(1).await?;
-    cluster[1].ended().await?;
-    ensure_sound(&cluster[1])?;
+    cluster[1].exited().await?;
+    ensure_intact(&cluster[1])?;
     let after = database_of(&mut cluster[0]).await?;
-    assert!(!is_stranger_to(&cluster[1], &after)?);
-    assert!(is_stranger_to(&cluster[1], &before)?);
+    assert!(!is_foreign_database(&cluster[1], &after)?);
+    assert!(is_foreign_database(&cluster[1], &before)?);
     Ok(())
 }

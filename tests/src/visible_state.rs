@@ -16,7 +16,7 @@ const ROOT: &str = "root";
 
 /// The state that must be equal on two servers with the same data.
 #[derive(Debug, PartialEq)]
-pub struct Seen {
+pub struct VisibleState {
     /// The newest revision.
     pub revision: i64,
     /// The compact revision.
@@ -44,48 +44,48 @@ struct Caller {
 }
 
 impl Caller {
-    async fn ask<A: Message + Default>(
+    async fn call<A: Message + Default>(
         &self,
         path: &'static str,
         request: &impl Message,
     ) -> anyhow::Result<A> {
         let request = request.encode_to_vec().into();
-        let answer = raw::ask(&self.channel, path, request, self.token.as_deref()).await;
-        Ok(A::decode(answer.with_context(|| path.to_owned())?)?)
+        let response = raw::call(&self.channel, path, request, self.token.as_deref()).await;
+        Ok(A::decode(response.with_context(|| path.to_owned())?)?)
     }
 }
 
 /// Reads the whole state, as root if authentication is enabled.
-pub async fn seen(endpoint: &str) -> anyhow::Result<Seen> {
+pub async fn visible_state(endpoint: &str) -> anyhow::Result<VisibleState> {
     let mut caller = Caller { channel: connect(endpoint).await?, token: None };
     let login = AuthenticateRequest { name: ROOT.into(), password: ROOT.into() };
-    let login = caller.ask::<AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", &login).await;
+    let login = caller.call::<AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", &login).await;
     caller.token = login.ok().map(|login| login.token);
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
-    let now: RangeResponse = caller.ask("/etcdserverpb.KV/Range", &all).await?;
+    let now: RangeResponse = caller.call("/etcdserverpb.KV/Range", &all).await?;
     let revision = now.header.unwrap_or_default().revision;
     let hash = |revision| HashKvRequest { revision };
-    let newest: HashKvResponse = caller.ask("/etcdserverpb.Maintenance/HashKV", &hash(0)).await?;
+    let newest: HashKvResponse = caller.call("/etcdserverpb.Maintenance/HashKV", &hash(0)).await?;
     let compacted = newest.compact_revision;
     let mut history = BTreeMap::new();
     for revision in compacted.max(1)..=revision {
         let at: RangeResponse =
-            caller.ask("/etcdserverpb.KV/Range", &RangeRequest { revision, ..all.clone() }).await?;
+            caller.call("/etcdserverpb.KV/Range", &RangeRequest { revision, ..all.clone() }).await?;
         // etcd 3.5 returns no hash for the compact revision.
         let hash = match revision == compacted {
             true => 0,
             false => {
                 let request = hash(revision);
-                caller.ask::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request).await?.hash
+                caller.call::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request).await?.hash
             }
         };
         history.insert(revision, (at.kvs, hash));
     }
     let alarms: AlarmResponse =
-        caller.ask("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default()).await?;
+        caller.call("/etcdserverpb.Maintenance/Alarm", &AlarmRequest::default()).await?;
     let list = MemberListRequest { linearizable: true };
-    let members: MemberListResponse = caller.ask("/etcdserverpb.Cluster/MemberList", &list).await?;
-    Ok(Seen {
+    let members: MemberListResponse = caller.call("/etcdserverpb.Cluster/MemberList", &list).await?;
+    Ok(VisibleState {
         revision,
         compacted,
         history,
@@ -100,13 +100,13 @@ pub async fn seen(endpoint: &str) -> anyhow::Result<Seen> {
 
 async fn leases(caller: &Caller) -> anyhow::Result<BTreeMap<i64, (i64, Vec<Bytes>)>> {
     let list: LeaseLeasesResponse =
-        caller.ask("/etcdserverpb.Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
+        caller.call("/etcdserverpb.Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
     let mut leases = BTreeMap::new();
     // etcd 3.5 loses the lease with the maximum id at every restart.
     for LeaseStatus { id } in list.leases.into_iter().filter(|lease| lease.id != i64::MAX) {
         let request = LeaseTimeToLiveRequest { id, keys: true };
         let mut lease: LeaseTimeToLiveResponse =
-            caller.ask("/etcdserverpb.Lease/LeaseTimeToLive", &request).await?;
+            caller.call("/etcdserverpb.Lease/LeaseTimeToLive", &request).await?;
         lease.keys.sort();
         leases.insert(id, (lease.granted_ttl, lease.keys));
     }
@@ -115,11 +115,11 @@ async fn leases(caller: &Caller) -> anyhow::Result<BTreeMap<i64, (i64, Vec<Bytes
 
 async fn users(caller: &Caller) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     let list: AuthUserListResponse =
-        caller.ask("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}).await?;
+        caller.call("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}).await?;
     let mut users = BTreeMap::new();
     for name in list.users {
         let request = AuthUserGetRequest { name: name.clone() };
-        let user: AuthUserGetResponse = caller.ask("/etcdserverpb.Auth/UserGet", &request).await?;
+        let user: AuthUserGetResponse = caller.call("/etcdserverpb.Auth/UserGet", &request).await?;
         users.insert(name, user.roles);
     }
     Ok(users)
@@ -127,12 +127,12 @@ async fn users(caller: &Caller) -> anyhow::Result<BTreeMap<String, Vec<String>>>
 
 async fn roles(caller: &Caller) -> anyhow::Result<BTreeMap<String, Vec<api::authpb::Permission>>> {
     let list: AuthRoleListResponse =
-        caller.ask("/etcdserverpb.Auth/RoleList", &AuthRoleListRequest {}).await?;
+        caller.call("/etcdserverpb.Auth/RoleList", &AuthRoleListRequest {}).await?;
     let mut roles = BTreeMap::new();
     // Root has all permissions, but only some versions list them.
     for role in list.roles.into_iter().filter(|role| role != ROOT) {
         let request = AuthRoleGetRequest { role: role.clone() };
-        let found: AuthRoleGetResponse = caller.ask("/etcdserverpb.Auth/RoleGet", &request).await?;
+        let found: AuthRoleGetResponse = caller.call("/etcdserverpb.Auth/RoleGet", &request).await?;
         roles.insert(role, found.perm);
     }
     Ok(roles)
@@ -148,15 +148,15 @@ pub async fn enable_auth(endpoint: &str) -> anyhow::Result<()> {
             options: Some(UserAddOptions { no_password: false }),
             ..AuthUserAddRequest::default()
         };
-        caller.ask::<AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", &user).await?;
+        caller.call::<AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", &user).await?;
         let role = AuthRoleAddRequest { name: name.into() };
-        caller.ask::<AuthRoleAddResponse>("/etcdserverpb.Auth/RoleAdd", &role).await?;
+        caller.call::<AuthRoleAddResponse>("/etcdserverpb.Auth/RoleAdd", &role).await?;
         let grant = AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
-        caller.ask::<AuthUserGrantRoleResponse>("/etcdserverpb.Auth/UserGrantRole", &grant).await?;
+        caller.call::<AuthUserGrantRoleResponse>("/etcdserverpb.Auth/UserGrantRole", &grant).await?;
     }
     let perm = api::authpb::Permission { perm_type: 2, key: "a".into(), range_end: "b".into() };
     let grant = AuthRoleGrantPermissionRequest { name: "ann".into(), perm: Some(perm) };
-    caller.ask::<AuthRoleGrantPermissionResponse>("/etcdserverpb.Auth/RoleGrantPermission", &grant).await?;
-    caller.ask::<AuthEnableResponse>("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}).await?;
+    caller.call::<AuthRoleGrantPermissionResponse>("/etcdserverpb.Auth/RoleGrantPermission", &grant).await?;
+    caller.call::<AuthEnableResponse>("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}).await?;
     Ok(())
 }

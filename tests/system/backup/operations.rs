@@ -9,9 +9,9 @@ use api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
 use test_support::Server;
-use tests::{Clients, Seen, enable_auth, picture, seen};
+use tests::{Clients, VisibleState, dir_contents, enable_auth, visible_state};
 
-use super::{KEY, Site, metrics, reaches, until};
+use super::{BackupStore, KEY, metrics, until, wait_for_metric};
 use crate::member::{Launcher, Outcome};
 
 async fn put(endpoint: &str, bytes: usize, lease: i64) {
@@ -20,21 +20,21 @@ async fn put(endpoint: &str, bytes: usize, lease: i64) {
     Clients::connect(endpoint).await.unwrap().kv.put(request).await.unwrap();
 }
 
-async fn everything(server: &Server) -> Seen {
-    Seen { members: [].into(), ..seen(&server.endpoint()).await.unwrap() }
+async fn everything(server: &Server) -> VisibleState {
+    VisibleState { members: [].into(), ..visible_state(&server.endpoint()).await.unwrap() }
 }
 
 #[track_caller]
-fn refuses(command: &mut Command, words: &str) {
+fn fails_with(command: &mut Command, words: &str) {
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains(words), "{command:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains(words), "{command:?}: {stderr}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_users_alarms_and_compactions_come_back() {
-    let site = Site::new();
-    let server = site.member(&["--log-level=debug", "--bcrypt-cost=4"]);
+async fn leases_users_alarms_and_compactions_are_restored() {
+    let store = BackupStore::new();
+    let server = store.member(&["--log-level=debug", "--bcrypt-cost=4"]);
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     for id in 1..=3 {
         clients.lease.lease_grant(LeaseGrantRequest { id, ttl: 3600 }).await.unwrap();
@@ -53,13 +53,13 @@ async fn leases_users_alarms_and_compactions_come_back() {
     enable_auth(&server.endpoint()).await.unwrap();
     let late = everything(&server).await;
     assert_eq!(late.alarms.len(), 1);
-    until(&server, "all to be sent", || metrics(&server)["buffered_bytes"] == 0.0);
-    assert_eq!(everything(&site.restored(&["--to-revision=4"])).await, early);
-    assert_eq!(everything(&site.restored(&[])).await, late);
-    let raised =
-        everything(&site.restored(&["--to-revision=4", "--bump-revision=96", "--mark-compacted"])).await;
+    until(&server, "an empty buffer", || metrics(&server)["buffered_bytes"] == 0.0);
+    assert_eq!(everything(&store.restored(&["--to-revision=4"])).await, early);
+    assert_eq!(everything(&store.restored(&[])).await, late);
+    let bumped =
+        everything(&store.restored(&["--to-revision=4", "--bump-revision=96", "--mark-compacted"])).await;
     assert_eq!(
-        (raised.revision, raised.compacted, &raised.history[&100].0),
+        (bumped.revision, bumped.compacted, &bumped.history[&100].0),
         (100, 100, &early.history[&4].0)
     );
     for secret in std::env::var("BACKUP_TEST_SECRET").into_iter().chain([KEY.to_owned()]) {
@@ -68,64 +68,66 @@ async fn leases_users_alarms_and_compactions_come_back() {
 }
 
 #[tokio::test]
-async fn a_long_outage_is_a_named_gap() {
-    let site = Site::new();
-    let server = site.member(&["--backup-buffer-bytes=65536", "--backup-max-lag=2s"]);
-    site.cut_off();
-    reaches(&server, "failures_total", 1);
+async fn a_long_outage_is_reported_as_a_gap() {
+    let store = BackupStore::new();
+    let server = store.member(&["--backup-buffer-bytes=65536", "--backup-max-lag=2s"]);
+    store.disconnect();
+    wait_for_metric(&server, "failures_total", 1);
     for _ in 0..10 {
         put(&server.endpoint(), 20_000, 0).await;
     }
     let during = metrics(&server);
     assert!(during["healthy"] == 0.0 && during["revision"] == 1.0 && during["buffered_bytes"] <= 65536.0);
-    site.connect();
-    for (metric, least) in [("revision", 11), ("gaps_total", 1), ("healthy", 1)] {
-        reaches(&server, metric, least);
+    store.connect();
+    for (metric, min) in [("revision", 11), ("gaps_total", 1), ("healthy", 1)] {
+        wait_for_metric(&server, metric, min);
     }
     until(&server, "a warning", || server.log().contains("the backup has a gap"));
-    assert_eq!(site.stretches(), [(1, 1, false), (1, 11, true), (11, 11, false)]);
-    refuses(site.restore().arg("--to-revision=5"), "there is a gap after revision 1");
-    assert_eq!(everything(&site.restored(&[])).await, everything(&server).await);
+    assert_eq!(store.ranges(), [(1, 1, false), (1, 11, true), (11, 11, false)]);
+    fails_with(store.restore().arg("--to-revision=5"), "there is a gap after revision 1");
+    assert_eq!(everything(&store.restored(&[])).await, everything(&server).await);
 }
 
 #[tokio::test]
 async fn old_moments_expire() {
-    let site = Site::new();
-    let server = site.member(&["--backup-retention=1s"]);
+    let store = BackupStore::new();
+    let server = store.member(&["--backup-retention=1s"]);
     put(&server.endpoint(), 10, 0).await;
-    until(&server, "revision 1 to expire", || site.stretches() == [(2, 2, false)]);
+    until(&server, "revision 1 to expire", || store.ranges() == [(2, 2, false)]);
     let before = everything(&server).await;
     server.kill().unwrap();
-    assert_eq!(everything(&site.restored(&[])).await, before);
+    assert_eq!(everything(&store.restored(&[])).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_never_answers_holds_up_neither_start_nor_writes_nor_stop() {
+async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() {
     let (silent, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
     let endpoint = format!("AWS_ENDPOINT=http://{}", silent.local_addr().unwrap());
     let wrapper = ["env", "-i", &endpoint, "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"]
         .map(Into::into)
         .into();
-    let trial = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
-    let Outcome::Serving(member, endpoint) = trial.serve(dir.path()).unwrap() else { panic!("it has ended") };
+    let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
+    let Outcome::Serving(member, endpoint) = launcher.serve(dir.path()).unwrap() else {
+        panic!("the member exited")
+    };
     put(&endpoint, 10, 0).await;
     assert_eq!(member.terminate().unwrap().signal(), Some(15));
 }
 
 #[tokio::test]
-async fn a_refused_restore_leaves_nothing() {
-    let site = Site::new();
-    let server = site.member(&[]);
+async fn a_failed_restore_changes_nothing() {
+    let store = BackupStore::new();
+    let server = store.member(&[]);
     put(&server.endpoint(), 10, 0).await;
-    reaches(&server, "revision", 2);
+    wait_for_metric(&server, "revision", 2);
     server.kill().unwrap();
-    let dir = site.dir.path();
-    let piece = picture(dir).into_keys().rfind(|path| path.parent().unwrap().ends_with("log")).unwrap();
-    std::fs::write(&piece, "damage").unwrap();
+    let dir = store.dir.path();
+    let chunk = dir_contents(dir).into_keys().rfind(|path| path.parent().unwrap().ends_with("log")).unwrap();
+    std::fs::write(&chunk, "damage").unwrap();
     std::fs::write(dir.join("other"), "1".repeat(64)).unwrap();
-    let before = picture(dir);
+    let before = dir_contents(dir);
     for (flags, words) in [
-        ("", format!("{} is damaged", piece.file_name().unwrap().display()).as_str()),
+        ("", format!("{} is damaged", chunk.file_name().unwrap().display()).as_str()),
         ("--backup-key-file=other", "is encrypted with another key"),
         ("--backup-key-file= --to-revision=2", "is encrypted: name its key"),
         ("--backup-key-file=none", "--backup-key-file: none: No such file"),
@@ -140,13 +142,13 @@ async fn a_refused_restore_leaves_nothing() {
         ("--to-time=2001-01-01T00:00:00Z", "the backup begins after it"),
         ("--to-revision=1 --list", "only one of"),
     ] {
-        refuses(site.restore().args(flags.split_whitespace()), words);
-        assert!(picture(dir) == before, "{flags}");
+        fails_with(store.restore().args(flags.split_whitespace()), words);
+        assert!(dir_contents(dir) == before, "{flags}");
     }
 }
 
 #[test]
-fn bad_settings_are_refused_before_anything_is_made() {
+fn rejects_invalid_settings_before_creating_anything() {
     let dir = tempfile::tempdir().unwrap();
     let (data, url) = (dir.path().join("data"), format!("--backup-url={}", dir.path().display()));
     for (flag, words) in [
@@ -158,9 +160,11 @@ fn bad_settings_are_refused_before_anything_is_made() {
         ("--backup-buffer-bytes=1", "--backup-buffer-bytes must be from"),
         ("--backup-key-file=/dev/zero", "expected 64 hexadecimal digits"),
     ] {
-        let trial = Launcher { flags: vec![format!("{url}/backups"), flag.into()], ..Launcher::default() };
-        let Outcome::Exited(_, said) = trial.serve(&data).unwrap() else { panic!("{flag} is taken") };
-        assert!(said.contains(words) && !said.contains("hush"), "{flag}: {said}");
-        assert_eq!(picture(dir.path()).len(), 1, "{flag}");
+        let launcher = Launcher { flags: vec![format!("{url}/backups"), flag.into()], ..Launcher::default() };
+        let Outcome::Exited(_, stderr) = launcher.serve(&data).unwrap() else {
+            panic!("{flag} was accepted")
+        };
+        assert!(stderr.contains(words) && !stderr.contains("hush"), "{flag}: {stderr}");
+        assert_eq!(dir_contents(dir.path()).len(), 1, "{flag}");
     }
 }

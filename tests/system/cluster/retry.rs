@@ -7,10 +7,10 @@ use cluster_tests::eventually;
 use tonic::{Code, Status};
 
 /// Retries a call while it is unavailable or canceled, and returns the first other outcome.
-pub(crate) async fn verdict<T>(
+pub(crate) async fn final_outcome<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> Result<Result<T, Status>> {
-    eventually("a call is decided", async || match call().await {
+    eventually("a call has a final outcome", async || match call().await {
         Err(status) if matches!(status.code(), Code::Unavailable | Code::Cancelled) => Err(status.into()),
         outcome => Ok(outcome),
     })
@@ -18,11 +18,11 @@ pub(crate) async fn verdict<T>(
 }
 
 /// Expects the final outcome of a call to be this etcd error.
-pub(crate) async fn refused<T: Debug>(
+pub(crate) async fn expect_error<T: Debug>(
     text: &str,
     call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> Result<()> {
-    let outcome = verdict(call).await?;
+    let outcome = final_outcome(call).await?;
     ensure!(
         outcome.as_ref().is_err_and(|status| status.message() == format!("etcdserver: {text}")),
         "{outcome:?}, not {text}"
@@ -31,9 +31,9 @@ pub(crate) async fn refused<T: Debug>(
 }
 
 /// Waits until a condition is true.
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
+pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
     eventually(what, async || {
-        ensure!(holds().await?, "not yet");
+        ensure!(condition().await?, "not yet");
         Ok(())
     })
     .await

@@ -5,12 +5,12 @@ use std::process::Command;
 
 use test_support::{Server, binary};
 
-use super::{metrics, reaches, succeeds};
+use super::{metrics, succeeds, wait_for_metric};
 
 const PAGE: &str = include_str!("../../../docs/CONTINUOUS-BACKUP.md");
 
 #[test]
-fn its_commands_work_and_its_metrics_are_served() {
+fn the_documented_commands_work_and_the_documented_metrics_are_served() {
     let (dir, mut member) = (tempfile::tempdir().unwrap(), None::<Server>);
     for (kind, lines) in PAGE.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap()) {
         if kind == "sh member" {
@@ -24,13 +24,13 @@ fn its_commands_work_and_its_metrics_are_served() {
             };
             let words: Vec<String> = lines.split_whitespace().skip(1).map(path).collect();
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            reaches(member.insert(Server::start(&words).unwrap()), "revision", 1);
+            wait_for_metric(member.insert(Server::start(&words).unwrap()), "revision", 1);
             continue;
         }
         if kind == "sh stopped" {
             let member = member.take().unwrap();
             // On a busy machine, the final flush at shutdown may time out.
-            reaches(&member, "revision", 3);
+            wait_for_metric(&member, "revision", 3);
             member.terminate().unwrap();
         }
         let endpoint = member.as_ref().map(Server::endpoint).unwrap_or_default();

@@ -8,9 +8,9 @@ use std::time::Instant;
 use anyhow::ensure;
 use api::etcdserverpb::RangeRequest;
 use cluster_tests::{Cluster, Role, eventually};
-use tests::Dice;
+use tests::SeededRng;
 
-use crate::program::{Members, Program, conclude};
+use crate::program::{Members, Program, close_checked};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -21,10 +21,10 @@ pub(crate) struct Options {
     mib: usize,
 }
 
-pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()> {
+pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let flags = ["--quota-backend-bytes=8589934592", "--checkpoint-bytes=4194304"];
     let mut cluster = Members::of(&options.program).plan()?.flags(&flags).start().await?;
-    super::fill(&cluster, dice, options.mib, 16_000).await?;
+    super::fill(&cluster, rng, options.mib, 16_000).await?;
     let learner = cluster.join(&options.program.path, Role::Learner).await?;
     for kind in ["db", "wal"] {
         // Each member is corrupted only twice, because it repairs itself at most three times an hour.
@@ -34,7 +34,7 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
             cluster[victim].kill()?;
             files(&cluster[victim].data_dir().join("member").join(kind))?
                 .iter()
-                .try_for_each(|file| spoil(file))?;
+                .try_for_each(|file| corrupt(file))?;
             let revision = cluster.put(kind, role).await?;
             let began = Instant::now();
             recover(&mut cluster, victim, revision).await?;
@@ -44,7 +44,7 @@ pub(crate) async fn run(options: &Options, dice: &mut Dice) -> anyhow::Result<()
     // A learner does not serve HashKV.
     cluster.promote(learner).await?;
     cluster.converged().await?;
-    conclude(cluster)
+    close_checked(cluster)
 }
 
 fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
@@ -55,7 +55,7 @@ fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Overwrites a few bytes in every page except the first.
-fn spoil(path: &Path) -> anyhow::Result<()> {
+fn corrupt(path: &Path) -> anyhow::Result<()> {
     let file = File::options().write(true).open(path)?;
     for page in 1..file.metadata()?.len() / 4096 {
         file.write_all_at(b"damage", page * 4096 + 40)?;

@@ -14,7 +14,7 @@ use test_support::http;
 use crate::member::{Member, graven};
 
 /// A client that does not verify the certificate, as is usual with `--auto-tls`.
-fn under_tls(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
+fn tls_stream(socket: TcpStream) -> StreamOwned<ClientConnection, TcpStream> {
     let mut config = tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap();
     config.alpn_protocols.clear();
     let name = "localhost".try_into().unwrap();
@@ -26,15 +26,15 @@ fn is_healthy(stream: impl Read + Write) -> bool {
     response.body.contains("{\"health\":\"true\"")
 }
 
-fn start(folder: &Path) -> Member {
-    let urls = format!("https://127.0.0.1:0,http://127.0.0.1:0,unix://{}/socket", folder.display());
-    let mut command = graven(&folder.join("data"));
+fn start(dir: &Path) -> Member {
+    let urls = format!("https://127.0.0.1:0,http://127.0.0.1:0,unix://{}/socket", dir.display());
+    let mut command = graven(&dir.join("data"));
     command.args(["--auto-tls", "--listen-client-urls", &urls]);
     Member::start(command)
 }
 
 #[test]
-fn a_member_makes_a_certificate_once_and_serves_with_tls_and_without() {
+fn auto_tls_keeps_its_certificate_and_serves_beside_plain_listeners() {
     let dir = tempfile::tempdir().unwrap();
     let made = dir.path().join("data/fixtures/client");
     let mut first = Vec::new();
@@ -42,7 +42,7 @@ fn a_member_makes_a_certificate_once_and_serves_with_tls_and_without() {
         let mut member = start(dir.path());
         let address = member.address();
         member.line("serving client traffic securely");
-        assert!(is_healthy(under_tls(TcpStream::connect(address).unwrap())));
+        assert!(is_healthy(tls_stream(TcpStream::connect(address).unwrap())));
         assert!(is_healthy(TcpStream::connect(address).unwrap()));
         assert!(is_healthy(UnixStream::connect(dir.path().join("socket")).unwrap()));
         let certificate = fs::read(made.join("cert.pem")).unwrap();

@@ -13,21 +13,21 @@ use super::snapshots::etcd;
 /// Restores member `n` with `tools[n]` and starts the cluster. Returns the stderr of the last tool.
 async fn restore(cluster: &mut Cluster, tools: &[&Path], file: &Path, flags: &[&str]) -> Result<String> {
     cluster.iter_mut().try_for_each(Member::kill)?;
-    let (initial, mut said) = (cluster.initial_cluster(0..tools.len()), String::new());
+    let (initial, mut stderr) = (cluster.initial_cluster(0..tools.len()), String::new());
     for (member, tool) in cluster.iter_mut().zip(tools) {
         member.wipe()?;
         let mut command = Command::new(tool);
         command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir()).args(flags);
         command.args(["--name", &member.name(), "--initial-cluster", &initial]);
         let output = command.args(["--initial-advertise-peer-urls", &member.peer_url()]).output()?;
-        said = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success(), "{said}");
+        stderr = String::from_utf8(output.stderr)?;
+        ensure!(output.status.success(), "{stderr}");
     }
-    cluster.start().await.map(|()| said)
+    cluster.start().await.map(|()| stderr)
 }
 
 /// Waits until a member with `--snapshot-count=1` has checkpointed the entry at `index`.
-pub(crate) async fn checkpoint_has(member: &Member, index: u64) -> Result<()> {
+pub(crate) async fn wait_for_checkpoint(member: &Member, index: u64) -> Result<()> {
     eventually("a checkpoint has the entry", async || {
         let log = member.log();
         let line = log.lines().rfind(|line| line.contains("saved snapshot")).unwrap_or_default();
@@ -43,33 +43,33 @@ async fn a_copy_of_a_database_restores_its_last_checkpoint() -> Result<()> {
     let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
     let (revision, copy) = (cluster.put("key", "value").await?, cluster.dir().join("copy"));
     let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
-    checkpoint_has(&cluster[0], index).await?;
+    wait_for_checkpoint(&cluster[0], index).await?;
     cluster[0].kill()?;
     std::fs::copy(cluster[0].data_dir().join("member/db"), &copy)?;
-    let said = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
-    assert!(said.contains("last checkpoint"), "{said}");
+    let stderr = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
+    assert!(stderr.contains("last checkpoint"), "{stderr}");
     assert!(cluster.converged().await? >= revision);
     assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
     Ok(())
 }
 
 #[tokio::test]
-async fn the_database_of_a_running_member_is_refused() -> Result<()> {
+async fn rejects_the_database_of_a_running_member() -> Result<()> {
     let mut cluster = Plan::of(1).flags(&["--snapshot-count=1"]).start().await?;
-    checkpoint_has(&cluster[0], 1).await?;
-    let (folder, target) = (cluster[0].data_dir().join("member"), cluster.dir().join("restored"));
-    let (database, link) = (folder.join("db"), cluster.dir().join("link"));
+    wait_for_checkpoint(&cluster[0], 1).await?;
+    let (dir, target) = (cluster[0].data_dir().join("member"), cluster.dir().join("restored"));
+    let (database, link) = (dir.join("db"), cluster.dir().join("link"));
     std::os::unix::fs::symlink(&database, &link)?;
     let restore_from = |file: &Path| {
         let mut command = Command::new(binary("gravenutl"));
         command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
-        command.arg("--data-dir").arg(&target).current_dir(&folder).output()
+        command.arg("--data-dir").arg(&target).current_dir(&dir).output()
     };
     for file in [database.as_path(), link.as_path(), Path::new("db")] {
         let output = restore_from(file)?;
-        let said = String::from_utf8(output.stderr)?;
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains("is in use by") && said.contains("stop the member first"), "{said}");
+        let stderr = String::from_utf8(output.stderr)?;
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains("is in use by") && stderr.contains("stop the member first"), "{stderr}");
         assert!(!target.exists());
     }
     cluster[0].kill()?;

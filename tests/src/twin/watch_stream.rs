@@ -24,7 +24,7 @@ pub(super) struct WatchStream {
     pub(super) control: VecDeque<WatchResponse>,
     pub(super) delivered: BTreeMap<i64, Delivered>,
     /// For the log stream: the last revision that was taken from it.
-    pub(super) told: i64,
+    pub(super) revision_taken: i64,
 }
 
 /// The events that one watcher has received since the last check.
@@ -53,7 +53,7 @@ impl WatchStream {
             responses: responses.into_inner(),
             control: VecDeque::new(),
             delivered: BTreeMap::new(),
-            told: 1,
+            revision_taken: 1,
         })
     }
 
@@ -66,7 +66,7 @@ impl WatchStream {
         Ok(self.requests.send(cancel(id)).await?)
     }
 
-    pub(super) async fn ask_progress(&self) -> anyhow::Result<()> {
+    pub(super) async fn request_progress(&self) -> anyhow::Result<()> {
         let union = watch_request::RequestUnion::ProgressRequest(api::etcdserverpb::WatchProgressRequest {});
         Ok(self.requests.send(WatchRequest { request_union: Some(union) }).await?)
     }
@@ -77,24 +77,24 @@ impl WatchStream {
             if let Some(response) = self.control.pop_front() {
                 return Ok(response);
             }
-            ensure!(self.pump(TIMEOUT).await?, "no answer on the watch stream after {TIMEOUT:?}");
+            ensure!(self.receive(TIMEOUT).await?, "no answer on the watch stream after {TIMEOUT:?}");
         }
     }
 
     /// Receives and stores one response. Returns false on a timeout.
-    pub(super) async fn pump(&mut self, patience: Duration) -> anyhow::Result<bool> {
-        match tokio::time::timeout(patience, self.responses.message()).await {
+    pub(super) async fn receive(&mut self, timeout: Duration) -> anyhow::Result<bool> {
+        match tokio::time::timeout(timeout, self.responses.message()).await {
             Err(_) => Ok(false),
             Ok(Err(status)) => bail!("the watch stream ended: {:?} {}", status.code(), status.message()),
             Ok(Ok(None)) => bail!("the watch stream ended without an error"),
             Ok(Ok(Some(response))) => {
-                self.sort(response)?;
+                self.store(response)?;
                 Ok(true)
             }
         }
     }
 
-    fn sort(&mut self, response: WatchResponse) -> anyhow::Result<()> {
+    fn store(&mut self, response: WatchResponse) -> anyhow::Result<()> {
         if response.events.is_empty() {
             if response.created && !response.canceled {
                 self.delivered.entry(response.watch_id).or_default();
@@ -142,7 +142,7 @@ fn cancel(id: i64) -> WatchRequest {
 
 /// Determines which events a watcher must receive.
 #[derive(Clone, Debug)]
-pub(super) struct Promise {
+pub(super) struct WatchExpectation {
     pub(super) request: WatchCreateRequest,
     /// The first revision it should see.
     pub(super) from: i64,
@@ -154,7 +154,7 @@ pub(super) struct Promise {
     pub(super) behind: bool,
 }
 
-impl Promise {
+impl WatchExpectation {
     /// A key that this watcher sees, and its filters, if it has yet to prove that it has caught up. Returns them only
     /// once.
     pub(super) fn catch_up(&mut self) -> Option<(Bytes, Vec<i32>)> {

@@ -1,15 +1,15 @@
 //! Planted faults: they alter a response of the subject, to prove that the comparison detects it.
 
-use api::etcdserverpb::response_op::Response;
+use api::etcdserverpb::response_op::Response as OpResponse;
 use clap::ValueEnum;
 
-use super::request::Answer;
-use super::watching::WatchStream;
+use super::request::Response;
+use super::watch_stream::WatchStream;
 
 /// The field to alter, in the first response where that is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[allow(missing_docs, reason = "the names say it")]
-pub enum Lie {
+pub enum PlantedFault {
     HeaderRevision,
     Value,
     Lease,
@@ -18,7 +18,8 @@ pub enum Lie {
     More,
     PrevKv,
     TxnBranch,
-    NestedAnswer,
+    #[value(name = "nested-answer")]
+    NestedResponse,
     ErrorCode,
     ErrorText,
     Ttl,
@@ -30,60 +31,60 @@ pub enum Lie {
     CancelReason,
 }
 
-impl Lie {
+impl PlantedFault {
     /// Alters `response` if this fault applies to it. Returns whether it did.
-    pub(super) fn tell(self, answer: &mut Answer) -> bool {
-        match (self, answer) {
-            (Self::HeaderRevision, Answer::Put(put)) => {
+    pub(super) fn plant(self, response: &mut Response) -> bool {
+        match (self, response) {
+            (Self::HeaderRevision, Response::Put(put)) => {
                 put.header.as_mut().map(|header| header.revision += 1).is_some()
             }
-            (Self::Value, Answer::Range(range)) => {
+            (Self::Value, Response::Range(range)) => {
                 range.kvs.last_mut().map(|kv| kv.value = [&kv.value[..], b"!"].concat().into()).is_some()
             }
-            (Self::Lease, Answer::Range(range)) => {
+            (Self::Lease, Response::Range(range)) => {
                 range.kvs.iter_mut().find(|kv| kv.lease != 0).map(|kv| kv.lease = 0).is_some()
             }
-            (Self::Order, Answer::Range(range)) if range.kvs.len() > 1 => {
+            (Self::Order, Response::Range(range)) if range.kvs.len() > 1 => {
                 range.kvs.swap(0, 1);
                 true
             }
-            (Self::Count, Answer::Range(range)) => {
+            (Self::Count, Response::Range(range)) => {
                 range.count += 1;
                 true
             }
-            (Self::More, Answer::Range(range)) => {
+            (Self::More, Response::Range(range)) => {
                 range.more = !range.more;
                 true
             }
-            (Self::PrevKv, Answer::Put(put)) => put.prev_kv.take().is_some(),
-            (Self::TxnBranch, Answer::Txn(txn)) => {
+            (Self::PrevKv, Response::Put(put)) => put.prev_kv.take().is_some(),
+            (Self::TxnBranch, Response::Txn(txn)) => {
                 txn.succeeded = !txn.succeeded;
                 true
             }
-            (Self::NestedAnswer, Answer::Txn(txn)) => {
+            (Self::NestedResponse, Response::Txn(txn)) => {
                 let nested = txn.responses.iter_mut().find_map(|op| match &mut op.response {
-                    Some(Response::ResponseTxn(nested)) => nested.responses.pop(),
+                    Some(OpResponse::ResponseTxn(nested)) => nested.responses.pop(),
                     _ => None,
                 });
                 nested.is_some()
             }
-            (Self::ErrorCode, Answer::Refused(code, _)) => {
+            (Self::ErrorCode, Response::Rejected(code, _)) => {
                 *code = if *code == 3 { 9 } else { 3 };
                 true
             }
-            (Self::ErrorText, Answer::Refused(_, text)) => {
+            (Self::ErrorText, Response::Rejected(_, text)) => {
                 text.push('.');
                 true
             }
-            (Self::Ttl, Answer::LeaseTimeToLive(left)) if left.granted_ttl > 0 => {
-                left.granted_ttl += 1;
+            (Self::Ttl, Response::LeaseTimeToLive(ttl)) if ttl.granted_ttl > 0 => {
+                ttl.granted_ttl += 1;
                 true
             }
-            (Self::Hash, Answer::HashKv(hash)) => {
+            (Self::Hash, Response::HashKv(hash)) => {
                 hash.hash ^= 1;
                 true
             }
-            (Self::CancelReason, Answer::Watch(responses)) => {
+            (Self::CancelReason, Response::Watch(responses)) => {
                 let mut reasons = responses.iter_mut().filter(|response| !response.cancel_reason.is_empty());
                 reasons.next().map(|response| response.cancel_reason.make_ascii_uppercase()).is_some()
             }
@@ -92,10 +93,10 @@ impl Lie {
     }
 
     /// Alters the events delivered on `stream` if this fault applies to them. Returns whether it did.
-    pub(super) fn tell_events(self, stream: &mut WatchStream) -> bool {
+    pub(super) fn plant_in_events(self, stream: &mut WatchStream) -> bool {
         for watcher in stream.delivered.values_mut() {
             let events = &mut watcher.events;
-            let told = match self {
+            let planted = match self {
                 Self::DropEvent => events.pop().is_some(),
                 Self::RepeatEvent => events.last().cloned().map(|event| events.push(event)).is_some(),
                 Self::SwapEvents if events.len() > 1 && events[0] != events[1] => {
@@ -105,7 +106,7 @@ impl Lie {
                 Self::EventPrevKv => events.iter_mut().any(|event| event.prev_kv.take().is_some()),
                 _ => false,
             };
-            if told {
+            if planted {
                 return true;
             }
         }
