@@ -1,5 +1,5 @@
-//! Calls from a fixed number of clients on one thread, each with one call outstanding: as `etcdctl check` and the rounds of
-//! a comparison make them.
+//! Drives unary calls from a fixed number of clients on one thread, with one call in flight per client. The etcd checks
+//! and the setup phases of loads use it.
 
 use std::time::{Duration, Instant};
 
@@ -8,97 +8,102 @@ use measure::Stop;
 use crate::client::{Client, Events, Failure, Method, Outcome, Until};
 use crate::error::{Error, Result};
 
-/// How long Ctrl-C may go unnoticed while nothing is answered.
-const NAP: Duration = Duration::from_millis(50);
-/// A server that answers none of its calls for so long has failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest delay before Ctrl-C is noticed while no response arrives.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The server counts as failed if no call completes for this long.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a client without a call is to do.
-pub(crate) enum Next {
-    /// Send what was written into the message.
+/// The next action of an idle client.
+pub(crate) enum NextCall {
+    /// Send the encoded message with this method.
     Call(Method),
-    /// Ask again then.
+    /// Poll again at this time.
     At(Instant),
-    /// Nothing more: the loop ends when all calls are answered.
+    /// No more calls. The loop exits when all calls in flight have completed.
     End,
 }
 
-/// A call that has ended.
-pub(crate) struct Done<'a> {
-    /// Of which client.
+/// A completed call.
+pub(crate) struct CallResult<'a> {
+    /// The index of the client.
     pub(crate) client: usize,
-    /// When it was handed over.
+    /// When the call was submitted.
     pub(crate) sent: Instant,
-    /// When its answer was read.
+    /// When its response was read.
     pub(crate) at: Instant,
-    /// Its answer.
-    pub(crate) answer: std::result::Result<&'a [u8], &'a Failure>,
+    /// The response message, or the failure.
+    pub(crate) response: std::result::Result<&'a [u8], &'a Failure>,
 }
 
-/// Where calls come from and answers go.
-pub(crate) trait Calls {
-    /// The next call of a client; `message` comes empty.
-    fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<Next>;
+/// Produces calls and consumes their results.
+pub(crate) trait CallSource {
+    /// Encodes the next call of `client` into `message`, which is empty on entry.
+    fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall>;
 
-    /// One has ended.
-    fn done(&mut self, done: Done<'_>) -> Result<()>;
+    /// Handles a completed call.
+    fn done(&mut self, done: CallResult<'_>) -> Result<()>;
 }
 
-/// Runs `calls` with so many clients, spread over the connections.
+/// Runs `calls` with `clients` clients, spread over the connections.
 ///
 /// # Errors
-/// What `calls` returns, Ctrl-C, or that the server answers nothing for half a minute.
-pub(crate) fn drive(client: &mut Client, clients: usize, stop: &Stop, calls: &mut dyn Calls) -> Result<()> {
+/// An error from `calls`, Ctrl-C, or no response for [`RESPONSE_TIMEOUT`].
+pub(crate) fn drive(
+    client: &mut Client,
+    clients: usize,
+    stop: &Stop,
+    calls: &mut dyn CallSource,
+) -> Result<()> {
     let connections = client.connections();
     let mut idle: Vec<usize> = (0..clients).rev().collect();
     let mut sent = vec![Instant::now(); clients];
     let mut message = Vec::new();
     let mut events = Events::new();
-    let mut heard = Instant::now();
-    let mut is_over = false;
+    let mut last_response_at = Instant::now();
+    let mut is_exhausted = false;
     loop {
         stop.check()?;
-        let mut wake = Instant::now() + NAP;
-        while let (Some(&slot), false) = (idle.last(), is_over) {
+        let mut wake = Instant::now() + POLL_INTERVAL;
+        while let (Some(&slot), false) = (idle.last(), is_exhausted) {
             message.clear();
             let now = Instant::now();
             match calls.next(slot, now, &mut message)? {
-                Next::Call(method) => {
+                NextCall::Call(method) => {
                     sent[slot] = now;
                     client.call(slot % connections, method, &message, slot as u64);
                     idle.pop();
                 }
-                Next::At(when) => {
+                NextCall::At(when) => {
                     wake = wake.min(when);
                     break;
                 }
-                Next::End => is_over = true,
+                NextCall::End => is_exhausted = true,
             }
         }
         if idle.len() == clients {
-            if is_over {
+            if is_exhausted {
                 return Ok(());
             }
-            heard = Instant::now();
+            last_response_at = Instant::now();
         }
         client
-            .turn(Until::Time(wake), &mut events)
-            .map_err(|error| Error::Wrong(format!("cannot wait for answers: {error}")))?;
+            .poll(Until::Time(wake), &mut events)
+            .map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
         for event in events.iter() {
-            heard = event.at;
-            let answer = match event.outcome {
-                Outcome::Answer(message) => Ok(message),
+            last_response_at = event.at;
+            let response = match event.outcome {
+                Outcome::Response(message) => Ok(message),
                 Outcome::Failed(failure) => Err(failure),
                 Outcome::Message(_) | Outcome::Ended => continue,
             };
             let slot = event.tag as usize;
             idle.push(slot);
-            calls.done(Done { client: slot, sent: sent[slot], at: event.at, answer })?;
+            calls.done(CallResult { client: slot, sent: sent[slot], at: event.at, response })?;
         }
-        if heard.elapsed() > PATIENCE {
-            return Err(Error::Wrong(format!(
-                "the server has answered nothing for {} s",
-                PATIENCE.as_secs()
+        if last_response_at.elapsed() > RESPONSE_TIMEOUT {
+            return Err(Error::Runtime(format!(
+                "the server has sent no response for {} s",
+                RESPONSE_TIMEOUT.as_secs()
             )));
         }
     }

@@ -1,78 +1,71 @@
-//! Everything that can end a measurement. Each message is one line that says what and what to do.
+//! The errors of `graven-bench`. Each message is one line with the problem and a remedy.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Why nothing, or no more, was measured.
+/// Why a measurement did not start or did not finish.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The request can't be carried out; nothing was measured.
+    /// The command line is invalid or cannot be executed. Nothing was measured.
     #[error("{0}")]
     Usage(String),
-    /// A check would delete what others have put below its prefix.
+    /// The prefix of a check already has keys, which the check would delete.
     #[error(
         "prefix {prefix:?} has keys. Delete with 'gravenctl --endpoints {endpoints} del --prefix {prefix}' first, or give \
          another --prefix"
     )]
     HasKeys {
-        /// Where they are.
         prefix: String,
-        /// As a flag takes them.
+        /// Formatted for `--endpoints`.
         endpoints: String,
     },
-    /// The operating system refused something while measuring.
+    /// A file operation failed during the measurement.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// The system's words.
         source: std::io::Error,
     },
-    /// What measurements share refused or failed.
     #[error(transparent)]
     Measure(#[from] measure::Error),
-    /// Ctrl-C, where nothing has to be removed.
+    /// Ctrl-C, after the partial results were shown.
     #[error("interrupted; shown is what was measured until then")]
     Interrupted,
-    /// The log failed.
     #[error("the log failed: {0}")]
     Wal(#[from] wal::Error),
-    /// The engine failed.
     #[error("the engine failed: {0}")]
     Engine(#[from] engine::Error),
-    /// What was measured did not do what it should: the figures would mean nothing.
+    /// The system under test misbehaved or a system call failed, so the results would be meaningless.
     #[error("{0}")]
-    Wrong(String),
-    /// A server ended, or was lost, while it was measured; what was found until then was shown.
+    Runtime(String),
+    /// A server exited or became unreachable during the measurement. The partial results were shown.
     #[error("{0}")]
-    Died(String),
-    /// A check did not pass; its own lines have said why.
+    ServerLost(String),
+    /// An etcd check failed. Its output has already given the reason.
     #[error("the check did not pass")]
-    Failed,
+    CheckFailed,
 }
 
-/// What every measurement returns.
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// 2: the request, or the server, is at fault; 130: interrupted; 1: all else.
+    /// 2 for a usage error or a lost server, 130 after an interruption, 1 otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
-            Error::Usage(_) | Error::HasKeys { .. } | Error::Died(_) => ExitCode::from(2),
+            Error::Usage(_) | Error::HasKeys { .. } | Error::ServerLost(_) => ExitCode::from(2),
             Error::Interrupted => ExitCode::from(130),
             Error::Measure(error) => ExitCode::from(error.exit_code()),
             _ => ExitCode::from(1),
         }
     }
 
-    /// Whether it is that somebody asked to end.
+    /// Whether a stop signal caused the error.
     pub(crate) fn is_interruption(&self) -> bool {
         matches!(self, Error::Interrupted | Error::Measure(measure::Error::Interrupted))
     }
 
-    /// For `map_err` on file operations.
+    /// Builds an [`Error::Io`] in `map_err`.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.to_owned();
         move |source| Error::Io { what, path, source }

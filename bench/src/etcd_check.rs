@@ -1,5 +1,4 @@
-//! etcd's checks for another program of ours: what `graven-bench perf` and `datascale` do, on connections that are that program's
-//! to describe.
+//! The checks of `graven-bench perf` and `datascale` as a library, for `gravenctl check`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,72 +8,72 @@ use rustls::ClientConfig;
 
 use crate::client::{Endpoint, Target, log_in};
 use crate::error::{Error, Result};
-use crate::preset::{self, Order, Size};
+use crate::preset::{self, CheckConfig, Size};
 
-/// How long etcd's `check perf` loads a cluster.
-const PERF_TIME: Duration = Duration::from_secs(60);
+/// The duration of etcd's `check perf`.
+const PERF_DURATION: Duration = Duration::from_secs(60);
 
-/// Which of them.
+/// One of etcd's checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EtcdCheck {
-    /// Does a cluster carry the puts of its size, and how long does each take?
+    /// Checks the put throughput and latency for a cluster size.
     Perf,
-    /// How much memory does a server take for the keys of its size?
+    /// Measures the server's memory use for the key count of a cluster size.
     Datascale,
 }
 
-/// A check that is asked for.
+/// The parameters of a check.
 #[derive(Clone, Debug)]
 pub struct CheckRequest {
-    /// Hosts and ports; connections go to each in turn.
+    /// Hosts and ports. Connections are assigned round-robin.
     pub endpoints: Vec<(String, u16)>,
-    /// With TLS, and how.
+    /// The TLS configuration, or `None` for plain TCP.
     pub tls: Option<Arc<ClientConfig>>,
-    /// What certificates have to be good for, in place of each endpoint's host.
+    /// The name to verify certificates against, instead of each endpoint's host.
     pub server_name: Option<String>,
-    /// Of whoever asks, if that matters to the servers.
+    /// The auth token, if the servers require one.
     pub token: Option<String>,
-    /// A cluster's size as etcd names it: `s`, `m`, `l`, `xl`, or the whole word.
+    /// The cluster size as etcd names it: `s`, `m`, `l`, `xl`, or the full word.
     pub load: String,
-    /// Where the keys go; nothing may lie there.
+    /// The prefix of the check's keys. It must have no keys yet.
     pub prefix: String,
-    /// Compact the history behind it.
+    /// Compact the history after the check.
     pub auto_compact: bool,
-    /// Defragment every endpoint behind it.
+    /// Defragment every endpoint after the check.
     pub auto_defrag: bool,
 }
 
 /// Why a check did not pass.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
-    /// Something lies below the prefix, and would be deleted.
+    /// The prefix already has keys, which the check would delete.
     #[error("the prefix has keys")]
     HasKeys,
-    /// Its lines on the standard output have said why.
+    /// The check failed. Its output on stdout gives the reason.
     #[error("the check did not pass")]
     NotPassed,
-    /// Somebody has pressed Ctrl-C; the keys are gone.
+    /// Ctrl-C. The check's keys have been deleted.
     #[error("interrupted")]
     Interrupted,
-    /// In one line.
+    /// Any other error, as a one-line message.
     #[error("{0}")]
     Other(String),
 }
 
 impl EtcdCheck {
-    /// Whether there is a load of this name.
-    pub fn knows(load: &str) -> bool {
+    /// Whether `load` names a cluster size.
+    pub fn is_valid_load(load: &str) -> bool {
         Size::named(load).is_some()
     }
 
-    /// Loads the servers, prints etcd's lines and removes the keys.
+    /// Runs the check, prints etcd's output lines and deletes the keys.
     ///
     /// # Errors
-    /// Whatever keeps it from passing.
+    /// If the check does not pass.
     pub fn run(self, request: &CheckRequest) -> std::result::Result<(), CheckError> {
         self.check(request).map_err(|error| match error {
             Error::HasKeys { .. } => CheckError::HasKeys,
-            Error::Failed => CheckError::NotPassed,
+            Error::CheckFailed => CheckError::NotPassed,
             error if error.is_interruption() => CheckError::Interrupted,
             other => CheckError::Other(other.to_string()),
         })
@@ -99,10 +98,10 @@ impl EtcdCheck {
         let version = log_in(&mut target, None)?;
         let CheckRequest { prefix, auto_compact, auto_defrag, .. } = request;
         let (auto_compact, auto_defrag) = (*auto_compact, *auto_defrag);
-        let order = Order { size, prefix, auto_compact, auto_defrag, target, version };
+        let config = CheckConfig { size, prefix, auto_compact, auto_defrag, target, version };
         let (_, ending) = match self {
-            EtcdCheck::Perf => preset::check_perf(&order, PERF_TIME, &stop)?,
-            EtcdCheck::Datascale => preset::check_datascale(&order, None, &stop)?,
+            EtcdCheck::Perf => preset::check_perf(&config, PERF_DURATION, &stop)?,
+            EtcdCheck::Datascale => preset::check_datascale(&config, None, &stop)?,
         };
         ending
     }

@@ -1,9 +1,12 @@
-//! Load generation and measurements: the program `graven-bench`, and some of its loads for other programs of ours.
+//! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
 mod calls;
 mod cli;
 mod client;
 mod compare;
+#[rustfmt::skip]
+mod deprecated;
+mod document;
 mod error;
 mod etcd_check;
 mod load;

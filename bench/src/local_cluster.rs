@@ -1,4 +1,4 @@
-//! `graven-bench cluster`: members on this machine to try things on, until Ctrl-C.
+//! `graven-bench cluster`: runs a local cluster for experiments until Ctrl-C.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -7,78 +7,80 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use measure::{Maker, Stop, WorkDir};
+use measure::{DirOwner, Stop, WorkDir};
 
 use crate::client::Target;
 use crate::error::{Error, Result};
-use crate::server::{Cluster, Heir, Seat, Server};
-use crate::terminal::{note, say};
+use crate::server::{Cluster, MemberAddresses, Reaper, Server};
+use crate::terminal::{note, print_line};
 
-const MAKER: Maker = Maker { program: "graven-bench", option: "another --dir" };
+const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
 
-/// How often it is seen to who still runs.
-const LOOK: Duration = Duration::from_millis(200);
+/// How often the loop checks for members that have exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `graven-bench cluster`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// How many members.
+    /// The number of members.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     members: u8,
-    /// What they run: Graven or etcd; several are taken in turn. [default: graven, beside this program or on the PATH]
+    /// The server binary, Graven or etcd. Several are assigned round-robin. [default: graven, next to this binary or on
+    /// the PATH]
     #[arg(long, value_name = "PROGRAM")]
     server: Vec<PathBuf>,
-    /// Their data lies in a folder below this one, which is removed at the end.
+    /// The data goes in a subdirectory of this directory, which is removed at the end.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// More flags for every member.
+    /// Additional flags for every member.
     #[arg(last = true, value_name = "FLAG")]
     flags: Vec<OsString>,
 }
 
-/// Prints the endpoints as one line when all members answer. The cluster outlives members that somebody kills.
+/// Prints the endpoints on one line when all members are ready. The cluster keeps running if some members are killed.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let stop = Stop::listen()?;
-    let dir = WorkDir::create(&arguments.dir, MAKER)?;
+    let dir = WorkDir::create(&arguments.dir, DIR_OWNER)?;
     let mut cluster = start(arguments, &dir, &stop)?;
     for member in &cluster.members {
         note(format_args!("{}: {}, process {}", member.name, member.target.name(0), member.pid()));
     }
     note(format_args!("Ctrl-C ends them and removes {}", dir.path().display()));
-    say(cluster.members.iter().map(|member| member.target.name(0)).collect::<Vec<_>>().join(","));
-    while stop.sleep(LOOK).is_ok() {
+    print_line(cluster.members.iter().map(|member| member.target.name(0)).collect::<Vec<_>>().join(","));
+    while stop.sleep(POLL_INTERVAL).is_ok() {
         cluster.members.retain_mut(|member| {
-            member.ended().inspect(|how| note(format_args!("{} ended with {how}", member.name))).is_none()
+            member.ended().inspect(|exit| note(format_args!("{} ended with {exit}", member.name))).is_none()
         });
         if cluster.members.is_empty() {
-            return Err(Error::Died("all members have ended".to_owned()));
+            return Err(Error::ServerLost("all members have ended".to_owned()));
         }
     }
     Ok(())
 }
 
 fn start(arguments: &Arguments, dir: &WorkDir, stop: &Stop) -> Result<Cluster> {
-    let heir = Rc::new(Heir::start()?);
+    let reaper = Rc::new(Reaper::start()?);
     let programs = if arguments.server.is_empty() { &[graven()][..] } else { &arguments.server };
     let mut members = Vec::new();
-    for (seat, program) in Seat::free(arguments.members)?.iter().zip(programs.iter().cycle()) {
-        let folder = dir.fresh(&seat.name)?;
+    for (addresses, program) in MemberAddresses::free(arguments.members)?.iter().zip(programs.iter().cycle())
+    {
+        let member_dir = dir.scratch_dir(&addresses.name)?;
         let mut command = Command::new(program);
-        command.args(seat.flags(folder.path())).args(&arguments.flags);
+        command.args(addresses.flags(member_dir.path())).args(&arguments.flags);
         let flag = format!("--server {}", program.display());
         members.push(Server::spawn(
             command,
             &flag,
-            &seat.name,
-            Target::local(seat.client, None),
-            folder,
-            &heir,
+            &addresses.name,
+            Target::local(addresses.client, None),
+            member_dir,
+            &reaper,
         )?);
     }
     Cluster::form(members, stop)
 }
 
 fn graven() -> PathBuf {
-    let beside = std::env::current_exe().map(|own| own.with_file_name("graven"));
-    beside.ok().filter(|path| path.exists()).unwrap_or_else(|| "graven".into())
+    let sibling = std::env::current_exe().map(|own| own.with_file_name("graven"));
+    sibling.ok().filter(|path| path.exists()).unwrap_or_else(|| "graven".into())
 }

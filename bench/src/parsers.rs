@@ -1,6 +1,9 @@
-//! Whatever reads what servers send, for tests that make it up.
+//! The response parser, exposed for fuzzing.
 
-/// Gives a connection with calls and a stream under way what a server has sent, piece by piece, up to what ends it.
-pub fn answers<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) {
-    crate::client::hear(pieces);
+#[expect(deprecated, reason = "keeps the old name working")]
+pub use crate::deprecated::answers;
+
+/// Feeds `chunks` to a connection with two calls and one stream in flight, until the first connection error.
+pub fn responses<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) {
+    crate::client::feed(chunks);
 }

@@ -1,6 +1,6 @@
-//! All keys with a prefix, as a range.
+//! Converts a key prefix to a range.
 
-/// The first key behind all that begin with a prefix (clientv3's rule).
+/// The first key after all keys with this prefix, by clientv3's rule.
 pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < 0xff) {
         Some(last) => {

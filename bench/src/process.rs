@@ -1,24 +1,24 @@
-//! Processes of this machine, looked at from outside, as the kernel accounts them.
+//! Reads the resource usage of local processes from `/proc`.
 
 use std::fs;
 
 use measure::machine::status_bytes;
 use rustix::process::Pid;
 
-/// What a process has used so far, or several together.
+/// The resource usage of a process, or the sum over several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
     /// User and system time of all its threads.
     pub(crate) cpu_seconds: f64,
-    /// Memory of its own.
+    /// Resident anonymous memory.
     pub(crate) rss_anon_bytes: u64,
-    /// Pages of files it has mapped.
+    /// Resident pages of mapped files.
     pub(crate) rss_file_bytes: u64,
-    /// Bytes it caused to be written to storage; none where the system does not let us see.
+    /// Bytes written to storage. `None` if the counter is not readable.
     pub(crate) written_bytes: Option<u64>,
 }
 
-/// What a process has used; none once it has ended.
+/// `None` if the process has exited.
 pub(crate) fn usage(pid: u32) -> Option<Usage> {
     let Stat { ticks, .. } = stat(pid)?;
     let name = pid.to_string();
@@ -30,7 +30,7 @@ pub(crate) fn usage(pid: u32) -> Option<Usage> {
     })
 }
 
-/// What several have used together; those that have ended count nothing.
+/// The sum over the processes that are still running.
 pub(crate) fn usage_of_all(pids: &[u32]) -> Usage {
     let mut sum = Usage { written_bytes: Some(0), ..Usage::default() };
     for one in pids.iter().filter_map(|pid| usage(*pid)) {
@@ -42,15 +42,15 @@ pub(crate) fn usage_of_all(pids: &[u32]) -> Usage {
     sum
 }
 
-/// The processes of a group that live now.
+/// The running processes of a process group.
 pub(crate) fn members(group: Pid) -> Vec<u32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
     pids.filter(|pid| stat(*pid).is_some_and(|stat| stat.group == group.as_raw_pid())).collect()
 }
 
-/// The TCP ports that a process listens on; none where it may not be looked into, or lives in a network of its own, where
-/// ports have other numbers.
+/// The TCP ports on which a process listens. `None` if it cannot be inspected, or if it is in another network
+/// namespace, where port numbers differ.
 pub(crate) fn listening_ports(pid: u32) -> Option<Vec<u16>> {
     let network = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     if network(&pid.to_string())? != network("self")? {
@@ -58,7 +58,7 @@ pub(crate) fn listening_ports(pid: u32) -> Option<Vec<u16>> {
     }
     let mut sockets = Vec::new();
     for entry in fs::read_dir(format!("/proc/{pid}/fd")).ok()? {
-        // One that was closed meanwhile is no listener.
+        // The descriptor may have been closed meanwhile.
         let Ok(link) = fs::read_link(entry.ok()?.path()) else { continue };
         let inode = link.to_str().and_then(|link| link.strip_prefix("socket:[")?.strip_suffix(']'));
         sockets.extend(inode.map(str::to_owned));
@@ -82,10 +82,11 @@ struct Stat {
     ticks: u64,
 }
 
-/// None of one that has ended, whether anybody has taken leave of it or not.
+/// `None` if the process has exited, whether or not it was reaped.
 fn stat(pid: u32) -> Option<Stat> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Behind the program's name, which may hold anything: state, parent, group, eight others, user and system time.
+    // The fields after the command name, which may contain any character: state, parent, group, eight others, user
+    // time, system time.
     let (_, rest) = text.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     if *fields.first()? == "Z" {
@@ -102,50 +103,61 @@ fn written(pid: u32) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::os::unix::process::CommandExt;
+    use std::process::{Child, Command, Stdio};
+
     use super::*;
 
+    fn piped(command: &mut Command) -> Child {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+    }
+
+    /// Sends an empty line and waits for one.
+    fn round_trip(child: &mut Child) {
+        child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    }
+
     #[test]
-    fn sees_itself_and_nobody_who_is_not_there() {
-        let before = usage(std::process::id()).unwrap();
-        assert!(before.rss_anon_bytes > 4096, "{before:?}");
-        let mut ballast = vec![0u8; 64 << 20];
-        ballast.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
-        let after = usage(std::process::id()).unwrap();
-        assert!(
-            after.rss_anon_bytes >= before.rss_anon_bytes + (32 << 20),
-            "{before:?} {after:?} {}",
-            ballast[5]
+    fn reports_usage_of_existing_processes_only() {
+        // A child process, because concurrent tests change the memory of this one.
+        let mut shell = piped(
+            Command::new("sh").args(["-c", "read a; echo; read a; v=$(yes | head -c 64M); echo; read a"]),
         );
+        round_trip(&mut shell);
+        let before = usage(shell.id()).unwrap();
+        assert!(before.rss_anon_bytes > 4096, "{before:?}");
+        round_trip(&mut shell);
+        let after = usage(shell.id()).unwrap();
+        shell.wait().unwrap();
+        assert!(after.rss_anon_bytes >= before.rss_anon_bytes + (32 << 20), "{before:?} {after:?}");
         assert!(after.cpu_seconds >= before.cpu_seconds);
         assert_eq!(usage(u32::MAX >> 1), None);
         assert_eq!(usage_of_all(&[u32::MAX >> 1]).cpu_seconds, 0.0);
     }
 
     #[test]
-    fn who_listens_is_known_by_the_port() {
+    fn finds_the_listening_ports() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         assert!(listening_ports(std::process::id()).unwrap().contains(&port));
-        let mut other =
-            std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let mut other = piped(&mut Command::new("cat"));
+        // The child has the inherited listener open until its exec completes.
+        round_trip(&mut other);
         let ports = listening_ports(other.id());
-        drop(other.stdin.take());
+
         other.wait().unwrap();
         assert!(!ports.unwrap().contains(&port));
     }
 
     #[test]
-    fn a_group_is_found_and_its_work_counted() {
-        use std::os::unix::process::CommandExt;
-        // A shell and its child, both in the shell's group; the shell is asked to spend some time first.
+    fn sums_the_usage_of_a_process_group() {
+        // A shell and its child in one process group. The shell first uses some CPU time.
         let script = "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done; echo; sleep 60 & wait";
-        let mut shell = std::process::Command::new("sh");
-        shell.args(["-c", script]).process_group(0).stdout(std::process::Stdio::piped());
-        let mut shell = shell.spawn().unwrap();
+        let mut shell = piped(Command::new("sh").args(["-c", script]).process_group(0));
         let group = Pid::from_child(&shell);
-        let mut line = String::new();
-        let out = shell.stdout.take().unwrap();
-        std::io::BufRead::read_line(&mut std::io::BufReader::new(out), &mut line).unwrap();
+        round_trip(&mut shell);
         let pids = members(group);
         let usage = usage_of_all(&pids);
         rustix::process::kill_process_group(group, rustix::process::Signal::KILL).unwrap();

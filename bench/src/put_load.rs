@@ -1,5 +1,5 @@
-//! Puts for another program of ours: what `graven-bench put --clients N` does, so that what it finds there and what it finds here
-//! are the same measurement. Connections, keys, values and all else are as that command has them by default.
+//! `graven-bench put --clients N` as a library, so that `graven-disk` makes the same measurement. Connections, keys,
+//! values and all other settings are that command's defaults.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,56 +13,56 @@ use crate::load::{self, Ending, Kind, LoadArguments, Plan, Process};
 /// A closed loop of puts.
 #[derive(Clone, Copy, Debug)]
 pub struct PutLoad {
-    /// Where the server listens for clients, without TLS.
+    /// The server's client address, without TLS.
     pub endpoint: SocketAddr,
-    /// Its process on this machine.
+    /// The process id of the server, which must run on this machine.
     pub pid: u32,
-    /// Puts outstanding.
+    /// The number of puts in flight.
     pub clients: usize,
-    /// Loads for so long before anything counts; one second is `graven-bench put`'s.
+    /// The unmeasured warm-up time. `graven-bench put` uses one second.
     pub warm_up: Duration,
-    /// Then counts for so long.
+    /// The measured time.
     pub time: Duration,
 }
 
-/// What came of it.
+/// The results of a [`PutLoad`].
 #[derive(Clone, Debug)]
 pub struct PutFigures {
-    /// Connections that the clients shared.
+    /// The number of connections that the clients shared.
     pub connections: usize,
-    /// Puts a second.
+    /// Puts per second.
     pub per_second: f64,
-    /// Of the puts.
+    /// The latencies of the puts.
     pub latency: Latencies,
-    /// Puts by the second in which they were sent; the last one may be shorter.
+    /// The number of puts sent in each second. The last second may be incomplete.
     pub by_second: Vec<u64>,
-    /// CPU time of the client, microseconds a put.
+    /// CPU time of the client per put, in microseconds.
     pub client_cpu_us: f64,
-    /// CPU time of the server's process, microseconds a put.
+    /// CPU time of the server's process per put, in microseconds.
     pub server_cpu_us: f64,
 }
 
-/// The command line of the load alone: its defaults are `graven-bench put`'s.
+/// Parses only the load's flags, to get the defaults of `graven-bench put`.
 #[derive(Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     load: LoadArguments,
 }
 
 impl PutLoad {
-    /// Loads until the time is over.
+    /// Runs the load for its whole duration.
     ///
     /// # Errors
-    /// [`measure::Error::Interrupted`] when `stop` was asked for; otherwise what went wrong, also where it went wrong midway: figures of
-    /// a load that was not carried to its end would mean something else.
+    /// [`measure::Error::Interrupted`] after a stop signal. Any failure during the load is also an error, because
+    /// partial results are not comparable.
     pub fn run(&self, stop: &Stop, progress: &mut Progress) -> measure::Result<PutFigures> {
-        let plan = self.plan().map_err(shared)?;
-        let document = load::measure(&plan, stop, progress).map_err(shared)?;
+        let plan = self.plan().map_err(to_measure_error)?;
+        let document = load::measure(&plan, stop, progress).map_err(to_measure_error)?;
         if document.ending == Ending::Interrupted {
             return Err(measure::Error::Interrupted);
         }
-        if let Some(complaint) = document.complaint() {
-            return Err(measure::Error::Wrong(complaint));
+        if let Some(error_text) = document.error_text() {
+            return Err(measure::Error::Wrong(error_text));
         }
         if let Some(failure) = document.results.failures.first() {
             return Err(measure::Error::Wrong(format!(
@@ -94,13 +94,13 @@ impl PutLoad {
     }
 }
 
-/// What `graven-bench put` does with these arguments.
+/// The plan of `graven-bench put` with these arguments.
 pub(crate) fn plan(arguments: &[&str]) -> Result<Plan> {
-    let line = Line::try_parse_from([&["put"], arguments].concat());
+    let line = CommandLine::try_parse_from([&["put"], arguments].concat());
     Plan::new(Kind::Put, &line.map_err(|error| Error::Usage(error.to_string()))?.load, false)
 }
 
-fn shared(error: Error) -> measure::Error {
+fn to_measure_error(error: Error) -> measure::Error {
     match error {
         Error::Measure(error) => error,
         Error::Interrupted => measure::Error::Interrupted,
@@ -113,9 +113,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_but_the_clients_is_the_commands_default() {
+    fn uses_the_defaults_of_the_put_command() {
+        let closed = test_support::Port::reserve().unwrap();
         let load = PutLoad {
-            endpoint: "127.0.0.1:1".parse().unwrap(),
+            endpoint: closed.address(),
             pid: std::process::id(),
             clients: 64,
             warm_up: Duration::from_secs(1),
@@ -126,12 +127,18 @@ mod tests {
         assert_eq!((plan.connections, plan.threads, plan.clients), (1, 1, 64));
         let all = |plan: &Plan| {
             let Plan { connections, threads, clients, warm_up, end, pace, .. } = *plan;
-            let values =
-                (plan.key_space, plan.key_size, plan.spread, plan.shape, plan.value_sizes, plan.seed);
+            let values = (
+                plan.key_space,
+                plan.key_size,
+                plan.distribution,
+                plan.key_format,
+                plan.value_sizes,
+                plan.seed,
+            );
             format!("{connections} {threads} {clients} {warm_up:?} {end:?} {pace:?} {values:?}")
         };
         assert_eq!(all(&plan), all(&command));
-        let nobody = PutLoad { pid: u32::MAX >> 1, ..load };
-        assert!(nobody.run(&Stop::default(), &mut Progress::silent()).is_err());
+        let missing_process = PutLoad { pid: u32::MAX >> 1, ..load };
+        assert!(missing_process.run(&Stop::default(), &mut Progress::silent()).is_err());
     }
 }

@@ -1,3 +1,3 @@
-//! Where the command talks.
+//! Terminal output.
 
-pub(crate) use measure::{note, say};
+pub(crate) use measure::{note, print_line};

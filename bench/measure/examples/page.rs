@@ -1,4 +1,4 @@
-//! A page with every kind of block and picture, from made-up figures: what tests/pages looks at in a browser.
+//! Writes a page with every kind of block and chart, from invented data. tests/pages checks it in a browser.
 //!
 //! `cargo run -p graven-measure --example page -- page.html`
 
@@ -42,7 +42,7 @@ fn page() -> Page {
     }
 }
 
-/// Latencies around a value, with a tail.
+/// Latencies around `micros`, with a long tail.
 fn latencies(micros: f64, count: usize, seed: u64) -> Latencies {
     let mut latencies = Latencies::new();
     let mut before = Duration::ZERO;

@@ -1,29 +1,30 @@
-//! Memory at an address that `O_DIRECT` accepts.
+//! A buffer that is aligned for `O_DIRECT`.
 
-use crate::floor::BLOCK;
+/// The alignment of buffers and the size of a probe write, in bytes.
+pub const BLOCK: usize = 4096;
 
-/// Zeroed bytes that begin at a multiple of 4096.
-pub struct Aligned {
+/// A zeroed buffer that starts at a multiple of [`BLOCK`].
+pub struct AlignedBuffer {
     memory: Box<[u8]>,
     start: usize,
     length: usize,
 }
 
-impl Aligned {
-    /// So many of them.
-    pub fn new(length: usize) -> Aligned {
+impl AlignedBuffer {
+    /// Allocates `length` bytes.
+    pub fn new(length: usize) -> AlignedBuffer {
         let memory = vec![0; length + BLOCK].into_boxed_slice();
         let start = memory.as_ptr().align_offset(BLOCK);
         assert!(start < BLOCK, "bytes can be aligned to a block");
-        Aligned { memory, start, length }
+        AlignedBuffer { memory, start, length }
     }
 
-    /// The bytes.
+    /// The contents.
     pub fn as_slice(&self) -> &[u8] {
         &self.memory[self.start..self.start + self.length]
     }
 
-    /// The bytes, to be changed.
+    /// The contents, mutable.
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + self.length]
     }

@@ -1,19 +1,19 @@
-//! Open loop: requests have a time at which they are meant to start, whether the one before has been answered or not.
+//! Open-loop scheduling: each request has an intended start time, whether or not earlier requests have completed.
 //!
-//! A closed loop stops asking while the server stands still, and so hides the very stall it should show. With arrivals, latency
-//! counts from the intended start: what waited behind a stall has waited.
+//! A closed loop stops sending while the server stalls, and so hides the stall (coordinated omission). In an open loop,
+//! latency is measured from the intended start, so it includes the time spent waiting behind a stall.
 
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// Intended starts, counted from the beginning of the run, in order and without end.
+/// An endless iterator of intended start times, in ascending order, relative to the start of the run.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
     gap: Gap,
     mean_gap_nanos: f64,
-    /// In floating point, so that a rate whose gap is no whole nanosecond keeps its mean: exact enough for a hundred days.
+    /// A float, so that fractional gaps keep the mean rate. It is precise enough for 100 days.
     next_nanos: f64,
 }
 
@@ -24,20 +24,20 @@ enum Gap {
 }
 
 impl Arrivals {
-    /// As independent users arrive: gaps are distributed exponentially. The same seed gives the same times.
+    /// Poisson arrivals, as from independent users. The same seed gives the same times.
     ///
     /// # Panics
     ///
-    /// When the rate is not a positive number.
+    /// If the rate is not a positive number.
     pub fn poisson(per_second: f64, seed: u64) -> Arrivals {
         Arrivals::poisson_of(per_second, ChaCha8Rng::seed_from_u64(seed))
     }
 
-    /// The same from a generator that draws for nothing else.
+    /// Like [`Arrivals::poisson`], with a dedicated random generator.
     ///
     /// # Panics
     ///
-    /// When the rate is not a positive number.
+    /// If the rate is not a positive number.
     pub fn poisson_of(per_second: f64, random: ChaCha8Rng) -> Arrivals {
         let mut arrivals = Arrivals::fixed(per_second);
         arrivals.gap = Gap::Exponential(Box::new(random));
@@ -45,21 +45,21 @@ impl Arrivals {
         arrivals
     }
 
-    /// One each `1 / per_second` seconds, the first at once.
+    /// One arrival every `1 / per_second` seconds, starting at zero.
     ///
     /// # Panics
     ///
-    /// When the rate is not a positive number.
+    /// If the rate is not a positive number.
     pub fn fixed(per_second: f64) -> Arrivals {
         assert!(per_second > 0.0 && per_second.is_finite(), "a rate is a positive number: {per_second}");
         Arrivals { gap: Gap::Fixed, mean_gap_nanos: 1e9 / per_second, next_nanos: 0.0 }
     }
 
-    /// What falls to one (counted from 0) of several who take turns at a fixed rate.
+    /// Share `number` (counted from 0) of a fixed rate that is split round-robin into `shares`.
     ///
     /// # Panics
     ///
-    /// When the rate is not a positive number, or there is nobody.
+    /// If the rate is not a positive number, or `shares` is 0.
     pub fn fixed_share(per_second: f64, shares: usize, number: usize) -> Arrivals {
         let mut arrivals = Arrivals::fixed(per_second / shares as f64);
         arrivals.next_nanos = 1e9 / per_second * number as f64;
@@ -69,7 +69,7 @@ impl Arrivals {
     fn draw(&mut self) -> f64 {
         match &mut self.gap {
             Gap::Fixed => self.mean_gap_nanos,
-            // 1 - u lies in (0, 1]: its logarithm is finite.
+            // 1 - u is in (0, 1], so its logarithm is finite.
             Gap::Exponential(random) => -(1.0 - random.random::<f64>()).ln() * self.mean_gap_nanos,
         }
     }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fixed_rate_keeps_its_mean() {
+    fn fixed_arrivals_keep_the_mean_rate() {
         let starts: Vec<Duration> = Arrivals::fixed(3.0).take(7).collect();
         assert_eq!(starts[0], Duration::ZERO);
         assert_eq!(starts[3], Duration::from_secs(1));
@@ -106,13 +106,13 @@ mod tests {
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let variance = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / gaps.len() as f64;
         assert!((mean - 1e-3).abs() < 2e-5, "mean gap {mean}, seed {seed}");
-        // An exponential distribution deviates by as much as its mean; a fixed rate would not deviate at all.
+        // The standard deviation of an exponential distribution equals its mean. A fixed rate would have none.
         assert!((variance.sqrt() - 1e-3).abs() < 3e-5, "deviation {}, seed {seed}", variance.sqrt());
         assert!(gaps.iter().all(|gap| *gap >= 0.0));
     }
 
     #[test]
-    fn a_seed_decides_everything() {
+    fn the_same_seed_gives_the_same_arrivals() {
         let some = |seed| Arrivals::poisson(50.0, seed).take(100).collect::<Vec<_>>();
         assert_eq!(some(1), some(1));
         assert_ne!(some(1), some(2));

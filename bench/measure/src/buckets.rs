@@ -1,12 +1,12 @@
-//! A histogram that nothing is added to any more, in few bytes: the differences of its values, and how often each was seen,
-//! both as numbers of variable length (LEB128). A second of a busy disk has a thousand values, and a run may have a day.
+//! A compact histogram for closed intervals: value deltas and counts, both encoded as LEB128. Size matters, because one
+//! second on a busy disk has about 1,000 distinct values and a run may last a day.
 
-/// Values in order, each with how often it was seen.
+/// (value, count) pairs in ascending order of value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Buckets(Box<[u8]>);
 
 impl Buckets {
-    /// Of pairs in the order of their values, none of which comes twice.
+    /// The values must be strictly ascending.
     pub(crate) fn of(pairs: impl IntoIterator<Item = (u64, u64)>) -> Buckets {
         let (mut bytes, mut last) = (Vec::new(), 0);
         for (value, count) in pairs {
@@ -18,7 +18,7 @@ impl Buckets {
         Buckets(bytes.into())
     }
 
-    /// Value and count.
+    /// Yields (value, count).
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let (mut rest, mut last) = (&*self.0, 0);
         std::iter::from_fn(move || {
@@ -30,7 +30,7 @@ impl Buckets {
         })
     }
 
-    /// Takes in more pairs, in order as well.
+    /// Adds pairs, which must also be in ascending order.
     pub(crate) fn merge(&mut self, more: impl IntoIterator<Item = (u64, u64)>) {
         let (own, mut more) = (self.iter().collect::<Vec<_>>(), more.into_iter().peekable());
         let mut merged = Vec::with_capacity(own.len());
@@ -57,7 +57,7 @@ fn put(bytes: &mut Vec<u8>, mut number: u64) {
 fn take(bytes: &mut &[u8]) -> u64 {
     let (mut number, mut shift) = (0, 0);
     loop {
-        let (&byte, rest) = bytes.split_first().expect("what was put is whole");
+        let (&byte, rest) = bytes.split_first().expect("the encoding is complete");
         *bytes = rest;
         number |= u64::from(byte & 0x7f) << shift;
         shift += 7;
@@ -77,17 +77,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_put_in_is_there_in_few_bytes() {
+    fn round_trips_in_a_compact_encoding() {
         let pairs = [(1, 1), (127, u64::MAX), (128, 3), (3_600_000_000_000, 128), (u64::MAX, 1)];
         assert_eq!(Buckets::of(pairs).iter().collect::<Vec<_>>(), pairs);
         assert_eq!(Buckets::default().iter().count(), 0);
-        // As three digits are written at 100 us: steps of 64 ns.
+        // At 100 us, three significant digits mean steps of 64 ns.
         let usual = Buckets::of((0..1_000).map(|step| (100_000 + step * 64, step % 40 + 1)));
         assert!(usual.0.len() < 2_100, "{}", usual.0.len());
     }
 
     #[test]
-    fn merging_is_that_of_a_map() {
+    fn merge_matches_a_map_model() {
         const SEED: u64 = 3;
         let mut random = ChaCha8Rng::seed_from_u64(SEED);
         let (mut buckets, mut model) = (Buckets::default(), BTreeMap::new());

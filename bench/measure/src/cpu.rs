@@ -1,4 +1,4 @@
-//! CPU time as the kernel accounts it.
+//! CPU time from the kernel's clocks.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ fn read(clock: ClockId) -> Duration {
     Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
-/// User and system time of the calling thread since it began.
+/// User and system time of the calling thread.
 pub fn of_thread() -> Duration {
     read(ClockId::ThreadCPUTime)
 }

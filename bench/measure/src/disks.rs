@@ -1,6 +1,6 @@
-//! The disks below a file system, through partitions, device mapper, RAID and loop devices, and what the kernel counts on
-//! them. It counts flushes only where there is a queue, and neighbors on another partition only on the whole disk: whoever
-//! wants to know what a sync did has to look at the bottom.
+//! Finds the disks below a file system, through partitions, device mapper, RAID and loop devices, and reads their I/O
+//! counters. Only the bottom disks show the effect of a sync: the kernel counts flushes only on devices with a queue,
+//! and the I/O of other partitions only on the whole disk.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,48 +8,51 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 
+#[expect(deprecated, reason = "keeps the old names working")]
+pub use crate::deprecated::nested::Stack;
 use crate::mount::Mount;
+use crate::root::read_trimmed as read;
 
-/// Stacks are not deeper, and a loop in them would be the kernel's mistake.
-const DEEPEST: usize = 8;
-/// Of the block layer's counters, whatever the device.
-const SECTOR: u64 = 512;
+/// Bounds the descent, in case sysfs has a cycle.
+const MAX_DEPTH: usize = 8;
+/// The unit of the block layer's counters, on every device.
+const SECTOR_BYTES: u64 = 512;
 
-/// A file system's device and what it stands on.
+/// The block device of a file system, and the devices below it.
 #[derive(Clone, Debug, Default)]
-pub struct Stack {
-    /// From the file system downwards: `vda1 (partition) on vda`.
+pub struct DeviceStack {
+    /// A description from the top down: `vda1 (partition) on vda`.
     pub text: String,
-    /// The device that the file system knows, in `/sys`; none for tmpfs, overlays and the like.
+    /// The `/sys` path of the file system's device. `None` for tmpfs, overlays and the like.
     pub top: Option<PathBuf>,
-    /// Those that have no others below them.
+    /// The devices at the bottom.
     pub disks: Vec<Disk>,
 }
 
 /// A disk in `/sys`.
 #[derive(Clone, Debug)]
 pub struct Disk {
-    /// `vda`.
+    /// For example `vda`.
     pub name: String,
-    /// `/sys/devices/.../block/vda`.
+    /// For example `/sys/devices/.../block/vda`.
     pub path: PathBuf,
-    /// `254:0`, as limits name it.
+    /// The major and minor number as cgroup limits write them: `254:0`.
     pub number: String,
 }
 
-/// What a device has done since the machine started, whoever asked for it: `/sys/block/*/stat`.
+/// A device's counters since boot, for all processes, from `/sys/block/*/stat`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Writes, also forced ones.
+    /// Completed writes, including FUA writes.
     pub writes: u64,
-    /// Bytes in them.
+    /// Bytes written.
     pub written_bytes: u64,
-    /// Flushes of its cache; Linux counts them from 5.5 on.
+    /// Cache flushes. Linux counts them since 5.5.
     pub flushes: Option<u64>,
 }
 
 impl Counts {
-    /// What was added since `before`.
+    /// The increase since `before`.
     #[must_use]
     pub fn since(self, before: Counts) -> Counts {
         let flushes = self.flushes.zip(before.flushes);
@@ -61,59 +64,58 @@ impl Counts {
     }
 }
 
-/// What a durable write shows up as in [`Counts`].
+/// The kind of write cache, which determines how a durable write appears in [`Counts`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteCache {
-    /// It has a volatile cache and knows no forced writes: every sync ends with a flush.
+    /// A volatile cache without FUA: every sync ends with a flush.
     Volatile,
-    /// It has a volatile cache and can be forced to write through it: a sync may be a write alone, which looks like one that
-    /// stays in the cache.
+    /// A volatile cache with FUA: a sync may be a single write, which is counted like a cached write.
     Forced,
-    /// It has none that forgets: a write that is done is durable.
+    /// No volatile cache: every completed write is durable.
     Safe,
-    /// The kernel does not say, or does not count.
+    /// The kernel does not report the cache mode, or does not count flushes.
     Unknown,
 }
 
-impl Stack {
-    /// Below a directory of this machine.
-    pub fn below(dir: &Path) -> Stack {
+impl DeviceStack {
+    /// The stack below a directory on this machine.
+    pub fn below(dir: &Path) -> DeviceStack {
         let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let root = Path::new("/");
         let device = fs::metadata(dir).map_or(0, |found| found.dev());
-        Stack::of(root, (major(device), minor(device)), Mount::of(root, &path).as_ref())
+        DeviceStack::of(root, (major(device), minor(device)), Mount::of(root, &path).as_ref())
     }
 
-    /// `device` is what `stat` says; file systems with made-up numbers (btrfs) name their device in the mount. `root` is `/` but
-    /// in tests.
-    pub fn of(root: &Path, device: (u32, u32), mount: Option<&Mount>) -> Stack {
+    /// `device` comes from `stat`. For a file system with synthetic device numbers (btrfs), the device is taken from
+    /// `mount`. `root` is `/` except in tests.
+    pub fn of(root: &Path, device: (u32, u32), mount: Option<&Mount>) -> DeviceStack {
         let numbered = root.join(format!("sys/dev/block/{}:{}", device.0, device.1));
         let named = mount.and_then(|mount| Some(mount.source.strip_prefix("/dev/")?.replace('/', "!")));
         let found = numbered.canonicalize().ok().or_else(|| {
-            // A name of the device mapper is a link in /dev; its kernel name is the end of that link.
+            // A device mapper name is a symlink in /dev, and its target is the kernel's name.
             let named = named?;
             let link = fs::read_link(root.join(format!("dev/{}", named.replace('!', "/")))).ok();
             let kernel = link.and_then(|link| Some(link.file_name()?.to_str()?.to_owned())).unwrap_or(named);
             root.join(format!("sys/class/block/{kernel}")).canonicalize().ok()
         });
-        let mut stack = Stack::default();
+        let mut stack = DeviceStack::default();
         if let Some(path) = found {
-            stack.text = stack.descend(&path, DEEPEST);
+            stack.text = stack.descend(&path, MAX_DEPTH);
             stack.top = Some(path);
         }
         stack
     }
 
-    /// Describes a device and what is below it.
-    fn descend(&mut self, path: &Path, deep: usize) -> String {
+    /// Describes a device and those below it, and collects the bottom disks.
+    fn descend(&mut self, path: &Path, depth: usize) -> String {
         let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
-        if deep == 0 {
+        if depth == 0 {
             return name;
         }
         if path.join("partition").exists()
             && let Some(whole) = path.parent()
         {
-            return format!("{name} (partition) on {}", self.descend(whole, deep - 1));
+            return format!("{name} (partition) on {}", self.descend(whole, depth - 1));
         }
         let kind = kind(path);
         let mut below: Vec<_> = fs::read_dir(path.join("slaves"))
@@ -127,20 +129,20 @@ impl Stack {
             }
             return name + &kind;
         }
-        let below: Vec<_> = below.iter().map(|path| self.descend(path, deep - 1)).collect();
+        let below: Vec<_> = below.iter().map(|path| self.descend(path, depth - 1)).collect();
         match below.as_slice() {
             [one] => format!("{name}{kind} on {one}"),
             several => format!("{name}{kind} on [{}]", several.join(", ")),
         }
     }
 
-    /// Of each disk; none if there is no disk, or one does not say.
+    /// The counters of each disk. `None` if there is no disk, or if one has no counters.
     pub fn counts(&self) -> Option<Vec<Counts>> {
         let counts: Option<Vec<Counts>> = self.disks.iter().map(Disk::counts).collect();
         counts.filter(|counts| !counts.is_empty())
     }
 
-    /// How a sync of the whole is counted.
+    /// The cache mode that applies to the whole stack: the weakest of its disks.
     pub fn write_cache(&self) -> WriteCache {
         let caches: Vec<WriteCache> = self.disks.iter().map(Disk::write_cache).collect();
         let first = [WriteCache::Unknown, WriteCache::Volatile, WriteCache::Forced, WriteCache::Safe];
@@ -149,10 +151,10 @@ impl Stack {
 }
 
 impl Disk {
-    /// So far; none if the kernel does not say.
+    /// The current counters, if the kernel reports them.
     pub fn counts(&self) -> Option<Counts> {
         let own = counts_of(&self.path)?;
-        // An NVMe disk with several paths: the flushes are counted at the paths.
+        // A multipath NVMe disk counts its flushes on the paths.
         let Some(all) = self.path.parent() else { return Some(own) };
         let mut paths = Counts::default();
         for entry in fs::read_dir(all).into_iter().flatten().flatten() {
@@ -170,15 +172,15 @@ impl Disk {
         })
     }
 
-    /// A file of the disk's folder without the white space around it; none if it is absent or empty.
+    /// Reads and trims a file in the disk's `/sys` directory. `None` if it is missing or empty.
     pub fn read(&self, name: &str) -> Option<String> {
         read(&self.path.join(name))
     }
 
-    /// How a sync is counted.
+    /// The cache mode of this disk.
     pub fn write_cache(&self) -> WriteCache {
         match (self.read("queue/write_cache").as_deref(), self.read("queue/fua").as_deref()) {
-            // Of drivers without a queue of requests, flushes are not counted: the counter never moves.
+            // A driver without a request queue does not count flushes, so its counter stays at zero.
             (Some("write back"), Some("0")) => match self.counts().and_then(|counts| counts.flushes) {
                 Some(1..) => WriteCache::Volatile,
                 _ => WriteCache::Unknown,
@@ -190,7 +192,7 @@ impl Disk {
     }
 }
 
-/// What a device is made by, in parentheses.
+/// The type of a virtual device, in parentheses. Empty for other devices.
 fn kind(path: &Path) -> String {
     if let Some(name) = read(&path.join("dm/name")) {
         let uuid = read(&path.join("dm/uuid")).unwrap_or_default();
@@ -211,7 +213,7 @@ fn kind(path: &Path) -> String {
     String::new()
 }
 
-/// Whether `nvme0c1n1` is a path of `nvme0n1`.
+/// Whether `name` is a multipath path of `disk`, as `nvme0c1n1` is of `nvme0n1`.
 fn is_path_of(name: &str, disk: &str) -> bool {
     let numbers = |text: &str| {
         let (controller, namespace) = text.strip_prefix("nvme")?.rsplit_once('n')?;
@@ -223,22 +225,17 @@ fn is_path_of(name: &str, disk: &str) -> bool {
     path_space == head_space && path.split_once('c').is_some_and(|(controller, _)| controller == head)
 }
 
-/// Of any device's folder in `/sys`.
+/// Reads the counters from a device's `/sys` directory.
 pub(crate) fn counts_of(device: &Path) -> Option<Counts> {
     parse(&fs::read_to_string(device.join("stat")).ok()?)
 }
 
-/// Reads and writes with four numbers each (requests, merges, sectors, time), three of the queue, four of discards, then flushes.
+/// The fields are: four for reads and four for writes (requests, merges, sectors, time), three for the queue, four for
+/// discards, then flushes.
 fn parse(stat: &str) -> Option<Counts> {
     let numbers: Vec<Option<u64>> = stat.split_whitespace().map(|word| word.parse().ok()).collect();
     let number = |at: usize| numbers.get(at).copied().flatten();
-    Some(Counts { writes: number(4)?, written_bytes: number(6)? * SECTOR, flushes: number(15) })
-}
-
-fn read(path: &Path) -> Option<String> {
-    let text = fs::read_to_string(path).ok()?;
-    let text = text.trim();
-    (!text.is_empty()).then(|| text.to_owned())
+    Some(Counts { writes: number(4)?, written_bytes: number(6)? * SECTOR_BYTES, flushes: number(15) })
 }
 
 #[cfg(test)]
@@ -248,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_of_the_kernel() {
+    fn parses_block_statistics() {
         let whole = "1 2 3 4 500 6 7 8 9 10 11 12 13 14 15 1600 17";
         assert_eq!(parse(whole), Some(Counts { writes: 500, written_bytes: 3584, flushes: Some(1600) }));
         let old = "1 2 3 4 500 6 7 8 9 10 11";
@@ -260,7 +257,7 @@ mod tests {
         }
     }
 
-    /// A logical volume on a partition of each of two disks.
+    /// A fake sysfs with a logical volume on partitions of two disks.
     struct Machine(tempfile::TempDir);
 
     impl Machine {
@@ -307,8 +304,8 @@ mod tests {
             );
         }
 
-        fn stack(&self, device: (u32, u32)) -> Stack {
-            Stack::of(self.0.path(), device, None)
+        fn stack(&self, device: (u32, u32)) -> DeviceStack {
+            DeviceStack::of(self.0.path(), device, None)
         }
     }
 
@@ -319,7 +316,7 @@ mod tests {
         let names: Vec<_> = stack.disks.iter().map(|disk| disk.name.as_str()).collect();
         assert_eq!(names, ["sda", "sdb"]);
         assert!(stack.text.starts_with("dm-0 (LVM vg-data) on [sda2 (partition) on sda"), "{}", stack.text);
-        // The volume itself has counted no flush, and never will.
+        // The volume itself never counts flushes.
         assert_eq!(stack.write_cache(), WriteCache::Volatile);
         let before = stack.counts().unwrap();
         assert_eq!(before[0], Counts { writes: 100, written_bytes: 4096, flushes: Some(50) });
@@ -328,25 +325,25 @@ mod tests {
             stack.counts().unwrap().into_iter().zip(before).map(|(now, then)| now.since(then)).collect();
         assert_eq!((since[0].writes, since[0].flushes), (0, Some(0)));
         assert_eq!((since[1].writes, since[1].flushes), (3, Some(2)));
-        // A partition has neither flushes nor a cache of its own, and does not see the one beside it.
+        // A partition has no flush counter or cache of its own, and does not count the I/O of other partitions.
         let part = machine.stack((8, 2));
         assert_eq!(part.counts().unwrap()[0].writes, 100);
         assert_eq!(part.write_cache(), WriteCache::Volatile);
     }
 
     #[test]
-    fn what_a_sync_shows_up_as() {
+    fn classifies_the_write_cache() {
         let machine = Machine::new();
         let cache = || machine.stack((253, 0)).write_cache();
         machine.write("sda/queue/fua", "1");
-        assert_eq!(cache(), WriteCache::Volatile, "the other one still needs flushes");
+        assert_eq!(cache(), WriteCache::Volatile, "the other disk still needs flushes");
         machine.write("sdb/queue/fua", "1");
         assert_eq!(cache(), WriteCache::Forced);
         machine.write("sda/queue/write_cache", "write through");
         assert_eq!(cache(), WriteCache::Forced);
         machine.write("sdb/queue/write_cache", "write through");
         assert_eq!(cache(), WriteCache::Safe);
-        // A counter that has never moved is none.
+        // A flush counter at zero is treated as unsupported.
         machine.write("sda/queue/write_cache", "write back");
         machine.write("sda/queue/fua", "0");
         machine.stat("sda", 100, 0);

@@ -1,40 +1,40 @@
-//! What can end any measurement. Each message is one line that says what and what to do.
+//! Errors shared by all measurements. Each message is one line with the problem and a remedy.
 
 use std::path::{Path, PathBuf};
 
-/// Why nothing, or no more, was measured.
+/// Why a measurement did not start or did not finish.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The request can't be carried out; nothing was measured.
+    /// The command line is invalid or cannot be executed. Nothing was measured.
     #[error("{0}")]
     Usage(String),
-    /// Ctrl-C, or a request to end.
+    /// Ctrl-C or another stop signal.
     #[error("interrupted; everything that was written is removed")]
     Interrupted,
-    /// The operating system refused something while measuring.
+    /// A file operation failed during the measurement.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
-        /// The system's words.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The log failed.
+    /// The WAL failed.
     #[error("the log failed: {0}")]
     Wal(#[from] wal::Error),
-    /// What was measured did not do what it should: the figures would mean nothing.
+    /// The system under test misbehaved, so the results would be meaningless.
     #[error("{0}")]
     Wrong(String),
 }
 
-/// What every measurement returns.
+/// The result of a measurement.
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// For the shell: 2 when the request is at fault, 130 after an interruption, 1 for all else.
+    /// 2 for a usage error, 130 after an interruption, 1 otherwise.
     pub fn exit_code(&self) -> u8 {
         match self {
             Error::Usage(_) => 2,
@@ -43,7 +43,7 @@ impl Error {
         }
     }
 
-    /// For `map_err` on file operations.
+    /// Builds an [`Error::Io`] in `map_err`.
     pub fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.to_owned();
         move |source| Error::Io { what, path, source }

@@ -1,5 +1,5 @@
-//! fio, where it is installed, on the layout that the log uses: one job, one write at a time, 4 KiB, `O_DIRECT` and
-//! `O_DSYNC`, over a file that was written before.
+//! Runs fio, if it is installed, with the WAL's write pattern: one job, one 4 KiB write at a time, with `O_DIRECT` and
+//! `O_DSYNC`, over a prewritten file.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::baseline::Probe;
+#[expect(deprecated, reason = "keeps the old names working")]
+pub use crate::deprecated::nested::{Steady, Waits};
 use crate::error::{Error, Result};
-use crate::floor::Probe;
 
-/// Whether there is a `fio` to run.
+/// Whether `fio` can be run.
 pub fn is_installed() -> bool {
     let found = Command::new("fio").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     found.is_ok_and(|status| status.success())
 }
 
-/// fio on the file [`FILE`] of a directory, with a report in JSON. It runs there, because in `--filename` a colon separates files
-/// and many other characters mean something to it.
+/// A fio command on [`FILE`] in `dir`, with JSON output. It runs in `dir`, because colons and other characters have a
+/// special meaning in `--filename`.
 pub fn command(dir: &Path) -> Command {
     let mut command = Command::new("fio");
     command
@@ -30,7 +32,7 @@ pub fn command(dir: &Path) -> Command {
 /// The file that [`command`] writes.
 pub const FILE: &str = "fio";
 
-/// Durable overwrites for so long, on a file of `bytes` in `dir`.
+/// Measures durable overwrites for `duration`, on a file of `bytes` in `dir`.
 pub fn durable_writes(dir: &Path, bytes: u64, duration: Duration) -> Result<Probe> {
     let file = dir.join(FILE);
     let fill = job(dir, bytes, &["--rw=write", "--bs=256k", "--end_fsync=1"])?;
@@ -50,29 +52,29 @@ pub fn durable_writes(dir: &Path, bytes: u64, duration: Duration) -> Result<Prob
     }
 }
 
-/// What a log does to a device beside others' writes.
+/// A WAL-like load with concurrent background writes.
 #[derive(Clone, Copy, Debug)]
-pub struct Steady {
-    /// Bytes of one durable write.
+pub struct SteadyLoad {
+    /// Bytes per durable write.
     pub write_bytes: f64,
-    /// Durable writes a second.
+    /// Durable writes per second.
     pub per_second: f64,
-    /// Bytes a second that go into another file meanwhile, 256 KiB at a time.
+    /// Bytes per second written to a second file, in writes of 256 KiB.
     pub beside: f64,
 }
 
-/// The longest waits of a load that nobody but fio makes.
+/// The tail latency of fio's durable writes.
 #[derive(Clone, Copy, Debug)]
-pub struct Waits {
-    /// In microseconds, as the other.
+pub struct TailLatency {
+    /// The 99.9th percentile, in microseconds.
     pub p999_us: f64,
-    /// Of all durable writes.
+    /// The maximum, in microseconds.
     pub longest_us: f64,
 }
 
-/// What durable writes take on this device when nothing but the device can be the cause: the same number of them a second for
-/// so long, of the same length, with as much written beside them. Two files of `bytes` in `dir`.
-pub fn steady(dir: &Path, bytes: u64, load: &Steady, duration: Duration) -> Result<Waits> {
+/// Replays `load` with fio for `duration`, to show the latency that the device alone causes. Uses two files of `bytes`
+/// in `dir`.
+pub fn steady(dir: &Path, bytes: u64, load: &SteadyLoad, duration: Duration) -> Result<TailLatency> {
     let beside = format!("{FILE}-beside");
     let beside_file = format!("--filename={beside}");
     drop(job(dir, bytes, &["--rw=write", "--bs=256k", "--end_fsync=1"])?);
@@ -95,9 +97,9 @@ pub fn steady(dir: &Path, bytes: u64, load: &Steady, duration: Duration) -> Resu
     }
     let latencies = &report["jobs"][0]["write"]["clat_ns"];
     match (latencies["percentile"]["99.900000"].as_f64(), latencies["max"].as_f64()) {
-        // A percentile is the upper end of its bucket, and may lie above the longest.
+        // A percentile is the upper bound of its bucket, so it may exceed the maximum.
         (Some(p999), Some(longest)) => {
-            Ok(Waits { p999_us: p999.min(longest) / 1e3, longest_us: longest / 1e3 })
+            Ok(TailLatency { p999_us: p999.min(longest) / 1e3, longest_us: longest / 1e3 })
         }
         _ => Err(Error::Wrong("fio's report does not have the longest waits".to_owned())),
     }
@@ -112,7 +114,7 @@ fn job(dir: &Path, bytes: u64, options: &[&str]) -> Result<Value> {
     report(&mut command)
 }
 
-/// Runs fio to its end, for its report.
+/// Runs fio to completion and returns its JSON report.
 pub fn report(command: &mut Command) -> Result<Value> {
     let output = command.output().map_err(Error::io("run", Path::new("fio")))?;
     if !output.status.success() {
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_the_directorys_name_is_in_its_arguments() {
+    fn arguments_do_not_contain_the_directory_name() {
         let dir = Path::new("/data/on:two disks,%");
         let command = command(dir);
         assert_eq!(command.get_current_dir(), Some(dir));
@@ -136,9 +138,9 @@ mod tests {
         assert!(command.get_args().all(|word| !word.to_string_lossy().contains("data")));
     }
 
-    /// Where there is a fio: on a directory whose name it would take for two files.
+    /// fio would split such a path into two file names. Skipped if fio is not installed.
     #[test]
-    fn a_colon_in_the_path_leads_nowhere_else() {
+    fn handles_a_colon_in_the_directory_name() {
         if !is_installed() {
             eprintln!("NOT TESTED: there is no fio on this machine");
             return;
@@ -148,7 +150,7 @@ mod tests {
         std::fs::create_dir(&dir).unwrap();
         let probe = durable_writes(&dir, 1 << 20, Duration::from_millis(50)).unwrap();
         assert!(probe.per_second > 0.0, "{probe:?}");
-        let load = Steady { write_bytes: 9000.0, per_second: 500.0, beside: 1e6 };
+        let load = SteadyLoad { write_bytes: 9000.0, per_second: 500.0, beside: 1e6 };
         let waits = steady(&dir, 1 << 20, &load, Duration::from_millis(50)).unwrap();
         assert!(waits.longest_us >= waits.p999_us && waits.p999_us > 0.0, "{waits:?}");
         let left = |dir: &Path| std::fs::read_dir(dir).unwrap().count();

@@ -1,4 +1,4 @@
-//! What is refused before anything is written.
+//! Checks that run before anything is written.
 
 use std::fs;
 use std::io;
@@ -10,15 +10,12 @@ use rustix::fs::Access;
 use crate::error::{Error, Result};
 use crate::outputs::check_outputs;
 use crate::units::bytes;
-use crate::work_dir::free_bytes;
+use crate::work_dir::{free_bytes, in_memory};
 
-/// Left free on the disk beside what is needed: a full disk hurts whoever shares it.
+/// Space to leave free, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// Magic numbers, by `statfs`, of file systems in memory.
-const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
-
-/// What can be measured: a directory that a file system on a device holds, and that can be written to.
+/// Checks that `dir` is a writable directory, and not on an in-memory file system unless `allow_tmpfs` is set.
 pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     let found = fs::metadata(dir).map_err(|error| {
         usage(
@@ -34,7 +31,7 @@ pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     if !found.is_dir() {
         return Err(usage(dir, "is not a directory: give one on the disk to measure"));
     }
-    // The administrator's rights count here, and a file system that is mounted read-only refuses even him.
+    // `access` honors root's privileges, and fails on a read-only mount even for root.
     rustix::fs::access(dir, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
         let error = io::Error::from(error);
         usage(dir, &format!("cannot be written to: {error}: give a directory that can"))
@@ -49,12 +46,12 @@ pub fn check_dir(dir: &Path, allow_tmpfs: bool) -> Result<()> {
     }
 }
 
-/// Refuses a member's data directory, and what is below one: whoever looks after that counts its files, copies or replaces it.
+/// Rejects a path inside a member's data directory, because other tools count, copy or replace the files there.
 pub fn check_no_member(dir: &Path) -> Result<()> {
     let whole = fs::canonicalize(dir).map_err(|error| usage(dir, &format!("cannot be used: {error}")))?;
-    // Graven's marker, and the folder that etcd's has, too.
-    let is_members = |dir: &&Path| dir.join(files::MARKER).is_file() || files::wal(dir).is_dir();
-    match whole.ancestors().find(is_members) {
+    // Graven's marker file, or the WAL directory that etcd has too.
+    let is_data_dir = |dir: &&Path| dir.join(files::MARKER).is_file() || files::wal(dir).is_dir();
+    match whole.ancestors().find(is_data_dir) {
         Some(data) => {
             let beside = data.parent().unwrap_or(data).display();
             let what = format!(
@@ -67,15 +64,7 @@ pub fn check_no_member(dir: &Path) -> Result<()> {
     }
 }
 
-/// The name of the file system, if it keeps everything in memory.
-pub(crate) fn in_memory(dir: &Path) -> Option<&'static str> {
-    let found = rustix::fs::statfs(dir).ok()?;
-    // The kernel's type is signed on some machines, and 32 bits wide on others.
-    let magic = found.f_type as u64 & 0xffff_ffff;
-    IN_MEMORY.iter().find(|(known, _)| *known == magic).map(|(_, name)| *name)
-}
-
-/// Refuses what does not fit. `remedy` says what to do about it.
+/// Checks that `at_once` bytes plus a reserve are free. `remedy` is appended to the error.
 pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
     let free = free_bytes(dir)?;
     if at_once.saturating_add(RESERVE_BYTES) > free {
@@ -89,7 +78,7 @@ pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
     Ok(())
 }
 
-/// A file that will be written at the end can be written: found out before minutes of measuring, not after.
+/// Checks that an output file is writable, so that a long measurement does not fail at its end.
 pub fn check_output(option: &str, path: &Path) -> Result<()> {
     check_outputs([(option, Some(path))])
 }

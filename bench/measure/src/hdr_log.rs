@@ -1,4 +1,5 @@
-//! HdrHistogram's interval log, which its plotters and `HistogramLogProcessor` read: a histogram a line, in the order of time.
+//! HdrHistogram's interval log, which its plotters and `HistogramLogProcessor` read: one histogram per line, in time
+//! order.
 //!
 //! ```text
 //! #[Histogram log format version 1.3]
@@ -7,8 +8,8 @@
 //! Tag=wal,0.000,1.000,12.345,HISTFAAAA...
 //! ```
 //!
-//! Timestamps count from the start, in seconds. Histograms hold nanoseconds; `Interval_Max` is in milliseconds, as Java's
-//! `HistogramLogWriter` has it, and of no meaning to readers. A tag separates what was measured at the same time.
+//! Timestamps are seconds since the start. Histograms hold nanoseconds. `Interval_Max` is in milliseconds, as in Java's
+//! `HistogramLogWriter`, and readers ignore it. Tags separate concurrent series.
 
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -20,14 +21,14 @@ use crate::timeline::Timeline;
 
 const NANOS_PER_MILLI: f64 = 1e6;
 
-/// Writes timelines that share a start, each under its tag. Characters that would end a tag (commas, blanks, line ends) become
-/// underscores. Intervals without a latency are left out, as HdrHistogram's own recorders do for pauses.
+/// Writes timelines with a common start, each under its tag. Commas and white space in a tag become underscores. Empty
+/// intervals are omitted, as HdrHistogram's own recorders do.
 pub fn write(out: &mut impl Write, start: SystemTime, timelines: &[(&str, &Timeline)]) -> io::Result<()> {
     let tracks: Vec<_> = timelines.iter().map(|(tag, timeline)| (*tag, Duration::ZERO, *timeline)).collect();
     write_from(out, start, &tracks)
 }
 
-/// The same for timelines of which each begins some time after the start.
+/// Like [`write()`], but each timeline has an offset from the start.
 pub fn write_from(
     out: &mut impl Write,
     start: SystemTime,
@@ -47,12 +48,12 @@ pub fn write_from(
         let interval = timeline.interval().as_secs_f64();
         for (number, latencies) in timeline.intervals().enumerate().filter(|(_, one)| one.count() > 0) {
             let begin = from.as_secs_f64() + number as f64 * interval;
-            let max = latencies.longest().as_nanos() as f64 / NANOS_PER_MILLI;
+            let max = latencies.max().as_nanos() as f64 / NANOS_PER_MILLI;
             let line = format!("Tag={tag},{begin:.3},{interval:.3},{max:.3},{}", latencies.to_hdr());
             lines.push((begin, line));
         }
     }
-    // Readers expect time to go forwards over all tags.
+    // Readers expect ascending timestamps across all tags.
     lines.sort_by(|one, other| one.0.total_cmp(&other.0));
     for (_, line) in lines {
         writeln!(out, "{line}")?;
@@ -63,19 +64,19 @@ pub fn write_from(
 /// One line of a log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Interval {
-    /// What was measured; empty without one.
+    /// The series. Empty if the line has no tag.
     pub tag: String,
-    /// Since the log's start.
+    /// The time since the start of the log.
     pub begin: Duration,
-    /// How long it lasts.
+    /// The length of the interval.
     pub length: Duration,
-    /// What it has seen.
+    /// The latencies in the interval.
     pub latencies: Latencies,
 }
 
-/// Reads a log, ours or another implementation's, of nanoseconds. A message in words when it is none.
+/// Parses a log of nanosecond histograms from any HdrHistogram implementation, or returns an error message.
 pub fn read(log: &[u8]) -> Result<Vec<Interval>, String> {
-    // The legend is no comment: readers skip it by its quotation mark.
+    // The legend is not a comment. Readers recognize it by its leading quote.
     let text = std::str::from_utf8(log).map_err(|error| error.to_string())?;
     let body: String =
         text.lines().filter(|line| !line.starts_with('"')).map(|line| format!("{line}\n")).collect();
@@ -102,7 +103,7 @@ mod tests {
         let mut timeline = Timeline::new();
         for number in 0..2500 {
             let latency = Duration::from_micros(of + number % 97);
-            // The third second is a pause.
+            // The third second is empty.
             let second = if number < 2000 { number / 1000 } else { 3 };
             timeline.record_at(Duration::from_secs(second), latency);
         }
@@ -116,21 +117,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn round_trips_a_log() {
         let (fast, slow) = (timeline(100), timeline(9_000));
         let log = written(&[("fast", &fast), ("slow, with blanks", &slow)]);
         let read = read(log.as_bytes()).unwrap();
         let shape: Vec<(&str, u64)> = read.iter().map(|one| (&*one.tag, one.begin.as_secs())).collect();
         let slow_tag = "slow__with_blanks";
         let expected = [("fast", 0), (slow_tag, 0), ("fast", 1), (slow_tag, 1), ("fast", 3), (slow_tag, 3)];
-        assert_eq!(shape, expected, "by time, then by tag; the pause is no line");
+        assert_eq!(shape, expected, "by time, then by tag; the empty interval has no line");
         assert_eq!(read[0].latencies, fast.intervals().next().unwrap());
         assert_eq!(read[5].latencies, slow.intervals().nth(3).unwrap());
         assert!(read.iter().all(|one| one.length == Duration::from_secs(1)));
     }
 
     #[test]
-    fn the_head_is_what_other_readers_expect() {
+    fn writes_the_standard_header() {
         let log = written(&[("wal", &timeline(100))]);
         let head: Vec<&str> = log.lines().take(3).collect();
         let expected = [
@@ -141,7 +142,7 @@ mod tests {
         assert_eq!(head, expected);
         let first = log.lines().nth(3).unwrap();
         assert!(first.starts_with("Tag=wal,0.000,1.000,0.19"), "{first}");
-        // The compressed V2 encoding in base64 begins with its cookie.
+        // The base64 form of the compressed V2 encoding starts with its cookie.
         assert!(first.rsplit(',').next().unwrap().starts_with("HISTF"), "{first}");
     }
 
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_a_message() {
+    fn rejects_a_corrupt_log() {
         let log = written(&[("wal", &timeline(100))]);
         assert!(read(log.replace("HISTF", "HISTX").as_bytes()).is_err());
         let torn = &log.as_bytes()[..log.len() - 20];

@@ -1,9 +1,9 @@
-//! Whether the machine is a virtual one: there the host decides what a sync does.
+//! Detects a virtual machine, where the host determines what a sync does.
 
 use crate::root::Root;
 
-/// Who makes virtual machines, as DMI tells it, and what we call them.
-const MAKERS: [(&str, &str); 15] = [
+/// DMI vendor strings of hypervisors, and the name to report for each.
+const VENDORS: [(&str, &str); 15] = [
     ("Amazon EC2", "Amazon EC2"),
     ("Google", "Google Compute Engine"),
     ("Microsoft Corporation", "Hyper-V or Azure"),
@@ -21,24 +21,25 @@ const MAKERS: [(&str, &str); 15] = [
     ("BHYVE", "bhyve"),
 ];
 
-/// Makers of real machines, too, and what the name of the product holds where it is none.
+/// Vendors that also make physical machines, and the product name that marks a virtual one.
 const VIRTUAL_PRODUCTS: [(&str, &str); 2] =
     [("Google", "Google Compute Engine"), ("Microsoft Corporation", "Virtual Machine")];
 
-/// What Amazon's names of real machines hold: `c7g.metal`, `c7g.metal-48xl`.
+/// Marks Amazon's physical machines: `c7g.metal`, `c7g.metal-48xl`.
 const BARE_METAL: &str = ".metal";
 
-/// The name of what runs this machine, if it is a virtual one.
+/// The name of the hypervisor, or `None` on a physical machine.
 pub fn virtualization(root: &Root) -> Option<String> {
     let dmi = ["sys_vendor", "product_name", "board_vendor", "bios_vendor"];
     let texts = dmi.map(|file| root.read(&format!("sys/class/dmi/id/{file}")));
-    let maker = MAKERS.iter().find(|(known, _)| texts.iter().flatten().any(|text| text.contains(known)));
+    let dmi_vendor =
+        VENDORS.iter().find(|(known, _)| texts.iter().flatten().any(|text| text.contains(known)));
     let xen = root.read("sys/hypervisor/type").filter(|kind| kind != "none");
-    let is_virtual = match processor_tells(root) {
-        Some(told) => told,
-        None => maker.is_some_and(|(known, _)| is_virtual_product(known, texts[1].as_deref())),
+    let is_virtual = match cpu_hypervisor_flag(root) {
+        Some(flag) => flag,
+        None => dmi_vendor.is_some_and(|(known, _)| is_virtual_product(known, texts[1].as_deref())),
     };
-    match (maker, xen) {
+    match (dmi_vendor, xen) {
         (Some((_, name)), _) if is_virtual => Some((*name).to_owned()),
         (_, Some(kind)) => Some(kind),
         _ if is_virtual => Some(match texts.into_iter().flatten().next() {
@@ -49,24 +50,24 @@ pub fn virtualization(root: &Root) -> Option<String> {
     }
 }
 
-/// Processors of Intel's kind have a flag for it. Others have no flags and can't tell.
-fn processor_tells(root: &Root) -> Option<bool> {
+/// Reads the x86 `hypervisor` flag. `None` on processors that report no flags.
+fn cpu_hypervisor_flag(root: &Root) -> Option<bool> {
     let info = root.read("proc/cpuinfo")?;
     let mut flags = info.lines().filter(|line| line.starts_with("flags")).peekable();
     flags.peek()?;
     Some(flags.any(|line| line.split_whitespace().any(|flag| flag == "hypervisor")))
 }
 
-/// Whether a maker's product is a virtual machine, where only its name tells.
-fn is_virtual_product(maker: &str, product: Option<&str>) -> bool {
+/// Decides by the product name alone whether the machine is virtual.
+fn is_virtual_product(dmi_vendor: &str, product: Option<&str>) -> bool {
     let product = product.unwrap_or_default();
-    match VIRTUAL_PRODUCTS.iter().find(|(known, _)| *known == maker) {
+    match VIRTUAL_PRODUCTS.iter().find(|(known, _)| *known == dmi_vendor) {
         Some((_, named)) => product.contains(named),
         None => !product.contains(BARE_METAL),
     }
 }
 
-/// Small machines have a device tree in the place of DMI, where the host says what it is.
+/// A machine without DMI may name its hypervisor in the device tree.
 fn by_device_tree(root: &Root) -> Option<String> {
     let tree = "sys/firmware/devicetree/base";
     let host = root.read(&format!("{tree}/hypervisor/compatible")).unwrap_or_default();
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn dmi_is_trusted_where_the_processor_cannot_tell() {
+    fn uses_dmi_if_the_cpu_has_no_flags() {
         for (cpu, vendor, product, name) in [
             (ARM, "Amazon EC2", "t4g.medium", Some("Amazon EC2")),
             (ARM, "Amazon EC2", "c7g.metal", None),
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_tree_tells_where_there_is_no_dmi() {
+    fn uses_the_device_tree_if_there_is_no_dmi() {
         let tree = |path, text| found(&[("proc/cpuinfo", ARM), (path, text)]);
         assert_eq!(
             tree("sys/firmware/devicetree/base/compatible", "linux,dummy-virt\0").as_deref(),

@@ -1,4 +1,4 @@
-//! Latencies: nanoseconds to three digits, up to an hour.
+//! A latency histogram with three significant digits, from one nanosecond to one hour.
 
 use std::time::Duration;
 
@@ -8,95 +8,95 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer as HdrDeserializer, Serializer as _, V2DeflateSerializer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Longer ones count as this: an hour.
-const LONGEST: u64 = 3_600_000_000_000;
+/// One hour. Longer latencies are clamped to it.
+const MAX_NANOS: u64 = 3_600_000_000_000;
 
-/// How long things took.
+/// A histogram of latencies.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Latencies {
     histogram: Histogram<u64>,
 }
 
-/// What a table shows of latencies; microseconds.
+/// The statistics that tables show, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// How many there were.
+    /// The number of samples.
     pub count: u64,
-    /// Their mean.
+    /// The mean.
     pub mean_us: f64,
     /// The median.
     pub p50_us: f64,
-    /// 90 % are below.
+    /// The 90th percentile.
     pub p90_us: f64,
-    /// 99 % are below.
+    /// The 99th percentile.
     pub p99_us: f64,
-    /// 99.9 % are below.
+    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// 99.99 % are below.
+    /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
 }
 
 impl Summary {
-    /// Mean, p50, p90, p99, p99.9, p99.99 and the longest, in the order of tables; microseconds.
+    /// Mean, p50, p90, p99, p99.9, p99.99 and maximum, in microseconds. This is the column order of tables.
     pub fn times_us(&self) -> [f64; 7] {
         [self.mean_us, self.p50_us, self.p90_us, self.p99_us, self.p999_us, self.p9999_us, self.max_us]
     }
 }
 
 impl Latencies {
-    /// None yet.
+    /// An empty histogram.
     pub fn new() -> Latencies {
-        Latencies { histogram: Histogram::new_with_bounds(1, LONGEST, 3).expect("the bounds are sound") }
+        Latencies { histogram: Histogram::new_with_bounds(1, MAX_NANOS, 3).expect("the bounds are valid") }
     }
 
-    /// One more.
+    /// Records one sample.
     pub fn record(&mut self, latency: Duration) {
         self.record_many(latency, 1);
     }
 
-    /// Some more of the same length.
+    /// Records `count` equal samples.
     pub fn record_many(&mut self, latency: Duration, count: u64) {
         self.histogram.saturating_record_n(Latencies::nanos(latency), count);
     }
 
-    /// As it is counted: at least one nanosecond, at most an hour.
+    /// The recorded value: at least one nanosecond, at most one hour.
     pub(crate) fn nanos(latency: Duration) -> u64 {
-        u64::try_from(latency.as_nanos()).unwrap_or(LONGEST).clamp(1, LONGEST)
+        u64::try_from(latency.as_nanos()).unwrap_or(MAX_NANOS).clamp(1, MAX_NANOS)
     }
 
-    /// Forgets everything.
+    /// Removes all samples.
     pub fn clear(&mut self) {
         self.histogram.reset();
     }
 
-    /// Takes in what another one has seen.
+    /// Adds the samples of `other`.
     pub fn merge(&mut self, other: &Latencies) {
         self.histogram.add(&other.histogram).expect("both have the same bounds");
     }
 
-    /// How many there were.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.histogram.len()
     }
 
-    /// The bound below which a share (0 to 1) lies.
+    /// The latency at quantile `share`, from 0 to 1.
     pub fn quantile(&self, share: f64) -> Duration {
         Duration::from_nanos(self.histogram.value_at_quantile(share))
     }
 
-    /// The same in microseconds.
+    /// [`Latencies::quantile`] in microseconds.
     pub fn micros(&self, share: f64) -> f64 {
         self.histogram.value_at_quantile(share) as f64 / 1e3
     }
 
-    /// The longest.
-    pub fn longest(&self) -> Duration {
+    /// The maximum.
+    pub fn max(&self) -> Duration {
         Duration::from_nanos(self.histogram.max())
     }
 
-    /// The figures that tables show.
+    /// The statistics that tables show.
     pub fn summary(&self) -> Summary {
         Summary {
             count: self.count(),
@@ -110,21 +110,21 @@ impl Latencies {
         }
     }
 
-    /// Everything that was seen, for encoders and pictures.
+    /// The underlying histogram, in nanoseconds.
     pub fn histogram(&self) -> &Histogram<u64> {
         &self.histogram
     }
 
-    /// HdrHistogram's compressed encoding (V2) in base64, as its logs hold it.
+    /// HdrHistogram's compressed V2 encoding in base64, as used in its logs.
     pub fn to_hdr(&self) -> String {
         let mut bytes = Vec::new();
         V2DeflateSerializer::new()
             .serialize(&self.histogram, &mut bytes)
-            .expect("memory takes everything, and counts of one run fit");
+            .expect("writing to a Vec cannot fail, and the counts of one run fit");
         STANDARD.encode(bytes)
     }
 
-    /// Reads what [`Latencies::to_hdr`] or another implementation has written; a message in words when it is something else.
+    /// Decodes the output of [`Latencies::to_hdr`] or of another implementation, or returns an error message.
     pub fn from_hdr(text: &str) -> Result<Latencies, String> {
         let bytes = STANDARD.decode(text).map_err(|error| format!("no base64: {error}"))?;
         let read: Histogram<u64> = HdrDeserializer::new()
@@ -136,24 +136,24 @@ impl Latencies {
     }
 }
 
-/// The figures for people and scripts, and everything for plotters.
+/// The JSON form: a summary for people and scripts, and the full histogram for plotters.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct Serialized {
     #[serde(flatten)]
     summary: Summary,
-    /// See [`Latencies::to_hdr`]; nanoseconds.
+    /// The output of [`Latencies::to_hdr`], in nanoseconds.
     hdr: String,
 }
 
 impl Serialize for Latencies {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Written { summary: self.summary(), hdr: self.to_hdr() }.serialize(serializer)
+        Serialized { summary: self.summary(), hdr: self.to_hdr() }.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Latencies {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Latencies, D::Error> {
-        let written = Written::deserialize(deserializer)?;
+        let written = Serialized::deserialize(deserializer)?;
         let latencies = Latencies::from_hdr(&written.hdr).map_err(serde::de::Error::custom)?;
         if latencies.count() != written.summary.count {
             let (count, held) = (written.summary.count, latencies.count());
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_to_three_digits() {
+    fn summary_has_three_significant_digits() {
         let summary = some().summary();
         let near = |value: f64, expected: f64| (value / expected - 1.0).abs() < 1e-3;
         assert_eq!(summary.count, 10_000);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn json_and_back() {
+    fn round_trips_through_json() {
         let latencies = some();
         let json = serde_json::to_value(&latencies).unwrap();
         assert_eq!(json["count"], 10_000);
@@ -200,19 +200,22 @@ mod tests {
 
         let mut forged = json.clone();
         forged["count"] = 9_999.into();
-        assert!(serde_json::from_value::<Latencies>(forged).is_err(), "the count does not fit the histogram");
+        assert!(
+            serde_json::from_value::<Latencies>(forged).is_err(),
+            "the count does not match the histogram"
+        );
         let mut torn = json;
         torn["hdr"] = "HISTFAAA".into();
         assert!(serde_json::from_value::<Latencies>(torn).is_err());
     }
 
     #[test]
-    fn the_shortest_and_the_longest_are_counted() {
+    fn clamps_out_of_range_latencies() {
         let mut latencies = Latencies::new();
         latencies.record(Duration::ZERO);
         latencies.record(Duration::from_secs(100_000));
         assert_eq!(latencies.count(), 2);
-        assert!(latencies.longest() >= Duration::from_secs(3_590));
+        assert!(latencies.max() >= Duration::from_secs(3_590));
         assert_eq!(Latencies::from_hdr(&latencies.to_hdr()).unwrap(), latencies);
     }
 }

@@ -1,21 +1,24 @@
-//! What measurements share, whichever program makes them: latencies, the device's floor, a directory of their own, Ctrl-C,
-//! facts about the machine, and how results are shown.
+//! Code shared by `graven-bench` and `graven-disk`: latency histograms, the disk baseline, work directories, Ctrl-C
+//! handling, facts about the machine, tables and HTML reports.
 
 mod aligned;
 mod arrivals;
 mod buckets;
 pub mod cpu;
 pub mod disks;
+#[rustfmt::skip]
+mod deprecated;
+mod baseline;
+mod cleanup;
+mod duration;
 mod error;
 pub mod fio;
-mod floor;
 pub mod guard;
 pub mod hdr_log;
 mod hypervisor;
 mod latencies;
 pub mod machine;
 mod median;
-mod mistake;
 mod mount;
 mod outputs;
 mod progress;
@@ -25,31 +28,31 @@ mod saved;
 mod stop;
 mod table;
 mod terminal;
-mod time;
 mod timeline;
-mod undo;
 pub mod units;
+mod usage;
 mod wal_method;
 mod work_dir;
 
-pub use aligned::Aligned;
+pub use aligned::{AlignedBuffer, BLOCK};
 pub use arrivals::Arrivals;
+pub use baseline::{DiskBaseline, Probe};
+pub use cleanup::{PanicCleanup, install_cleanup_hook};
+pub use deprecated::*;
+pub use duration::{parse_duration, parse_duration_or_zero};
 pub use error::{Error, Result};
-pub use floor::{BLOCK, Floor, Probe};
 pub use hypervisor::virtualization;
 pub use latencies::{Latencies, Summary};
 pub use median::median;
-pub use mistake::{command_of, mistake, mistake_in};
 pub use mount::Mount;
 pub use outputs::{check_outputs, check_outputs_beside, write_output};
 pub use progress::Progress;
-pub use root::{Place, Root, read_trimmed};
-pub use saved::{Format, Saved, read_text};
+pub use root::{DirLocation, Root, read_trimmed};
+pub use saved::{Format, SavedReport, read_text};
 pub use stop::Stop;
 pub use table::{Align, Cell, Table, Tone};
-pub use terminal::{note, say};
-pub use time::{time, time_or_none};
+pub use terminal::{note, print_line};
 pub use timeline::Timeline;
-pub use undo::{Undo, undo_on_panic};
+pub use usage::{command_of, usage_error, usage_error_in};
 pub use wal_method::WalMethod;
-pub use work_dir::{Maker, Scratch, WorkDir, free_bytes};
+pub use work_dir::{DirOwner, ScratchDir, WorkDir, free_bytes};

@@ -1,4 +1,4 @@
-//! Where it is measured: what a reader of the figures has to know.
+//! Describes the machine and disk on which a measurement runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,30 +6,30 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use crate::disks::WriteCache;
-use crate::disks::{Stack, counts_of};
+use crate::disks::{DeviceStack, counts_of};
 use crate::mount::Mount;
 
 /// The machine and its disk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
-    /// The processor's model.
+    /// The CPU model.
     pub processor: String,
-    /// How many of them this process may use.
+    /// The number of CPUs available to this process.
     pub cpus: usize,
-    /// Memory of the machine.
+    /// The total memory.
     pub memory_bytes: u64,
-    /// Release of Linux.
+    /// The Linux release.
     pub kernel: String,
-    /// Type and mount options.
+    /// The file system type and mount options.
     pub file_system: String,
-    /// Name, cache mode and FUA of the block device.
+    /// The name, cache mode and FUA support of the block device.
     pub device: String,
-    /// How the log makes writes durable here.
+    /// The WAL's durable write method on this machine.
     pub method: String,
 }
 
 impl Machine {
-    /// Looks around from a directory. What can't be found out stays empty.
+    /// Describes this machine and the disk that holds `dir`. Unknown fields stay empty.
     pub fn of(dir: &Path, method: String) -> Machine {
         let cpu_info = read("/proc/cpuinfo");
         Machine {
@@ -43,7 +43,7 @@ impl Machine {
         }
     }
 
-    /// In one line.
+    /// A one-line description.
     pub fn line(&self) -> String {
         format!(
             "{} CPUs ({}), {} MiB memory, Linux {}, {} on {}, durable writes by {}",
@@ -58,30 +58,30 @@ impl Machine {
     }
 }
 
-/// Bytes of memory; 0 where nobody says.
+/// The total memory in bytes, or 0 if it is unknown.
 pub fn memory_bytes() -> u64 {
     field(&read("/proc/meminfo"), "MemTotal").map_or(0, kibibytes)
 }
 
-/// What a directory's file system lies on.
+/// The block device that holds a directory.
 #[derive(Clone, Debug)]
 pub struct Device {
-    /// In `/sys`.
+    /// The device's path in `/sys`.
     top: PathBuf,
-    stack: Stack,
+    stack: DeviceStack,
 }
 
-/// Operations that a device has completed since the machine started, whoever asked for them.
+/// The operations that a device has completed since boot, for all processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// Writes, also forced ones, of all disks below it.
+    /// Writes on all underlying disks, including FUA writes.
     pub writes: u64,
-    /// Flushes of its cache: where there are several disks below, a flush goes to each of them and counts as one.
+    /// Cache flushes. A flush that goes to several underlying disks counts once.
     pub flushes: u64,
 }
 
 impl Counters {
-    /// What was added since `before`.
+    /// The increase since `before`.
     #[must_use]
     pub fn since(self, before: Counters) -> Counters {
         Counters {
@@ -92,21 +92,21 @@ impl Counters {
 }
 
 impl Device {
-    /// The device a directory lies on; none for tmpfs, overlays and the like.
+    /// The device that holds `dir`. `None` for tmpfs, overlays and the like.
     pub fn of(dir: &Path) -> Option<Device> {
-        Device::on(Stack::below(dir))
+        Device::on(DeviceStack::below(dir))
     }
 
-    fn on(stack: Stack) -> Option<Device> {
+    fn on(stack: DeviceStack) -> Option<Device> {
         Some(Device { top: stack.top.clone()?, stack })
     }
 
-    /// Bytes written to it since the machine started, by everybody; to a partition or a volume, where it is one.
+    /// Bytes written since boot by all processes. For a partition or volume, only its own bytes are counted.
     pub fn written_bytes(&self) -> Option<u64> {
         counts_of(&self.top).map(|counts| counts.written_bytes)
     }
 
-    /// Operations completed so far by the disks below; none where they are not counted.
+    /// The counters of the underlying disks, if the kernel reports them.
     pub fn counters(&self) -> Option<Counters> {
         let counts = self.stack.counts()?;
         let flushes = counts.iter().map(|counts| counts.flushes).sum::<Option<u64>>()?;
@@ -114,7 +114,7 @@ impl Device {
         Some(Counters { writes, flushes: flushes / counts.len() as u64 })
     }
 
-    /// How a sync is counted.
+    /// The cache mode of the underlying disks.
     pub fn write_cache(&self) -> WriteCache {
         self.stack.write_cache()
     }
@@ -137,7 +137,7 @@ impl Device {
     }
 }
 
-/// A figure of `/proc/PID/status`, in bytes.
+/// A memory field of `/proc/PID/status`, in bytes.
 pub fn status_bytes(pid: &str, what: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     field(&status, what).map(kibibytes)
@@ -149,11 +149,11 @@ pub fn own_written_bytes() -> Option<u64> {
     field(&io, "write_bytes")?.parse().ok()
 }
 
-/// Page faults of this process that had to read the disk.
+/// The page faults of this process that read from disk.
 pub fn own_major_faults() -> Option<u64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // Behind the program's name, which may hold anything: state, parent, group, session, terminal, its group, flags,
-    // minor faults, those of children, major faults.
+    // The fields after the command name, which may contain any character: state, parent, group, session, terminal, its
+    // group, flags, minor faults, minor faults of children, major faults.
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(9)?.parse().ok()
 }
@@ -171,7 +171,7 @@ fn kibibytes(value: &str) -> u64 {
     value.split_whitespace().next().and_then(|number| number.parse::<u64>().ok()).unwrap_or(0) << 10
 }
 
-/// Type and options of the mount that holds a directory.
+/// The type and options of the mount that holds `dir`.
 fn file_system(dir: &Path) -> Option<String> {
     let mount = Mount::of(Path::new("/"), &dir.canonicalize().ok()?)?;
     Some(format!("{} ({})", mount.kind, mount.options.join(",")))
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_itself() {
+    fn describes_this_machine() {
         let machine = Machine::of(Path::new("/tmp"), "x".to_owned());
         assert!(machine.cpus > 0 && machine.memory_bytes > 1 << 20, "{machine:?}");
         assert!(!machine.kernel.is_empty() && !machine.file_system.is_empty(), "{machine:?}");

@@ -1,6 +1,6 @@
-//! The median, for everything that is measured more than once.
+//! The median of repeated measurements.
 
-/// The middle one, or the mean of the two in the middle; none of nothing.
+/// The middle value, or the mean of the two middle values. `None` for empty input.
 pub fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_in_the_middle() {
+    fn handles_odd_even_and_empty_input() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(&[4.0, 1.0, 2.0, 100.0]), Some(3.0));
         assert_eq!((median(&[7.0]), median(&[])), (Some(7.0), None));

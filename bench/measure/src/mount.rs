@@ -1,4 +1,4 @@
-//! How a file system is mounted.
+//! Mount points and their options.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 /// A line of `/proc/self/mountinfo`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// Where.
+    /// The mount point.
     pub point: PathBuf,
-    /// `ext4`.
+    /// The file system type: `ext4`.
     pub kind: String,
-    /// What is mounted: `/dev/vda1`.
+    /// The mounted device: `/dev/vda1`.
     pub source: String,
-    /// Of this mount, then of the file system.
+    /// The options of the mount, followed by those of the file system.
     pub options: Vec<String>,
 }
 
 impl Mount {
-    /// The mount that holds a path without links in it: the last of those that are mounted nearest to it. `root` is `/` but in
-    /// tests.
+    /// The mount that holds a canonical path: the deepest mount point, and of equal ones the latest. `root` is `/`
+    /// except in tests.
     pub fn of(root: &Path, path: &Path) -> Option<Mount> {
         let text = fs::read_to_string(root.join("proc/self/mountinfo")).ok()?;
         let mut best: Option<(usize, Mount)> = None;
@@ -32,7 +32,7 @@ impl Mount {
         best.map(|(_, mount)| mount)
     }
 
-    /// Whether it is mounted with an option.
+    /// Whether the mount has `option`.
     pub fn has(&self, option: &str) -> bool {
         self.options.iter().any(|found| found == option)
     }
@@ -57,7 +57,7 @@ fn parse(line: &str) -> Option<Mount> {
     Some(Mount { point: PathBuf::from(point), kind, source, options })
 }
 
-/// White space and backslashes are written in octal: `\040`.
+/// Decodes the octal escapes of white space and backslashes, such as `\040`.
 fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_mountinfo() {
+    fn parses_mountinfo() {
         let line =
             r"36 35 98:0 / /var/lib/my\040etcd rw,noatime shared:1 - ext4 /dev/mapper/a\134b rw,data=ordered";
         let mount = parse(line).unwrap();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_and_latest_mount_holds_a_path() {
+    fn picks_the_deepest_and_latest_mount() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir_all(root.path().join("proc/self")).unwrap();
         let lines = "1 0 8:1 / / rw - ext4 /dev/root rw\n2 1 8:2 / /data rw - ext4 /dev/first rw\n\
@@ -105,7 +105,7 @@ mod tests {
         fs::write(root.path().join("proc/self/mountinfo"), lines).unwrap();
         let source = |path: &str| Mount::of(root.path(), Path::new(path)).map(|mount| mount.source);
         assert_eq!(source("/data/x").as_deref(), Some("/dev/second"));
-        // Not every name that begins alike lies below.
+        // `/database` is not below `/data`.
         assert_eq!(source("/database").as_deref(), Some("/dev/root"));
         assert_eq!(source("relative"), None);
     }

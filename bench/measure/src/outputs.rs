@@ -1,4 +1,4 @@
-//! Files for results, looked at before the minutes of measuring and not after.
+//! Output files: they are checked before a long measurement, and written after it.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -6,52 +6,53 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 
-/// Makes sure that every file that was asked for can be written, and that no two are the same. Each comes with the option that
-/// names it. What exists is left as it is until there is something to write.
-pub fn check_outputs<'a>(asked: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>) -> Result<()> {
-    check_outputs_beside([], asked)
+/// Checks that each (option, path) pair names a writable file, and that no two name the same file. Existing files are
+/// not modified.
+pub fn check_outputs<'a>(outputs: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>) -> Result<()> {
+    check_outputs_beside([], outputs)
 }
 
-/// The same, where results are made of files that are read: none of these is to be written over, by whatever name.
+/// Like [`check_outputs`], and also rejects an output that is one of `inputs` under any name.
 pub fn check_outputs_beside<'a>(
-    read: impl IntoIterator<Item = &'a Path>,
-    asked: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>,
+    inputs: impl IntoIterator<Item = &'a Path>,
+    outputs: impl IntoIterator<Item = (&'a str, Option<&'a Path>)>,
 ) -> Result<()> {
-    // What cannot be found is not in danger, and is complained of by who reads it.
-    let read: Vec<PathBuf> = read.into_iter().filter_map(|path| place(path).ok()).collect();
-    let mut places: Vec<(&str, PathBuf)> = Vec::new();
-    for (option, path) in asked.into_iter().filter_map(|(option, path)| Some((option, path?))) {
-        let place = place(path).and_then(|place| try_to_write(path).map(|()| place));
-        let place = place.map_err(|error| {
+    // A missing input cannot be overwritten, and its reader reports the error.
+    let inputs: Vec<PathBuf> = inputs.into_iter().filter_map(|path| canonical(path).ok()).collect();
+    let mut seen: Vec<(&str, PathBuf)> = Vec::new();
+    for (option, path) in outputs.into_iter().filter_map(|(option, path)| Some((option, path?))) {
+        let canonical = canonical(path).and_then(|canonical| try_to_write(path).map(|()| canonical));
+        let canonical = canonical.map_err(|error| {
             let what = "give a file that can be written, in a directory that exists";
             Error::Usage(format!("{option} {}: cannot be written: {error}; {what}", path.display()))
         })?;
-        if let Some((other, _)) = places.iter().find(|(_, taken)| *taken == place) {
+        if let Some((other, _)) = seen.iter().find(|(_, taken)| *taken == canonical) {
             let path = path.display();
             return Err(Error::Usage(format!("{other} and {option} both name {path}; give two files")));
         }
-        if read.contains(&place) && place.is_file() {
+        if inputs.contains(&canonical) && canonical.is_file() {
             let path = path.display();
             return Err(Error::Usage(format!(
                 "{option} {path}: is the report that is read, and would be lost; give another file"
             )));
         }
-        // Into a device or a pipe any number of results may go.
-        if !place.exists() || place.is_file() {
-            places.push((option, place));
+        // Several outputs may share a device or a pipe.
+        if !canonical.exists() || canonical.is_file() {
+            seen.push((option, canonical));
         }
     }
     Ok(())
 }
 
-/// Writes a file of results as a whole: what was there before stays until all of the new is, and nothing half written is left.
+/// Writes an output file through a temporary file and a rename, so that a failure keeps the old contents. It does not
+/// sync.
 ///
 /// # Errors
-/// [`Error::Usage`] when the system refuses it, as it does on a full disk.
+/// [`Error::Usage`] if the write fails, for example on a full disk.
 pub fn write_output(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<()> {
-    let to = place(path);
+    let to = canonical(path);
     let written = match &to {
-        // Nobody can take the place of a device or a pipe.
+        // A device or a pipe cannot be replaced by a rename.
         Ok(to) if to.exists() && !to.is_file() => write_all(File::options().write(true).open(to), write),
         Ok(to) => {
             let mut name = to.file_name().unwrap_or_default().to_owned();
@@ -65,14 +66,14 @@ pub fn write_output(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Resul
                     }
                     written
                 }
-                // In a directory that takes no new file, the old one may still be written.
+                // The existing file may be writable even if the directory is not.
                 Err(_) => write_all(File::create(to), write),
             }
         }
         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
     };
     written.map_err(|error| {
-        let what = "give a file in a place that takes it";
+        let what = "give a file in a writable location";
         Error::Usage(format!("cannot write {}: {error}; {what}", path.display()))
     })
 }
@@ -83,8 +84,8 @@ fn write_all(file: io::Result<File>, write: impl FnOnce(&mut dyn Write) -> io::R
     out.flush()
 }
 
-/// The same for all names of a file.
-fn place(path: &Path) -> io::Result<PathBuf> {
+/// The canonical path of a file that may not exist yet.
+fn canonical(path: &Path) -> io::Result<PathBuf> {
     if path.exists() {
         return path.canonicalize();
     }
@@ -105,38 +106,41 @@ fn try_to_write(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn refused(asked: &[(&str, &Path)]) -> String {
-        let asked = asked.iter().map(|(option, path)| (*option, Some(*path)));
-        check_outputs(asked).err().map_or_else(String::new, |error| error.to_string())
+    fn rejected(outputs: &[(&str, &Path)]) -> String {
+        let outputs = outputs.iter().map(|(option, path)| (*option, Some(*path)));
+        check_outputs(outputs).err().map_or_else(String::new, |error| error.to_string())
     }
 
     #[test]
-    fn what_cannot_be_written_is_found_and_nothing_is_changed() {
+    fn rejects_unwritable_paths_without_changing_files() {
         let dir = tempfile::tempdir().unwrap();
         let (new, old) = (dir.path().join("new"), dir.path().join("old"));
         fs::write(&old, "content").unwrap();
-        assert_eq!(refused(&[("--json", &new), ("--html", &old)]), "");
+        assert_eq!(rejected(&[("--json", &new), ("--html", &old)]), "");
         assert!(!new.exists() && fs::read_to_string(&old).unwrap() == "content");
         for wrong in [dir.path(), &dir.path().join("no/such"), Path::new("/proc/new"), Path::new("")] {
-            let said = refused(&[("--json", wrong)]);
-            assert!(said.starts_with("--json ") && said.contains("cannot be written: "), "{wrong:?}: {said}");
+            let message = rejected(&[("--json", wrong)]);
+            assert!(
+                message.starts_with("--json ") && message.contains("cannot be written: "),
+                "{wrong:?}: {message}"
+            );
         }
-        assert_eq!(refused(&[("--json", Path::new("/dev/null")), ("--html", Path::new("/dev/null"))]), "");
+        assert_eq!(rejected(&[("--json", Path::new("/dev/null")), ("--html", Path::new("/dev/null"))]), "");
         assert!(check_outputs([("--json", None)]).is_ok());
     }
 
     #[test]
-    fn what_is_read_is_not_written_over() {
+    fn rejects_an_output_that_is_also_an_input() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link, other) = (dir.path().join("a"), dir.path().join("b"), dir.path().join("c"));
         fs::write(&file, "content").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let check = |out: &Path| check_outputs_beside([other.as_path(), &file], [("--html", Some(out))]);
         for name in [&file, &link] {
-            let said = check(name).unwrap_err().to_string();
+            let message = check(name).unwrap_err().to_string();
             assert!(
-                said.contains("is the report that is read") && said.contains("give another file"),
-                "{said}"
+                message.contains("is the report that is read") && message.contains("give another file"),
+                "{message}"
             );
         }
         assert!(check(&dir.path().join("new")).is_ok());
@@ -144,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_as_a_whole_or_not_at_all() {
+    fn replaces_a_file_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("a"), dir.path().join("b"));
         fs::write(&file, "old").unwrap();
@@ -156,8 +160,12 @@ mod tests {
             });
             failed.unwrap_err()
         };
-        let said = fails(&file);
-        assert_eq!((said.exit_code(), fs::read_to_string(&file).unwrap().as_str()), (2, "old"), "{said}");
+        let message = fails(&file);
+        assert_eq!(
+            (message.exit_code(), fs::read_to_string(&file).unwrap().as_str()),
+            (2, "old"),
+            "{message}"
+        );
         assert_eq!(fails(&dir.path().join("new")).exit_code(), 2);
         write_output(&link, |out| out.write_all(b"new")).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "new");
@@ -174,17 +182,17 @@ mod tests {
     }
 
     #[test]
-    fn two_names_of_one_file_are_found() {
+    fn rejects_two_paths_to_the_same_file() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("a"), dir.path().join("b"));
         let around = dir.path().join("../").join(dir.path().file_name().unwrap()).join("a");
-        let said = refused(&[("--json", &file), ("--html", &around)]);
+        let message = rejected(&[("--json", &file), ("--html", &around)]);
         assert!(
-            said.starts_with("--json and --html both name ") && said.ends_with("give two files"),
-            "{said}"
+            message.starts_with("--json and --html both name ") && message.ends_with("give two files"),
+            "{message}"
         );
         fs::write(&file, "content").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        assert!(refused(&[("--json", &link), ("--hdr", &file)]).starts_with("--json and --hdr both name "));
+        assert!(rejected(&[("--json", &link), ("--hdr", &file)]).starts_with("--json and --hdr both name "));
     }
 }

@@ -1,4 +1,4 @@
-//! What a person sees meanwhile, on standard error: one line that changes on a terminal, else a plain line now and then.
+//! Progress on stderr: one updating line on a terminal, otherwise periodic plain lines.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use crate::latencies::{Latencies, Summary};
 use crate::units;
 
-/// On a terminal.
-const REDRAW: Duration = Duration::from_millis(100);
-/// In a log.
-const LINE: Duration = Duration::from_secs(5);
-/// Of the bar, in characters.
-const BAR: usize = 20;
+/// The update interval on a terminal.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+/// The update interval if stderr is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// In characters.
+const BAR_WIDTH: usize = 20;
 
-/// How far a run of several stages is.
+/// Shows the progress of a run with several stages.
 pub struct Progress {
     out: Box<dyn Write + Send>,
     terminal: bool,
@@ -22,18 +22,18 @@ pub struct Progress {
     name: String,
     /// When the last line was drawn.
     drawn: Option<Instant>,
-    /// A line stands on the terminal that the next one has to replace.
+    /// The terminal shows a progress line that the next output must overwrite.
     dirty: bool,
 }
 
 impl Progress {
-    /// To standard error, for a run of so many stages.
+    /// Reports on stderr for a run with `stages` stages.
     pub fn new(stages: usize) -> Progress {
         let terminal = io::stderr().is_terminal();
         Progress::to(Box::new(io::stderr()), terminal, stages)
     }
 
-    /// Nothing is shown.
+    /// Discards all output.
     pub fn silent() -> Progress {
         Progress::to(Box::new(io::sink()), false, 0)
     }
@@ -42,7 +42,7 @@ impl Progress {
         Progress { out, terminal, stages, stage: 0, name: String::new(), drawn: None, dirty: false }
     }
 
-    /// The next stage begins.
+    /// Begins the next stage.
     pub fn stage(&mut self, name: &str) {
         self.stage += 1;
         self.name = name.to_owned();
@@ -53,7 +53,7 @@ impl Progress {
         }
     }
 
-    /// How far the stage is (0 to 1) and what it sees; may be called as often as one likes.
+    /// Reports the completed `share` of the stage (0 to 1) and the latencies so far. The output is rate-limited.
     pub fn update(&mut self, share: f64, live: Option<&Summary>) {
         match live {
             Some(summary) => self.update_text(share, || live_text(summary)),
@@ -61,7 +61,7 @@ impl Progress {
         }
     }
 
-    /// The same with everything that was seen; of that, only what is shown is worked out, and only when it is shown.
+    /// Like [`Progress::update`], but computes the percentiles only when a line is drawn.
     pub fn update_live(&mut self, share: f64, seen: &Latencies) {
         self.update_text(share, || {
             live_text(&Summary {
@@ -74,9 +74,9 @@ impl Progress {
         });
     }
 
-    /// The same with words instead of latencies. They are asked for only when they are shown.
+    /// Like [`Progress::update`], with free text. `text` is called only when a line is drawn.
     pub fn update_text(&mut self, share: f64, text: impl FnOnce() -> String) {
-        let pause = if self.terminal { REDRAW } else { LINE };
+        let pause = if self.terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
         let now = Instant::now();
         if self.drawn.is_some_and(|drawn| now.duration_since(drawn) < pause) {
             return;
@@ -86,10 +86,10 @@ impl Progress {
         let text = text();
         let percent = format!("{:3.0} %", share * 100.0);
         if self.terminal {
-            let full = (share * BAR as f64).round() as usize;
-            let bar = format!("{}{}", "#".repeat(full), ".".repeat(BAR - full));
+            let full = (share * BAR_WIDTH as f64).round() as usize;
+            let bar = format!("{}{}", "#".repeat(full), ".".repeat(BAR_WIDTH - full));
             let line = format!("{} [{bar}] {percent}  {text}", self.head());
-            // Standard error may be gone; what is measured matters more.
+            // A closed stderr must not stop the measurement.
             let _ = write!(self.out, "\r\x1b[2K{}", line.trim_end());
             let _ = self.out.flush();
             self.dirty = true;
@@ -99,7 +99,7 @@ impl Progress {
         }
     }
 
-    /// A line that stays.
+    /// Prints a permanent line.
     pub fn note(&mut self, line: &str) {
         self.clear();
         self.line(line);
@@ -124,7 +124,7 @@ impl Progress {
     }
 }
 
-/// What was begun on the terminal is wiped, so that the results stand alone.
+/// Clears the progress line, so that it does not mix with the results.
 impl Drop for Progress {
     fn drop(&mut self) {
         self.clear();
@@ -179,11 +179,11 @@ mod tests {
     fn a_log_gets_plain_lines() {
         let expected = "1/3 method matrix\n1/3 method matrix  50 %  1,234 done, p50 310 us, p99 1.25 ms, max 9 ms\n\
                         a neighbor was seen\n";
-        assert_eq!(shown(false), expected, "and no second line within the same seconds");
+        assert_eq!(shown(false), expected, "the second update is rate-limited");
     }
 
     #[test]
-    fn a_terminal_gets_one_line_that_is_wiped() {
+    fn a_terminal_gets_one_line_that_is_cleared() {
         let text = shown(true);
         assert!(
             text.starts_with("\r\x1b[2K1/3 method matrix [##########..........]  50 %  1,234 done"),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_those_of_what_was_seen() {
+    fn shows_the_recorded_percentiles() {
         let mut seen = Latencies::new();
         seen.record_many(Duration::from_micros(310), 990);
         seen.record_many(Duration::from_millis(9), 10);

@@ -1,4 +1,4 @@
-//! The machine as its files show it.
+//! Access to `/sys` and `/proc` below a replaceable root.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -6,48 +6,48 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 
-/// Where `/sys` and `/proc` are: in `/`, but in tests.
+/// The directory that contains `sys` and `proc`. It is `/` except in tests.
 #[derive(Clone, Debug)]
 pub struct Root(pub PathBuf);
 
 impl Root {
-    /// This machine's.
+    /// The root of this machine.
     pub fn real() -> Root {
         Root(PathBuf::from("/"))
     }
 
-    /// A file or directory below it.
+    /// The path of `path` below the root.
     pub fn path(&self, path: &str) -> PathBuf {
         self.0.join(path.trim_start_matches('/'))
     }
 
-    /// The content of a file without the white space around it; none if it is absent, unreadable or empty.
+    /// Reads a file below the root with [`read_trimmed`].
     pub fn read(&self, path: &str) -> Option<String> {
         read_trimmed(&self.path(path))
     }
 }
 
-/// The same, of any file.
+/// Reads a file and trims white space. `None` if it is missing, unreadable or empty.
 pub fn read_trimmed(path: &Path) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     let text = text.trim();
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// A directory as the kernel knows it.
+/// The canonical path and the device of a directory.
 #[derive(Clone, Debug)]
-pub struct Place {
-    /// Without links in it.
+pub struct DirLocation {
+    /// The path with all symlinks resolved.
     pub path: PathBuf,
-    /// Major and minor number of its device.
+    /// The major and minor number of the device.
     pub device: (u32, u32),
 }
 
-impl Place {
-    /// Looks at a directory.
-    pub fn of(dir: &Path) -> Place {
+impl DirLocation {
+    /// Inspects `dir`.
+    pub fn of(dir: &Path) -> DirLocation {
         let device = fs::metadata(dir).map_or(0, |found| found.dev());
         let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-        Place { path, device: (major(device), minor(device)) }
+        DirLocation { path, device: (major(device), minor(device)) }
     }
 }

@@ -1,4 +1,4 @@
-//! JSON documents that programs wrote for people, who keep them, mail them, and save them again with programs of their own.
+//! Reads saved JSON reports. Users may have re-saved them with other tools, in another encoding.
 
 use std::fs;
 use std::path::Path;
@@ -9,25 +9,25 @@ use text::Encoding;
 
 use crate::error::{Error, Result};
 
-/// Whose documents these are, and which of them can be read.
+/// Identifies the reports of one binary, and the newest version that it can read.
 #[derive(Clone, Copy, Debug)]
 pub struct Format {
-    /// The program that writes them: what stands in the field `format`.
+    /// The name of the binary, stored in the `format` field.
     pub program: &'static str,
-    /// Goes up when a reader of the former version would misunderstand a document.
+    /// Incremented when an older reader would misinterpret a report.
     pub version: u32,
 }
 
-/// A document that a program can read, as far as its head tells.
+/// A report whose header has been validated.
 #[derive(Debug)]
-pub struct Saved {
-    /// For complaints.
+pub struct SavedReport {
+    /// The file name, for error messages.
     name: String,
     text: String,
     kind: Option<String>,
 }
 
-/// What every version has.
+/// The fields that every version has.
 #[derive(Deserialize)]
 struct Head {
     format: String,
@@ -36,19 +36,19 @@ struct Head {
 }
 
 impl Format {
-    /// Reads a file that the program wrote with --json.
+    /// Reads a file that was written with `--json`.
     ///
     /// # Errors
-    /// [`Error::Usage`] for what can't be read, is no such document, or is of a newer program.
-    pub fn read(&self, path: &Path) -> Result<Saved> {
+    /// [`Error::Usage`] if the file is unreadable, is not such a report, or has a newer version.
+    pub fn read(&self, path: &Path) -> Result<SavedReport> {
         self.head(path, read_text(path)?)
     }
 
-    /// The same, of what [`read_text`] gave.
+    /// Validates the header of a text returned by [`read_text`].
     ///
     /// # Errors
-    /// [`Error::Usage`] for what is no such document, or is of a newer program.
-    pub fn head(&self, path: &Path, text: String) -> Result<Saved> {
+    /// [`Error::Usage`] if the text is not such a report, or has a newer version.
+    pub fn head(&self, path: &Path, text: String) -> Result<SavedReport> {
         let Format { program, version } = self;
         let name = path.display().to_string();
         match serde_json::from_str::<Head>(&text) {
@@ -56,7 +56,7 @@ impl Format {
                 "{name} has version {} of the format, and this program knows up to {version}: use a newer {program}",
                 head.version
             ))),
-            Ok(head) if head.format == *program => Ok(Saved { name, text, kind: head.kind }),
+            Ok(head) if head.format == *program => Ok(SavedReport { name, text, kind: head.kind }),
             _ => Err(Error::Usage(format!(
                 "{name} is not a report: give a file that {program} wrote with --json"
             ))),
@@ -64,31 +64,31 @@ impl Format {
     }
 }
 
-impl Saved {
-    /// Which of the program's documents it is, where it says so.
+impl SavedReport {
+    /// The `kind` field, if the report has one.
     pub fn kind(&self) -> Option<&str> {
         self.kind.as_deref()
     }
 
-    /// All of it.
+    /// Parses the whole report.
     ///
     /// # Errors
-    /// [`Error::Usage`] when it is not what its head promises.
+    /// [`Error::Usage`] if the report does not match `D`.
     pub fn parse<D: DeserializeOwned>(&self) -> Result<D> {
         serde_json::from_str(&self.text)
             .map_err(|error| Error::Usage(format!("{} is a damaged report: {error}", self.name)))
     }
 }
 
-/// The text of a file, in UTF-8 or UTF-16, with or without the mark that Windows' programs put at the beginning.
+/// Reads a text file in UTF-8 or UTF-16, with or without a byte order mark.
 ///
 /// # Errors
-/// [`Error::Usage`] for a file that can't be read, or is in another encoding.
+/// [`Error::Usage`] if the file is unreadable or has another encoding.
 pub fn read_text(path: &Path) -> Result<String> {
-    let refused = |what: String| Error::Usage(format!("{} {what}", path.display()));
-    let bytes = fs::read(path).map_err(|error| refused(format!("cannot be read: {error}")))?;
+    let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));
+    let bytes = fs::read(path).map_err(|error| rejected(format!("cannot be read: {error}")))?;
     let text = Encoding::of(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
-    text.ok_or_else(|| refused("is neither in UTF-8 nor in UTF-16: save it as UTF-8".to_owned()))
+    text.ok_or_else(|| rejected("is neither in UTF-8 nor in UTF-16: save it as UTF-8".to_owned()))
 }
 
 #[cfg(test)]
@@ -97,14 +97,14 @@ mod tests {
 
     const FORMAT: Format = Format { program: "prog", version: 2 };
 
-    fn saved(bytes: &[u8]) -> Result<Saved> {
+    fn saved(bytes: &[u8]) -> Result<SavedReport> {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), bytes).unwrap();
         FORMAT.read(file.path())
     }
 
     #[test]
-    fn a_document_is_read_however_windows_saved_it() {
+    fn reads_utf8_and_utf16_with_or_without_bom() {
         #[derive(Deserialize)]
         struct Document {
             dir: String,
@@ -128,8 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
-        for (bytes, says) in [
+    fn rejects_invalid_reports() {
+        for (bytes, expected) in [
             (
                 &b"{\"format\":\"prog\",\"version\":1,\"dir\":\"/donn\xe9es\"}"[..],
                 "neither in UTF-8 nor in UTF-16",
@@ -138,11 +138,11 @@ mod tests {
             (b"{\"format\":\"other\",\"version\":9}", "is not a report"),
             (b"{\"format\":\"prog\",\"version\":3}", "use a newer prog"),
         ] {
-            let said = saved(bytes).unwrap_err().to_string();
-            assert!(said.contains(says), "{said}");
+            let message = saved(bytes).unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
-        let damaged = saved(b"{\"format\":\"prog\",\"version\":2}").unwrap().parse::<(u8, u8)>();
-        assert!(damaged.unwrap_err().to_string().contains("is a damaged report"));
+        let corrupt = saved(b"{\"format\":\"prog\",\"version\":2}").unwrap().parse::<(u8, u8)>();
+        assert!(corrupt.unwrap_err().to_string().contains("is a damaged report"));
         assert!(FORMAT.read(Path::new("/nowhere")).unwrap_err().to_string().contains("cannot be read"));
     }
 }

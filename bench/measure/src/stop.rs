@@ -1,4 +1,4 @@
-//! Ctrl-C: a mark that every loop looks at, so that what was written is removed on the way out.
+//! Ctrl-C handling: a flag that every loop polls, so that the process cleans up before it exits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,37 +8,37 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::error::{Error, Result};
 
-/// How long Ctrl-C may go unnoticed while nothing is done.
-const NAP: Duration = Duration::from_millis(50);
+/// The longest delay before a sleeping thread notices Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether somebody asked to end.
+/// A flag that is set by a stop signal.
 #[derive(Clone, Default)]
 pub struct Stop {
-    asked: Arc<AtomicBool>,
+    requested: Arc<AtomicBool>,
 }
 
 impl Stop {
-    /// Listens for the usual signals from here on.
+    /// Installs handlers for SIGINT, SIGTERM and SIGHUP.
     pub fn listen() -> Result<Stop> {
         let stop = Stop::default();
         for signal in [SIGINT, SIGTERM, SIGHUP] {
-            signal_hook::flag::register(signal, Arc::clone(&stop.asked))
+            signal_hook::flag::register(signal, Arc::clone(&stop.requested))
                 .map_err(|error| Error::Wrong(format!("cannot listen for signals: {error}")))?;
         }
         Ok(stop)
     }
 
-    /// An error as soon as somebody asked to end.
+    /// Returns [`Error::Interrupted`] if a signal has arrived.
     pub fn check(&self) -> Result<()> {
-        if self.asked.load(Ordering::Relaxed) { Err(Error::Interrupted) } else { Ok(()) }
+        if self.requested.load(Ordering::Relaxed) { Err(Error::Interrupted) } else { Ok(()) }
     }
 
-    /// Waits, unless somebody asks to end.
+    /// Sleeps for `duration`, or returns [`Error::Interrupted`] early.
     pub fn sleep(&self, duration: Duration) -> Result<()> {
         let until = Instant::now() + duration;
         while Instant::now() < until {
             self.check()?;
-            std::thread::sleep(NAP.min(until.saturating_duration_since(Instant::now())));
+            std::thread::sleep(POLL_INTERVAL.min(until.saturating_duration_since(Instant::now())));
         }
         self.check()
     }

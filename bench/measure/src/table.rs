@@ -1,4 +1,4 @@
-//! A table: the same in the terminal, in Markdown and on a page.
+//! A table that renders in the terminal, as Markdown and as HTML.
 
 use std::fmt;
 
@@ -17,44 +17,44 @@ struct Column {
     align: Align,
 }
 
-/// Text to the left, numbers to the right.
+/// The alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Align {
-    /// Text.
+    /// For text.
     Left,
-    /// Numbers.
+    /// For numbers.
     Right,
 }
 
-/// What a value means for who reads it; shown by a mark and a color on a page. In the terminal the text has to say it.
+/// How to highlight a value. HTML shows a symbol and a color. The terminal shows only the text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tone {
-    /// Nothing in particular.
+    /// No highlight.
     #[default]
     Plain,
-    /// As it should be.
+    /// A good result.
     Good,
-    /// Worth a look.
+    /// A warning.
     Warn,
-    /// Not as it should be.
+    /// A bad result.
     Bad,
-    /// The one that was chosen.
+    /// Emphasized, such as the selected option.
     Strong,
-    /// Beside the point.
+    /// Less important.
     Faint,
 }
 
-/// One entry.
+/// One cell of a table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cell {
-    /// What it says.
+    /// The contents.
     pub text: String,
-    /// What that means.
+    /// The highlight.
     pub tone: Tone,
 }
 
 impl Cell {
-    /// With a meaning.
+    /// A cell with a highlight.
     pub fn new(text: impl Into<String>, tone: Tone) -> Cell {
         Cell { text: text.into(), tone }
     }
@@ -67,17 +67,17 @@ impl<T: Into<String>> From<T> for Cell {
 }
 
 impl Table {
-    /// Columns from left to right, without rows yet.
+    /// An empty table with these columns, from left to right.
     pub fn new<N: Into<String>>(columns: impl IntoIterator<Item = (N, Align)>) -> Table {
         let columns = columns.into_iter().map(|(name, align)| Column { name: name.into(), align }).collect();
         Table { columns, rows: Vec::new() }
     }
 
-    /// One more row.
+    /// Appends a row. Missing cells are empty.
     ///
     /// # Panics
     ///
-    /// When it has more cells than the table has columns; missing ones are empty.
+    /// If the row has more cells than the table has columns.
     pub fn row<C: Into<Cell>>(&mut self, cells: impl IntoIterator<Item = C>) -> &mut Table {
         let mut row: Vec<Cell> = cells.into_iter().map(Into::into).collect();
         assert!(row.len() <= self.columns.len(), "a row of {} for {} columns", row.len(), self.columns.len());
@@ -86,22 +86,22 @@ impl Table {
         self
     }
 
-    /// Names and alignments.
+    /// The name and alignment of each column.
     pub fn columns(&self) -> impl Iterator<Item = (&str, Align)> {
         self.columns.iter().map(|column| (&*column.name, column.align))
     }
 
-    /// From top to bottom.
+    /// The rows, from top to bottom.
     pub fn rows(&self) -> impl Iterator<Item = &[Cell]> {
         self.rows.iter().map(Vec::as_slice)
     }
 
-    /// Whether it has no row.
+    /// Whether the table has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// For a terminal of some columns: long text breaks inside its cell.
+    /// Renders the table for a terminal of `width` columns. Long text wraps inside its cell.
     pub fn fitted(&self, width: u16) -> String {
         let mut table = self.drawn();
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
@@ -124,7 +124,7 @@ impl Table {
     }
 }
 
-/// One line a row, however long; legible as Markdown too.
+/// Renders one line per row, without wrapping. The output is valid Markdown.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.drawn())

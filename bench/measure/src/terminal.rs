@@ -1,14 +1,14 @@
-//! Where programs talk: results go to standard output, progress and complaints to standard error.
+//! Results go to stdout, progress and errors to stderr.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// A line of the result. A reader that has gone away is no reason to stop measuring: there may be a JSON file too.
-pub fn say(line: impl Display) {
+/// Prints a line to stdout. A closed pipe is ignored, because the results may also go to a JSON file.
+pub fn print_line(line: impl Display) {
     let _ = writeln!(io::stdout().lock(), "{line}");
 }
 
-/// A line about what happens meanwhile.
+/// Prints a status line to stderr.
 pub fn note(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }

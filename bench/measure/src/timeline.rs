@@ -1,4 +1,4 @@
-//! Latencies by the time at which they were seen: what a single histogram hides is when.
+//! Latency histograms per time interval. A single histogram would hide when a latency occurred.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,40 +10,40 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::buckets::Buckets;
 use crate::latencies::Latencies;
 
-/// Intervals that are still held as dense histograms; answers that come later than this many intervals are added slowly.
-const OPEN: usize = 4;
+/// The number of recent intervals kept as dense histograms. Recording into an older interval is slow.
+const MAX_DENSE_INTERVALS: usize = 4;
 
-/// A histogram for each interval since a start, and one of them all.
+/// One histogram for each interval since the start, and one for the total.
 ///
-/// A dense histogram takes a quarter of a megabyte, so only the newest intervals have one; those behind are kept as the buckets
-/// that hold something, in two or three bytes each.
+/// A dense histogram takes 250 KB, so only the newest intervals have one. Older intervals store only their non-empty
+/// buckets, in two or three bytes each.
 #[derive(Clone, Debug)]
 pub struct Timeline {
     interval: Duration,
     total: Latencies,
-    /// From the start on.
+    /// The older intervals, from the start.
     closed: Vec<Buckets>,
-    /// Those that follow.
+    /// The newest intervals, which follow `closed`.
     open: VecDeque<Latencies>,
 }
 
 impl Timeline {
-    /// Without latencies yet; by the second.
+    /// An empty timeline with one-second intervals.
     pub fn new() -> Timeline {
         Timeline::by(Duration::from_secs(1))
     }
 
-    /// By another interval.
+    /// An empty timeline with the given interval.
     ///
     /// # Panics
     ///
-    /// When the interval is zero.
+    /// If the interval is zero.
     pub fn by(interval: Duration) -> Timeline {
-        assert!(!interval.is_zero(), "an interval has a length");
+        assert!(!interval.is_zero(), "the interval must not be zero");
         Timeline { interval, total: Latencies::new(), closed: Vec::new(), open: VecDeque::new() }
     }
 
-    /// One more. In an open loop the time is that of the intended start, and latency counts from there.
+    /// Records one sample. In an open loop, both arguments refer to the intended start of the request.
     pub fn record_at(&mut self, since_start: Duration, latency: Duration) {
         self.total.record(latency);
         let index = self.index_of(since_start);
@@ -59,13 +59,13 @@ impl Timeline {
         }
     }
 
-    /// Takes in what another one has seen since the same start.
+    /// Adds the samples of a timeline with the same start.
     ///
     /// # Panics
     ///
-    /// When the other has another interval.
+    /// If the intervals differ.
     pub fn merge(&mut self, other: &Timeline) {
-        assert_eq!(self.interval, other.interval, "only the same intervals can be added");
+        assert_eq!(self.interval, other.interval, "merged timelines must have the same interval");
         self.total.merge(&other.total);
         while self.len() < other.len() {
             self.extend();
@@ -81,27 +81,27 @@ impl Timeline {
         }
     }
 
-    /// Length of an interval.
+    /// The length of an interval.
     pub fn interval(&self) -> Duration {
         self.interval
     }
 
-    /// How many intervals there are, up to the last that has seen something.
+    /// The number of intervals, up to the last one with a sample.
     pub fn len(&self) -> usize {
         self.closed.len() + self.open.len()
     }
 
-    /// Whether nothing was seen.
+    /// Whether there are no samples.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Everything together.
+    /// The histogram of all samples.
     pub fn total(&self) -> &Latencies {
         &self.total
     }
 
-    /// Interval by interval from the start; those without a latency are there too.
+    /// The histogram of each interval from the start, including empty ones.
     pub fn intervals(&self) -> impl Iterator<Item = Latencies> + '_ {
         (0..self.len()).map(|index| {
             let mut latencies = Latencies::new();
@@ -112,7 +112,7 @@ impl Timeline {
         })
     }
 
-    /// What one interval has seen: nanoseconds and how often, in order. Nothing for intervals that are not there.
+    /// The (nanoseconds, count) pairs of one interval, in ascending order. Empty if the interval does not exist.
     pub fn counts(&self, index: usize) -> Vec<(u64, u64)> {
         match index.checked_sub(self.closed.len()) {
             None => self.closed[index].iter().collect(),
@@ -124,19 +124,19 @@ impl Timeline {
         (since_start.as_nanos() / self.interval.as_nanos()) as usize
     }
 
-    /// One interval more at the end; the oldest dense one becomes sparse.
+    /// Appends an interval, and compacts the oldest dense one.
     fn extend(&mut self) {
-        if self.open.len() < OPEN {
+        if self.open.len() < MAX_DENSE_INTERVALS {
             return self.open.push_back(Latencies::new());
         }
-        let mut oldest = self.open.pop_front().expect("there are some");
+        let mut oldest = self.open.pop_front().expect("there is a dense interval");
         self.closed.push(Buckets::of(counts_of(&oldest)));
         oldest.clear();
         self.open.push_back(oldest);
     }
 }
 
-/// Nanoseconds and how often, in order of nanoseconds.
+/// The (nanoseconds, count) pairs, in ascending order.
 fn counts_of(latencies: &Latencies) -> impl Iterator<Item = (u64, u64)> + '_ {
     let recorded = latencies.histogram().iter_recorded();
     recorded.map(|bucket| (bucket.value_iterated_to(), bucket.count_since_last_iteration()))
@@ -157,12 +157,12 @@ impl PartialEq for Timeline {
 }
 
 #[derive(Serialize)]
-struct Written<'t> {
+struct Serialized<'t> {
     interval_seconds: f64,
     intervals: Intervals<'t>,
 }
 
-/// One dense histogram at a time: those of a day would take gigabytes.
+/// Serializes one dense histogram at a time, because those of a whole day would take gigabytes.
 struct Intervals<'t>(&'t Timeline);
 
 impl Serialize for Intervals<'_> {
@@ -173,18 +173,18 @@ impl Serialize for Intervals<'_> {
 
 impl Serialize for Timeline {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Written { interval_seconds: self.interval.as_secs_f64(), intervals: Intervals(self) }
+        Serialized { interval_seconds: self.interval.as_secs_f64(), intervals: Intervals(self) }
             .serialize(serializer)
     }
 }
 
 #[derive(Deserialize)]
-struct Read {
+struct Deserialized {
     interval_seconds: f64,
     intervals: ReadIntervals,
 }
 
-/// What was read, dense only while it is read.
+/// Deserialized intervals. Each one is compacted as soon as it is read.
 #[derive(Default)]
 struct ReadIntervals {
     total: Latencies,
@@ -218,7 +218,7 @@ impl<'de> Deserialize<'de> for ReadIntervals {
 
 impl<'de> Deserialize<'de> for Timeline {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timeline, D::Error> {
-        let Read { interval_seconds, intervals } = Read::deserialize(deserializer)?;
+        let Deserialized { interval_seconds, intervals } = Deserialized::deserialize(deserializer)?;
         let interval = Duration::try_from_secs_f64(interval_seconds)
             .ok()
             .filter(|interval| !interval.is_zero())
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_latency_is_in_its_second() {
+    fn records_each_latency_in_its_interval() {
         let mut timeline = Timeline::new();
         timeline.record_at(at(0.2), MILLI);
         timeline.record_at(at(0.9), 2 * MILLI);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_comes_late_is_still_in_its_second() {
+    fn records_a_late_sample_in_a_closed_interval() {
         let mut timeline = Timeline::new();
         timeline.record_at(at(0.0), MILLI);
         timeline.record_at(at(20.0), MILLI);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_add_up() {
+    fn merges_timelines() {
         let (mut whole, mut one, mut two) = (Timeline::new(), Timeline::new(), Timeline::new());
         for number in 0..1000_u32 {
             let (when, latency) = (at(f64::from(number) / 50.0), MILLI * (number % 13 + 1));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn json_and_back() {
+    fn round_trips_through_json() {
         let mut timeline = Timeline::by(Duration::from_millis(500));
         for number in 0..20 {
             timeline.record_at(at(f64::from(number)), MILLI * (number as u32 + 1));
@@ -290,8 +290,8 @@ mod tests {
         assert!(serde_json::from_str::<Timeline>(&broken).is_err());
     }
 
-    /// Bytes of memory that this process has held at most.
-    fn most_memory() -> u64 {
+    /// The peak resident memory of this process, in bytes.
+    fn peak_memory() -> u64 {
         crate::machine::status_bytes("self", "VmHWM").unwrap()
     }
 
@@ -299,11 +299,11 @@ mod tests {
     fn json_of_a_long_run_takes_the_memory_of_an_interval() {
         let mut timeline = Timeline::new();
         (0..500).for_each(|second| timeline.record_at(at(f64::from(second)), MILLI));
-        let before = most_memory();
+        let before = peak_memory();
         let text = serde_json::to_string(&timeline).unwrap();
         let back: Timeline = serde_json::from_str(&text).unwrap();
-        // Five hundred dense histograms are more than a hundred megabytes.
-        let grown = most_memory() - before;
+        // 500 dense histograms would take more than 100 MB.
+        let grown = peak_memory() - before;
         assert!(grown < 40 << 20, "{} MiB", grown >> 20);
         assert_eq!(back, timeline);
     }

@@ -1,13 +1,13 @@
-//! Numbers as people write them: three digits that matter, the unit that fits.
+//! Formats numbers with three significant digits and a suitable unit.
 
-/// Three digits that matter; whole numbers in groups of three.
+/// Three significant digits. Integers get thousands separators.
 pub fn number(value: f64) -> String {
     let size = value.abs();
     if size >= 100.0 {
         let digits = format!("{size:.0}");
         let mut text = String::new();
-        for (place, digit) in digits.chars().enumerate() {
-            if place > 0 && (digits.len() - place).is_multiple_of(3) {
+        for (index, digit) in digits.chars().enumerate() {
+            if index > 0 && (digits.len() - index).is_multiple_of(3) {
                 text.push(',');
             }
             text.push(digit);
@@ -27,7 +27,7 @@ pub fn number(value: f64) -> String {
     }
 }
 
-/// A rate or count: beyond ten thousand, digits after the third are noise.
+/// A rate or a count. From 10,000 on it is rounded to three digits, because the rest is noise.
 pub fn rounded(value: f64) -> String {
     if value.abs() < 10_000.0 {
         return number(value);
@@ -36,9 +36,9 @@ pub fn rounded(value: f64) -> String {
     number((value / scale).round() * scale)
 }
 
-/// A latency in the unit that fits: `850 us`, `1.25 ms`, `3.2 s`.
+/// A latency in a suitable unit: `850 us`, `1.25 ms`, `3.2 s`.
 pub fn micros(value: f64) -> String {
-    // Bounds a little below the next unit, so that nothing is rounded to `1,000 us`.
+    // The bounds are just below the next unit, so that no value is rounded to `1,000 us`.
     let (value, unit) = match value.abs() {
         999_500.0.. => (value / 1e6, "s"),
         999.5.. => (value / 1e3, "ms"),
@@ -49,7 +49,7 @@ pub fn micros(value: f64) -> String {
     format!("{} {unit}", number(value))
 }
 
-/// A length of time: `400 ms`, `12.5 s`, `3 min 20 s`, `2 h 5 min`.
+/// A duration: `400 ms`, `12.5 s`, `3 min 20 s`, `2 h 5 min`.
 pub fn seconds(value: f64) -> String {
     let whole = value.round() as u64;
     match whole {
@@ -70,10 +70,10 @@ pub fn bytes(value: u64) -> String {
         }
         size /= 1024.0;
     }
-    unreachable!("the last unit takes everything")
+    unreachable!("the last unit always returns")
 }
 
-/// A share of one: `12 %`.
+/// A fraction as a percentage: `12 %`.
 pub fn percent(share: f64) -> String {
     format!("{} %", number(share * 100.0))
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_as_people_write_them() {
+    fn formats_numbers() {
         let written =
             [0.0, 0.004, 0.5, 1.25, 9.999, 12.34, 100.0, 1234.0, 400_000.0, 5e6, -1500.0].map(number);
         let expected =
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_shares() {
+    fn formats_sizes_and_percentages() {
         let written = [0, 512, 1023, 1024, 8192, 3 << 29, u64::MAX].map(bytes);
         assert_eq!(written, ["0 B", "512 B", "1,023 B", "1 KiB", "8 KiB", "1.5 GiB", "16,384 PiB"]);
         assert_eq!(percent(0.1234), "12.3 %");

@@ -1,10 +1,10 @@
-//! A durable-write method of the log as a flag names it.
+//! The WAL's durable write method as a command-line value.
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use wal::Method;
 
-/// One of the log's durable-write methods, by its own word for it.
+/// A [`Method`] that clap parses by the WAL's own name for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalMethod(Method);
 
@@ -15,12 +15,12 @@ impl From<Method> for WalMethod {
 }
 
 impl WalMethod {
-    /// As the command line knows it.
+    /// The name on the command line.
     pub fn name(self) -> String {
         self.0.word().to_owned()
     }
 
-    /// As the log knows it.
+    /// The method to pass to the WAL.
     pub fn method(self) -> Method {
         self.0
     }

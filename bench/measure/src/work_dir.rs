@@ -1,5 +1,5 @@
-//! The one directory that is written to. It is made here, marked, locked, and removed at the end; anything that was not
-//! made here is left alone.
+//! The only directory that a measurement writes to. It is created, marked, locked and finally removed. A directory
+//! without the marker is never touched.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,123 +7,138 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock, statvfs};
 
+use crate::cleanup::{PanicCleanup, remove_with_retries};
 use crate::error::{Error, Result};
-use crate::undo::{Undo, remove_for_good};
 
-/// Lies in every directory of ours, and holds the lock of who uses it.
-const MARK: &str = "made-by-graven";
+/// Marks a work directory as ours. Its user holds a lock on this file.
+const MARKER_FILE: &str = "made-by-graven";
 
-/// Who makes the directory: for its name and for messages.
+/// The `statfs` magic numbers of in-memory file systems.
+const IN_MEMORY: [(u64, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
+
+/// The binary that creates a work directory. It determines the directory's name and the error messages.
 #[derive(Clone, Copy, Debug)]
-pub struct Maker {
-    /// The program, whose name the directory bears: `graven-bench`.
+pub struct DirOwner {
+    /// The name of the binary: `graven-bench`.
     pub program: &'static str,
-    /// How its command line asks for another place: `--dir`, `another DIR`.
+    /// The option that error messages suggest for choosing another location: `--dir`, `another DIR`.
     pub option: &'static str,
 }
 
-impl Maker {
+impl DirOwner {
     fn directory(self) -> String {
         format!("{}.work", self.program)
     }
 }
 
-/// A directory of our own; gone when dropped.
+/// A private work directory, removed when dropped.
 pub struct WorkDir {
     path: PathBuf,
-    /// Locked as long as this lives.
+    /// Holds the lock.
     _mark: File,
-    /// A panic removes it as well.
-    _undo: Undo,
+    /// Removes the directory after a panic.
+    _cleanup: PanicCleanup,
 }
 
 impl WorkDir {
-    /// Makes the directory below `parent`, which exists. One that an earlier run left behind (killed, a power cut) is
-    /// removed first; one that bears no mark of ours, or that somebody is using, is refused.
-    pub fn create(parent: &Path, maker: Maker) -> Result<WorkDir> {
+    /// Creates the directory in `parent`, which must exist. A directory left by a killed run is removed first. One that
+    /// has no marker or is in use is rejected.
+    pub fn create(parent: &Path, owner: DirOwner) -> Result<WorkDir> {
         match fs::metadata(parent) {
             Ok(found) if found.is_dir() => {}
-            Ok(_) => return Err(usage(parent, &format!("is not a directory: give {}", maker.option))),
+            Ok(_) => return Err(usage(parent, &format!("is not a directory: give {}", owner.option))),
             Err(error) => return Err(usage(parent, &format!("cannot be used: {error}"))),
         }
-        let path = parent.join(maker.directory());
+        let path = parent.join(owner.directory());
         if path.symlink_metadata().is_ok() {
-            remove_leftover(&path, maker)?;
+            remove_leftover(&path, owner)?;
         }
         fs::create_dir(&path).map_err(|error| usage(parent, &format!("cannot be written to: {error}")))?;
-        let mark = path.join(MARK);
+        let mark = path.join(MARKER_FILE);
         let made = File::create_new(&mark).and_then(|mut file| {
-            writeln!(file, "Everything in here is removed when {} ends.", maker.program)?;
+            writeln!(file, "Everything in here is removed when {} ends.", owner.program)?;
             lock(&file)?;
             Ok(file)
         });
         match made {
             Ok(file) => {
                 let all = path.clone();
-                Ok(WorkDir { path, _mark: file, _undo: Undo::new(move || remove_for_good(&all)) })
+                Ok(WorkDir {
+                    path,
+                    _mark: file,
+                    _cleanup: PanicCleanup::new(move || remove_with_retries(&all)),
+                })
             }
             Err(error) => {
-                // The directory was made a moment ago and is empty but for the mark.
+                // The directory was just created and contains at most the marker.
                 let _ = fs::remove_dir_all(&path);
                 Err(usage(parent, &format!("cannot be written to: {error}")))
             }
         }
     }
 
-    /// Where to write.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A new, empty directory for one measurement.
-    pub fn fresh(&self, name: &str) -> Result<Scratch> {
-        Scratch::create(self.path.join(name))
+    /// Creates an empty subdirectory for one measurement.
+    pub fn scratch_dir(&self, name: &str) -> Result<ScratchDir> {
+        ScratchDir::create(self.path.join(name))
     }
 }
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
-        // What can't be removed is removed by the next run.
-        remove_for_good(&self.path);
+        // If this fails, the next run removes the rest.
+        remove_with_retries(&self.path);
     }
 }
 
-/// A directory of one measurement; gone when dropped.
-pub struct Scratch {
+/// The directory of one measurement, removed when dropped.
+pub struct ScratchDir {
     path: PathBuf,
 }
 
-impl Scratch {
-    /// Makes the directory `path`.
-    pub fn create(path: PathBuf) -> Result<Scratch> {
+impl ScratchDir {
+    /// Creates the directory `path`.
+    pub fn create(path: PathBuf) -> Result<ScratchDir> {
         fs::create_dir(&path).map_err(Error::io("create", &path))?;
-        Ok(Scratch { path })
+        Ok(ScratchDir { path })
     }
 
-    /// Where to write.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-/// Bytes that can be written below a directory. A file system in memory without a limit has no number for them.
+/// The bytes available in `dir`. `u64::MAX` on an in-memory file system without a size limit.
 pub fn free_bytes(dir: &Path) -> Result<u64> {
     let found = statvfs(dir).map_err(|error| Error::io("ask for the space in", dir)(error.into()))?;
-    if found.f_blocks == 0 && crate::guard::in_memory(dir).is_some() {
+    if found.f_blocks == 0 && in_memory(dir).is_some() {
         return Ok(u64::MAX);
     }
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-fn remove_leftover(path: &Path, maker: Maker) -> Result<()> {
-    let Maker { program, option } = maker;
-    let Ok(mark) = File::open(path.join(MARK)) else {
+/// The name of the file system, if it is an in-memory one.
+pub(crate) fn in_memory(dir: &Path) -> Option<&'static str> {
+    let found = rustix::fs::statfs(dir).ok()?;
+    // The type of `f_type` is signed on some architectures and 32 bits wide on others.
+    let magic = found.f_type as u64 & 0xffff_ffff;
+    IN_MEMORY.iter().find(|(known, _)| *known == magic).map(|(_, name)| *name)
+}
+
+fn remove_leftover(path: &Path, owner: DirOwner) -> Result<()> {
+    let DirOwner { program, option } = owner;
+    let Ok(mark) = File::open(path.join(MARKER_FILE)) else {
         return Err(usage(path, &format!("was not made by {program}: move it away or give {option}")));
     };
     lock(&mark)
@@ -143,44 +158,44 @@ fn usage(path: &Path, what: &str) -> Error {
 mod tests {
     use super::*;
 
-    const MAKER: Maker = Maker { program: "graven-test", option: "another --dir" };
+    const DIR_OWNER: DirOwner = DirOwner { program: "graven-test", option: "another --dir" };
 
     #[test]
     fn makes_one_directory_and_removes_it() {
         let parent = tempfile::tempdir().unwrap();
-        let dir = WorkDir::create(parent.path(), MAKER).unwrap();
-        let scratch = dir.fresh("row").unwrap();
+        let dir = WorkDir::create(parent.path(), DIR_OWNER).unwrap();
+        let scratch = dir.scratch_dir("row").unwrap();
         fs::write(scratch.path().join("file"), "content").unwrap();
         drop(scratch);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "only the mark is left");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "only the marker is left");
         drop(dir);
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn leaves_alone_what_it_did_not_make() {
+    fn rejects_a_directory_without_the_marker() {
         let parent = tempfile::tempdir().unwrap();
-        let foreign = parent.path().join(MAKER.directory());
+        let foreign = parent.path().join(DIR_OWNER.directory());
         fs::create_dir(&foreign).unwrap();
         fs::write(foreign.join("precious"), "content").unwrap();
-        let refused = WorkDir::create(parent.path(), MAKER).err().unwrap().to_string();
-        assert!(refused.contains("was not made by graven-test"), "{refused}");
+        let rejected = WorkDir::create(parent.path(), DIR_OWNER).err().unwrap().to_string();
+        assert!(rejected.contains("was not made by graven-test"), "{rejected}");
         assert!(foreign.join("precious").exists());
     }
 
     #[test]
-    fn refuses_what_is_in_use_and_removes_what_was_left_behind() {
+    fn rejects_a_locked_directory_and_removes_a_stale_one() {
         let parent = tempfile::tempdir().unwrap();
-        let dir = WorkDir::create(parent.path(), MAKER).unwrap();
-        let refused = WorkDir::create(parent.path(), MAKER).err().unwrap().to_string();
-        assert!(refused.contains("in use"), "{refused}");
+        let dir = WorkDir::create(parent.path(), DIR_OWNER).unwrap();
+        let rejected = WorkDir::create(parent.path(), DIR_OWNER).err().unwrap().to_string();
+        assert!(rejected.contains("in use"), "{rejected}");
         drop(dir);
-        // As a killed run leaves it: marked, not locked.
-        let left = parent.path().join(MAKER.directory());
+        // A killed run leaves a marked but unlocked directory.
+        let left = parent.path().join(DIR_OWNER.directory());
         fs::create_dir(&left).unwrap();
-        fs::write(left.join(MARK), "").unwrap();
+        fs::write(left.join(MARKER_FILE), "").unwrap();
         fs::write(left.join("db"), "content").unwrap();
-        let dir = WorkDir::create(parent.path(), MAKER).unwrap();
+        let dir = WorkDir::create(parent.path(), DIR_OWNER).unwrap();
         assert!(!dir.path().join("db").exists());
     }
 }

@@ -1,4 +1,4 @@
-//! A page's structure: what readers, links and scripts may rely on, whatever the style becomes.
+//! The structure of a page, which links and scripts may rely on regardless of the style.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn pictures() -> Vec<(&'static str, Picture)> {
     vec![
         ("percentiles", Percentiles { curves: vec![curve], ..Percentiles::default() }.into()),
         ("heat map", HeatMap { timeline, ..HeatMap::default() }.into()),
-        // Nothing was measured: an empty frame, and no panic.
+        // Empty data must give an empty frame, not a panic.
         ("no percentiles", Percentiles::default().into()),
         ("no heat map", HeatMap::default().into()),
         ("no knee", Knee::default().into()),
@@ -50,7 +50,7 @@ fn page() -> Page {
     }
 }
 
-/// The tags that carry structure, without those inside pictures.
+/// The structural tags, excluding those inside charts.
 fn outline(html: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut pictured = false;
@@ -69,7 +69,7 @@ fn outline(html: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_outline_is_as_links_know_it() {
+fn the_outline_keeps_its_anchors() {
     let mut expected = [
         "main",
         "header",
@@ -101,15 +101,15 @@ fn it_is_one_file_without_scripts() {
 }
 
 #[test]
-fn every_picture_is_drawn_for_desk_and_phone_and_described() {
+fn every_chart_has_two_widths_and_a_description() {
     let html = page().html();
-    // All but the matrix, which is a table.
+    // All figures except the matrix, which is a table.
     let drawn = pictures().len() - 1;
     assert_eq!(html.matches("<svg class=\"wide\"").count(), drawn);
     assert_eq!(html.matches("<svg class=\"narrow\"").count(), drawn);
     assert_eq!(html.matches("<details>").count(), drawn);
     assert_eq!(html.matches("<desc id=").count(), 2 * drawn);
-    assert!(!html.contains("NaN") && !html.contains("inf\""), "places are numbers");
+    assert!(!html.contains("NaN") && !html.contains("inf\""), "all coordinates are finite");
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! `graven-bench`: measurements of the storage and of servers.
+//! `graven-bench`: benchmarks for etcd-compatible servers and for Graven's storage.
 
 fn main() -> std::process::ExitCode {
-    measure::undo_on_panic();
+    measure::install_cleanup_hook();
     bench::run()
 }

@@ -1,81 +1,78 @@
-//! What a turn of a client brought.
+//! The events returned by one poll of the client.
 
 use std::ops::Range;
 use std::time::Instant;
 
 use super::failure::Failure;
 
-/// What came back, with the bytes of its messages. Kept by the caller and used again for every turn.
+/// A list of events and their message bytes. The caller reuses it for every poll.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
-    list: Vec<Stored>,
+    list: Vec<StoredEvent>,
     bytes: Vec<u8>,
 }
 
 #[derive(Debug)]
-struct Stored {
+struct StoredEvent {
     connection: usize,
     tag: u64,
     at: Instant,
-    what: What,
+    outcome: StoredOutcome,
 }
 
 #[derive(Debug)]
-enum What {
-    Answer(Range<usize>),
+enum StoredOutcome {
+    Response(Range<usize>),
     Message(Range<usize>),
     Ended,
     Failed(Box<Failure>),
 }
 
-/// Something that happened to a call or stream.
+/// An event on a call or stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event<'e> {
-    /// On which connection.
+    /// The index of the connection.
     pub(crate) connection: usize,
-    /// What the caller calls it.
+    /// The caller's tag for the call.
     pub(crate) tag: u64,
     /// When the bytes were read.
     pub(crate) at: Instant,
-    /// What.
     pub(crate) outcome: Outcome<'e>,
 }
 
-/// What happened to a call or stream.
+/// The payload of an [`Event`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Outcome<'e> {
     /// A unary call succeeded with this message.
-    Answer(&'e [u8]),
-    /// A stream brought one more message.
+    Response(&'e [u8]),
+    /// A stream delivered a message.
     Message(&'e [u8]),
     /// A stream ended with status 0.
     Ended,
-    /// A call or stream ended otherwise.
+    /// A call or stream failed.
     Failed(&'e Failure),
 }
 
 impl Events {
-    /// None.
     pub(crate) fn new() -> Events {
         Events::default()
     }
 
-    /// In the order they happened on each connection.
+    /// Events of one connection are in arrival order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Event<'_>> {
         self.list.iter().map(|stored| Event {
             connection: stored.connection,
             tag: stored.tag,
             at: stored.at,
-            outcome: match &stored.what {
-                What::Answer(range) => Outcome::Answer(&self.bytes[range.clone()]),
-                What::Message(range) => Outcome::Message(&self.bytes[range.clone()]),
-                What::Ended => Outcome::Ended,
-                What::Failed(failure) => Outcome::Failed(failure),
+            outcome: match &stored.outcome {
+                StoredOutcome::Response(range) => Outcome::Response(&self.bytes[range.clone()]),
+                StoredOutcome::Message(range) => Outcome::Message(&self.bytes[range.clone()]),
+                StoredOutcome::Ended => Outcome::Ended,
+                StoredOutcome::Failed(failure) => Outcome::Failed(failure),
             },
         })
     }
 
-    /// Whether nothing came.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -85,47 +82,47 @@ impl Events {
         self.bytes.clear();
     }
 
-    /// For everything that happens to one call.
-    pub(super) fn of(&mut self, connection: usize, tag: u64, at: Instant) -> One<'_> {
-        One { events: self, connection, tag, at }
+    /// A recorder for an event of the call with this tag.
+    pub(super) fn for_call(&mut self, connection: usize, tag: u64, at: Instant) -> EventRecorder<'_> {
+        EventRecorder { events: self, connection, tag, at }
     }
 }
 
-/// Takes down what happens to one call.
-pub(super) struct One<'e> {
+/// Records an event of one call.
+pub(super) struct EventRecorder<'e> {
     events: &'e mut Events,
     connection: usize,
     tag: u64,
     at: Instant,
 }
 
-impl One<'_> {
-    pub(super) fn answer(mut self, message: &[u8]) {
-        let range = self.keep(message);
-        self.push(What::Answer(range));
+impl EventRecorder<'_> {
+    pub(super) fn response(mut self, message: &[u8]) {
+        let range = self.store(message);
+        self.push(StoredOutcome::Response(range));
     }
 
     pub(super) fn message(mut self, message: &[u8]) {
-        let range = self.keep(message);
-        self.push(What::Message(range));
+        let range = self.store(message);
+        self.push(StoredOutcome::Message(range));
     }
 
     pub(super) fn ended(self) {
-        self.push(What::Ended);
+        self.push(StoredOutcome::Ended);
     }
 
     pub(super) fn failed(self, failure: Failure) {
-        self.push(What::Failed(Box::new(failure)));
+        self.push(StoredOutcome::Failed(Box::new(failure)));
     }
 
-    fn keep(&mut self, message: &[u8]) -> Range<usize> {
+    fn store(&mut self, message: &[u8]) -> Range<usize> {
         let start = self.events.bytes.len();
         self.events.bytes.extend_from_slice(message);
         start..self.events.bytes.len()
     }
 
-    fn push(self, what: What) {
-        let One { events, connection, tag, at } = self;
-        events.list.push(Stored { connection, tag, at, what });
+    fn push(self, outcome: StoredOutcome) {
+        let EventRecorder { events, connection, tag, at } = self;
+        events.list.push(StoredEvent { connection, tag, at, outcome });
     }
 }

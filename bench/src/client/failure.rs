@@ -1,29 +1,29 @@
-//! Why a call did not succeed.
+//! Call failures.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// What became of a call that was not answered with status 0.
+/// Why a call did not complete with gRPC status 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The server said so.
+    /// The server returned an error status.
     Status {
-        /// gRPC's number.
+        /// The gRPC status code.
         code: u32,
-        /// The server's words.
+        /// The server's error message.
         message: String,
     },
-    /// Not even HTTP's status was 200.
+    /// The HTTP status was not 200.
     Http(u16),
-    /// The server ended the stream with this HTTP/2 error.
+    /// The server reset the stream with this HTTP/2 error code.
     Reset(u32),
-    /// The answer is no valid gRPC, and why.
+    /// The response is not valid gRPC, for this reason.
     Invalid(&'static str),
-    /// The connection ended, and why.
+    /// The connection was lost, for this reason.
     Lost(Arc<str>),
 }
 
-/// gRPC's codes; where they are given names, these are Go's.
+/// The names of the gRPC status codes, as Go spells them.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -44,8 +44,8 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// HTTP/2's error codes.
-const RESETS: [&str; 14] = [
+/// The names of the HTTP/2 error codes.
+const HTTP2_ERRORS: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
     "INTERNAL_ERROR",
@@ -62,24 +62,23 @@ const RESETS: [&str; 14] = [
     "HTTP_1_1_REQUIRED",
 ];
 
-/// The name of an HTTP/2 error.
 pub(super) fn reset_name(code: u32) -> &'static str {
-    usize::try_from(code).ok().and_then(|code| RESETS.get(code)).copied().unwrap_or("an unknown error")
+    usize::try_from(code).ok().and_then(|code| HTTP2_ERRORS.get(code)).copied().unwrap_or("an unknown error")
 }
 
 impl Failure {
-    /// The method is not known there: the server is no etcd, or an old one.
+    /// The server does not implement the method: it is not an etcd, or an old one.
     pub(crate) fn is_unimplemented(&self) -> bool {
         matches!(self, Failure::Status { code: 12, .. } | Failure::Http(404))
     }
 
-    /// The connection is gone, and with it the call's fate is unknown.
+    /// The connection was lost, so the outcome of the call is unknown.
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self, Failure::Lost(_))
     }
 }
 
-/// One line; failures of the same kind have the same words, so that they can be counted by them.
+/// One line. Equal failures have equal text, so they can be counted by it.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -92,8 +91,8 @@ impl fmt::Display for Failure {
             }
             Failure::Http(status) => write!(f, "HTTP status {status}"),
             Failure::Reset(code) => write!(f, "stream reset with {}", reset_name(*code)),
-            Failure::Invalid(why) => write!(f, "invalid answer: {why}"),
-            Failure::Lost(why) => write!(f, "connection lost: {why}"),
+            Failure::Invalid(reason) => write!(f, "invalid answer: {reason}"),
+            Failure::Lost(reason) => write!(f, "connection lost: {reason}"),
         }
     }
 }

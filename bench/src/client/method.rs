@@ -1,4 +1,4 @@
-//! The calls that loads are made of.
+//! The RPCs that the loads use.
 
 /// A method of etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -20,10 +20,10 @@ pub(crate) enum Method {
 }
 
 impl Method {
-    /// How many there are.
+    /// The number of methods.
     pub(super) const COUNT: usize = Method::Authenticate as usize + 1;
 
-    /// As in the `:path` of a request.
+    /// The `:path` header of a request.
     pub(crate) const fn path(self) -> &'static str {
         match self {
             Method::Range => "/etcdserverpb.KV/Range",
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_those_of_the_api() {
+    fn paths_match_the_api() {
         let all = [
             Method::Range,
             Method::Put,

@@ -1,24 +1,23 @@
-//! The gRPC client that loads servers.
+//! The gRPC client of the load generator.
 //!
-//! It is driven by the thread that owns it: calls are handed over with a number of the caller's choice (`tag`), and
-//! [`Client::turn`] sends what was handed over, waits, and returns what came back. Nothing is spawned and nothing is shared
-//! between threads; whoever wants more threads makes more clients.
+//! The owning thread drives it. The caller submits calls with a `tag` of its choice, and [`Client::poll`] sends them,
+//! waits, and returns the events. The client spawns nothing and shares nothing, so each thread needs its own.
 //!
 //! ```text
 //! client.call(connection, Method::Put, &request, tag);
-//! client.turn(Until::Time(soon), &mut events)?;
+//! client.poll(Until::Time(soon), &mut events)?;
 //! for event in events.iter() {
 //!     match event.outcome {
-//!         Outcome::Answer(message) => ...          // a unary call that succeeded: check it, send the next
-//!         Outcome::Failed(failure) => ...          // a call or stream that did not
+//!         Outcome::Response(message) => ...        // a unary call succeeded
+//!         Outcome::Failed(failure) => ...          // a call or stream failed
 //!         Outcome::Message(message) => ...         // one message of a stream
-//!         Outcome::Ended => ...                    // a stream that the server ended with status 0
+//!         Outcome::Ended => ...                    // the server closed a stream with status 0
 //!     }
 //! }
 //! ```
 //!
-//! That an answer is valid gRPC is checked here: status 200, content type, exactly one message, grpc-status 0. Whether it
-//! says the right thing is the caller's to check.
+//! The client checks that a response is valid gRPC: status 200, content type, exactly one message, grpc-status 0. The
+//! caller checks its contents.
 
 mod events;
 mod failure;
@@ -35,26 +34,26 @@ pub(crate) use events::{Event, Events, Outcome};
 pub(crate) use failure::Failure;
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
-pub(crate) use lean::hear;
-pub(crate) use login::ask;
+pub(crate) use lean::feed;
+pub(crate) use login::call_unary;
 pub(crate) use login::log_in;
 pub(crate) use method::Method;
 pub(crate) use servers::Servers;
 pub(crate) use target::{Credentials, Endpoint, Target};
 pub(crate) use tls::TlsFiles;
 
-/// A stream that was opened: on which connection, and which number it has there.
+/// Identifies an open stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StreamId {
     connection: usize,
-    number: u32,
+    id: u32,
 }
 
-/// How long a turn may wait for answers.
+/// How long a poll may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// Until there is at least one, but no longer than this.
+    /// Until the first event or this deadline.
     Time(Instant),
-    /// Not at all.
+    /// Do not wait.
     Now,
 }

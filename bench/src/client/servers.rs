@@ -1,4 +1,4 @@
-//! Which servers, and how they are spoken to, as the command line says it.
+//! The flags that select the servers, TLS and the user.
 
 use std::path::PathBuf;
 
@@ -7,37 +7,37 @@ use clap::Args;
 use super::{Credentials, Endpoint, Target, TlsFiles};
 use crate::error::{Error, Result};
 
-/// In the help text.
+/// The heading in the help text.
 const HEADING: &str = "Server";
 
-/// The flags of everything that speaks to servers.
+/// The flags of every command that connects to servers.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Servers {
-    /// Client addresses of the servers; connections go to each in turn.
+    /// Client URLs of the servers. Connections are assigned round-robin.
     #[arg(long, value_name = "URL,...", value_delimiter = ',', default_value = "127.0.0.1:2379", help_heading = HEADING)]
     endpoints: Vec<String>,
-    /// The authority that signed the servers' certificates.
+    /// The CA certificate that signed the servers' certificates.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,
-    /// A certificate to show to the servers.
+    /// The client certificate.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     cert: Option<PathBuf>,
-    /// The key of that certificate.
+    /// The private key of the client certificate.
     #[arg(long = "key", alias = "key-file", value_name = "FILE", help_heading = HEADING)]
     key_file: Option<PathBuf>,
-    /// Use TLS, but take any certificate.
+    /// Use TLS without verifying the servers' certificates.
     #[arg(long, conflicts_with = "cacert", help_heading = HEADING)]
     insecure_skip_tls_verify: bool,
-    /// Who asks, and the password.
+    /// The user name and password for authentication.
     #[arg(long, value_name = "NAME:PASSWORD", help_heading = HEADING)]
     user: Option<String>,
 }
 
 impl Servers {
-    /// Where they are; nothing is asked of them yet.
+    /// Builds the target without connecting to it.
     ///
     /// # Errors
-    /// [`Error::Usage`] when an address is none, the flags contradict each other, or a file can't be used.
+    /// [`Error::Usage`] if an endpoint is invalid, the flags conflict, or a TLS file is unusable.
     pub(crate) fn target(&self) -> Result<Target> {
         let endpoints = self.endpoints.iter().map(|text| text.parse()).collect::<Result<Vec<Endpoint>>>()?;
         let files = TlsFiles {
@@ -56,10 +56,10 @@ impl Servers {
         Ok(Target { endpoints, tls, server_name: None, token: None })
     }
 
-    /// Who asks, if that was said.
+    /// The value of `--user`, if given.
     ///
     /// # Errors
-    /// [`Error::Usage`] when it is no name with a password.
+    /// [`Error::Usage`] if it is not NAME:PASSWORD.
     pub(crate) fn credentials(&self) -> Result<Option<Credentials>> {
         let Some(user) = &self.user else { return Ok(None) };
         match user.split_once(':') {

@@ -1,4 +1,4 @@
-//! Which servers, and who asks.
+//! The endpoints and credentials to connect with.
 
 use std::fmt;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -11,15 +11,15 @@ use rustls::pki_types::ServerName;
 
 use crate::error::{Error, Result};
 
-/// How long a server may take to take a connection, and then to say its first word.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for connecting, for the handshake, and for a blocking unary call.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where one server listens for clients.
+/// The client address of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// As it was written; without a scheme the other flags decide.
+    /// Set by the URL scheme. Without a scheme, the TLS flags decide.
     pub(crate) tls: Option<bool>,
 }
 
@@ -31,13 +31,13 @@ impl FromStr for Endpoint {
             let what = "is no endpoint; write HOST:PORT, http://HOST:PORT or https://HOST:PORT";
             Error::Usage(format!("--endpoints {text:?} {what}"))
         };
-        let (tls, place) = match text.split_once("://") {
-            Some((scheme, place)) if scheme.eq_ignore_ascii_case("http") => (Some(false), place),
-            Some((scheme, place)) if scheme.eq_ignore_ascii_case("https") => (Some(true), place),
+        let (tls, address) = match text.split_once("://") {
+            Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => (Some(false), address),
+            Some((scheme, address)) if scheme.eq_ignore_ascii_case("https") => (Some(true), address),
             Some(_) => return Err(wrong()),
             None => (None, text),
         };
-        let (host, port) = place.strip_suffix('/').unwrap_or(place).rsplit_once(':').ok_or_else(wrong)?;
+        let (host, port) = address.strip_suffix('/').unwrap_or(address).rsplit_once(':').ok_or_else(wrong)?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let colon = bare.is_none() && host.contains(':');
         let host = bare.unwrap_or(host);
@@ -50,7 +50,7 @@ impl FromStr for Endpoint {
 }
 
 impl Endpoint {
-    /// As in `:authority`.
+    /// The value of the `:authority` header.
     pub(super) fn authority(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -60,39 +60,37 @@ impl Endpoint {
     }
 }
 
-/// A name and its password.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) name: String,
     pub(crate) password: String,
 }
 
-/// Everything connections need to know.
+/// Everything that is needed to open connections.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Connections go to each of them in turn.
+    /// Connections are assigned to them round-robin.
     pub(crate) endpoints: Vec<Endpoint>,
-    /// With TLS, and how.
+    /// `None` for plain TCP.
     pub(crate) tls: Option<Arc<ClientConfig>>,
-    /// What certificates have to be good for, in place of each endpoint's host.
+    /// The name to verify certificates against, instead of each endpoint's host.
     pub(crate) server_name: Option<String>,
-    /// What `Authenticate` gave.
+    /// The token from `Authenticate`.
     pub(crate) token: Option<Arc<str>>,
 }
 
 impl Target {
-    /// A server of this machine that was started to be measured.
+    /// A server on this machine.
     pub(crate) fn local(port: u16, tls: Option<Arc<ClientConfig>>) -> Target {
         let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port, tls: Some(tls.is_some()) };
         Target { endpoints: vec![endpoint], tls, server_name: None, token: None }
     }
 
-    /// The endpoint of a connection.
     pub(crate) fn endpoint(&self, connection: usize) -> &Endpoint {
         &self.endpoints[connection % self.endpoints.len()]
     }
 
-    /// The name that the certificate of a connection's server has to be good for.
+    /// The name to verify the certificate of a connection's server against.
     pub(crate) fn server_name(&self, connection: usize) -> ServerName<'static> {
         tls::server_name(self.server_name.as_deref().unwrap_or(&self.endpoint(connection).host))
     }
@@ -101,12 +99,12 @@ impl Target {
         if self.tls.is_some() { "https" } else { "http" }
     }
 
-    /// As messages name the server of a connection.
+    /// The URL of a connection's server, for messages.
     pub(crate) fn name(&self, connection: usize) -> String {
         format!("{}://{}", self.scheme(), self.endpoint(connection))
     }
 
-    /// A TCP connection to an endpoint's first address that takes one.
+    /// Connects to the first address of the endpoint that accepts.
     pub(super) fn dial(&self, connection: usize) -> Result<TcpStream> {
         let endpoint = self.endpoint(connection);
         let failed = |error: std::io::Error| {
@@ -117,9 +115,9 @@ impl Target {
         let addresses: Vec<SocketAddr> = addresses.collect();
         let mut last = std::io::Error::other("its name has no address");
         for address in addresses {
-            match TcpStream::connect_timeout(&address, PATIENCE) {
+            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => {
-                    // Calls are gathered before they are sent; the system has nothing left to gather.
+                    // The client batches calls itself, so Nagle's algorithm would only add delay.
                     stream.set_nodelay(true).map_err(failed)?;
                     return Ok(stream);
                 }
@@ -141,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_read_as_people_write_them() {
+    fn parses_endpoints() {
         let read = |text: &str| text.parse::<Endpoint>().map(|one| (one.authority(), one.tls)).ok();
         assert_eq!(read("127.0.0.1:2379"), Some(("127.0.0.1:2379".to_owned(), None)));
         assert_eq!(read("http://etcd-0:2379/"), Some(("etcd-0:2379".to_owned(), Some(false))));

@@ -1,4 +1,4 @@
-//! TLS as asked for by flags.
+//! The TLS configuration from the flags.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use rustls::ClientConfig;
 
 use crate::error::{Error, Result};
 
-/// Whom to trust, and who one is.
+/// The trusted CA and the client's identity.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsFiles {
-    /// The authority that signed the server's certificate.
+    /// The CA that signed the server's certificate.
     pub(crate) cacert: Option<PathBuf>,
-    /// A certificate of one's own, and its key.
+    /// The client certificate. `key` is its private key.
     pub(crate) cert: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
     /// Trust any server.
@@ -20,13 +20,13 @@ pub(crate) struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Whether any flag was given.
+    /// Whether any TLS flag was given.
     pub(crate) fn any(&self) -> bool {
         self.cacert.is_some() || self.cert.is_some() || self.key.is_some() || self.skip_verify
     }
 
     /// # Errors
-    /// When a file can't be read or holds something else.
+    /// If a file is unreadable or invalid.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>> {
         let TlsFiles { cacert, cert, key, skip_verify } = self.clone();
         if cert.is_some() != key.is_some() {

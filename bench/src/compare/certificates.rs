@@ -1,4 +1,4 @@
-//! Certificates for a server that is compared: made for one turn, and gone with its folder.
+//! Certificates for a compared server. They are created for one turn and removed with its directory.
 
 use std::fs;
 use std::path::Path;
@@ -11,22 +11,21 @@ use rcgen::{
 use crate::client::TlsFiles;
 use crate::error::{Error, Result};
 
-/// The authority that has signed the certificate.
-pub(super) const AUTHORITY: &str = "cacert.pem";
-/// Of the server, of its members among each other, and of the client that loads it.
+pub(super) const CA_CERTIFICATE: &str = "cacert.pem";
+/// One certificate serves the server, its peer connections and the client.
 pub(super) const CERTIFICATE: &str = "cert.pem";
 pub(super) const KEY: &str = "key.pem";
 
-/// Writes them into a server's folder; returns what its client needs. Keys are on P-256, which servers sign with fastest.
+/// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
 pub(super) fn make(dir: &Path) -> Result<TlsFiles> {
-    let failed = |error: rcgen::Error| Error::Wrong(format!("cannot make certificates: {error}"));
-    let (authority, certificate, key) = pems().map_err(failed)?;
+    let failed = |error: rcgen::Error| Error::Runtime(format!("cannot make certificates: {error}"));
+    let (ca, certificate, key) = pems().map_err(failed)?;
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         fs::write(&path, text).map_err(Error::io("write", &path)).map(|()| Some(path))
     };
     Ok(TlsFiles {
-        cacert: write(AUTHORITY, authority)?,
+        cacert: write(CA_CERTIFICATE, ca)?,
         cert: write(CERTIFICATE, certificate)?,
         key: write(KEY, key)?,
         skip_verify: false,
@@ -38,12 +37,12 @@ fn pems() -> std::result::Result<(String, String, String), rcgen::Error> {
     params.distinguished_name.push(DnType::CommonName, "graven-bench's authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
     let mut params = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
     params.distinguished_name.push(DnType::CommonName, "graven-bench");
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate()?;
-    let certificate = params.signed_by(&key, &authority)?;
-    Ok((authority.pem(), certificate.pem(), key.serialize_pem()))
+    let certificate = params.signed_by(&key, &ca)?;
+    Ok((ca.pem(), certificate.pem(), key.serialize_pem()))
 }

@@ -1,16 +1,15 @@
-//! A server's command line: where the folder, the ports and the certificates go, and which flags would make a comparison
-//! worthless.
+//! A server's command line: its placeholders, and the flags that would make a comparison unfair.
 
 use std::path::Path;
 
-use super::certificates::{AUTHORITY, CERTIFICATE, KEY};
+use super::certificates::{CA_CERTIFICATE, CERTIFICATE, KEY};
 use crate::error::{Error, Result};
-use crate::server::Seat;
+use crate::server::MemberAddresses;
 
-/// Switches that trade durability for speed, and what they are of.
-const UNSAFE: [&str; 3] = ["unsafe-no-fsync", "ETCD_UNSAFE_NO_FSYNC", "GRAVEN_UNSAFE_NO_FSYNC"];
-/// What may stand in braces.
-const PLACES: [&str; 10] = [
+/// The flag and environment variables that turn off durability.
+const NO_FSYNC_FLAGS: [&str; 3] = ["unsafe-no-fsync", "ETCD_UNSAFE_NO_FSYNC", "GRAVEN_UNSAFE_NO_FSYNC"];
+/// The names that may appear in braces.
+const PLACEHOLDERS: [&str; 10] = [
     "dir",
     "client-port",
     "peer-port",
@@ -23,48 +22,48 @@ const PLACES: [&str; 10] = [
     "flags",
 ];
 
-/// One of the servers that are compared.
+/// The command that starts one of the compared servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Command {
     /// `--a`, for messages.
     pub(super) flag: String,
-    /// In the results.
+    /// The name in the results.
     pub(super) name: String,
     line: String,
 }
 
-/// What the places become.
-pub(super) struct Places<'a> {
+/// The values of the placeholders.
+pub(super) struct Substitutions<'a> {
     pub(super) dir: &'a Path,
-    /// Where those lie that all members share.
+    /// The directory of the certificates, which all members share.
     pub(super) certificates: &'a Path,
-    pub(super) seat: Seat,
+    pub(super) addresses: MemberAddresses,
 }
 
 impl Command {
     /// # Errors
-    /// [`Error::Usage`] when it can't be put in a fresh folder and on a free port, or does not sync.
+    /// [`Error::Usage`] if the command lacks a directory or port placeholder, or turns off syncing.
     pub(super) fn parse(letter: char, line: &str, name: Option<&str>) -> Result<Command> {
         let flag = format!("--{letter}");
         let wrong = |what: &str| Err(Error::Usage(format!("{flag}: {what}")));
         if line.trim().is_empty() {
             return wrong("is empty; give the command that starts the server");
         }
-        if let Some(found) = UNSAFE.iter().find(|flag| line.contains(**flag)) {
+        if let Some(found) = NO_FSYNC_FLAGS.iter().find(|flag| line.contains(**flag)) {
             return wrong(&format!("{found} makes puts that a power cut loses; compare servers that sync"));
         }
-        let lacks = |place| !line.contains(place) && !line.contains("{flags}");
+        let lacks = |placeholder| !line.contains(placeholder) && !line.contains("{flags}");
         if lacks("{dir}") {
             return wrong("has no {dir}: say where its data goes, as in --data-dir {dir}/data");
         }
         if lacks("{client-port}") && lacks("{endpoint}") {
             return wrong("has neither {client-port} nor {endpoint}: say where it listens for clients");
         }
-        if let Some(other) = unknown_place(line) {
-            let known = PLACES.map(|place| format!("{{{place}}}")).join(", ");
+        if let Some(other) = unknown_placeholder(line) {
+            let known = PLACEHOLDERS.map(|placeholder| format!("{{{placeholder}}}")).join(", ");
             return wrong(&format!("{{{other}}} is no placeholder; there are {known}"));
         }
-        if speaks_tls(line) && !line.contains("{cert}") {
+        if uses_tls(line) && !line.contains("{cert}") {
             return wrong(
                 "listens at https:// and has no {cert}: give it the certificate that is made for it, as in --cert-file {cert} \
                  --key-file {key}",
@@ -78,39 +77,39 @@ impl Command {
         Ok(Command { flag, name, line: line.to_owned() })
     }
 
-    /// Whether several that are started with it find each other.
+    /// Whether several members started with this command form a cluster.
     pub(super) fn forms_cluster(&self) -> bool {
         self.line.contains("{flags}") || self.line.contains("{initial-cluster}")
     }
 
-    /// As it was given.
+    /// The command line as given.
     pub(super) fn line(&self) -> &str {
         &self.line
     }
 
-    /// Whether clients come to it over TLS.
-    pub(super) fn speaks_tls(&self) -> bool {
-        speaks_tls(&self.line)
+    /// Whether its clients must use TLS.
+    pub(super) fn uses_tls(&self) -> bool {
+        uses_tls(&self.line)
     }
 
-    /// For the shell.
-    pub(super) fn filled(&self, places: &Places<'_>) -> String {
-        let file = |name| places.certificates.join(name).display().to_string();
+    /// The shell command, with all placeholders replaced.
+    pub(super) fn expand(&self, substitutions: &Substitutions<'_>) -> String {
+        let file = |name| substitutions.certificates.join(name).display().to_string();
         self.line
-            .replace("{cacert}", &file(AUTHORITY))
+            .replace("{cacert}", &file(CA_CERTIFICATE))
             .replace("{cert}", &file(CERTIFICATE))
             .replace("{key}", &file(KEY))
-            .replace("{flags}", &places.seat.flags(places.dir).join(" "))
-            .replace("{name}", &places.seat.name)
-            .replace("{initial-cluster}", &places.seat.all)
-            .replace("{dir}", &places.dir.display().to_string())
-            .replace("{client-port}", &places.seat.client.to_string())
-            .replace("{peer-port}", &places.seat.peer.to_string())
-            .replace("{endpoint}", &format!("127.0.0.1:{}", places.seat.client))
+            .replace("{flags}", &substitutions.addresses.flags(substitutions.dir).join(" "))
+            .replace("{name}", &substitutions.addresses.name)
+            .replace("{initial-cluster}", &substitutions.addresses.all)
+            .replace("{dir}", &substitutions.dir.display().to_string())
+            .replace("{client-port}", &substitutions.addresses.client.to_string())
+            .replace("{peer-port}", &substitutions.addresses.peer.to_string())
+            .replace("{endpoint}", &format!("127.0.0.1:{}", substitutions.addresses.client))
     }
 }
 
-/// A path is put into command lines as it is.
+/// Rejects special characters, because the path is inserted into shell commands without quoting.
 pub(super) fn check_dir(dir: &Path) -> Result<()> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@,=".contains(c);
     match dir.to_str() {
@@ -122,15 +121,15 @@ pub(super) fn check_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// Whether a URL of TLS has the place of the clients' port.
-fn speaks_tls(line: &str) -> bool {
+/// Whether an https URL contains the client port's placeholder.
+fn uses_tls(line: &str) -> bool {
     let ends = |c: char| c.is_whitespace() || "\"',".contains(c);
     let urls = line.split("https://").skip(1).filter_map(|rest| rest.split(ends).next());
     urls.into_iter().any(|url| url.contains("{endpoint}") || url.contains("{client-port}"))
 }
 
-/// A word in braces that is nothing of ours, nor of the shell's (`${word}`, `{a,b}`).
-fn unknown_place(line: &str) -> Option<&str> {
+/// Finds a word in braces that is neither a placeholder nor shell syntax (`${word}`, `{a,b}`).
+fn unknown_placeholder(line: &str) -> Option<&str> {
     let mut rest = line;
     let mut before = None;
     while let Some(at) = rest.find('{') {
@@ -140,7 +139,10 @@ fn unknown_place(line: &str) -> Option<&str> {
         rest = &rest[at + 1..];
         let end = rest.find(|c: char| !c.is_ascii_lowercase() && c != '-').unwrap_or(rest.len());
         let word = &rest[..end];
-        if rest[end..].starts_with('}') && !word.is_empty() && before != Some('$') && !PLACES.contains(&word)
+        if rest[end..].starts_with('}')
+            && !word.is_empty()
+            && before != Some('$')
+            && !PLACEHOLDERS.contains(&word)
         {
             return Some(word);
         }
@@ -149,7 +151,7 @@ fn unknown_place(line: &str) -> Option<&str> {
     None
 }
 
-/// The program's own name.
+/// The file name of the command's binary.
 fn program(line: &str) -> Option<String> {
     let first = line.split_whitespace().find(|word| !word.contains('='))?;
     let name = first.rsplit('/').next()?;
@@ -157,8 +159,8 @@ fn program(line: &str) -> Option<String> {
     (!name.is_empty() && name.chars().all(plain)).then(|| name.to_owned())
 }
 
-/// Names that tell the servers apart.
-pub(super) fn distinct(commands: &mut [Command]) {
+/// Appends the flag's letter to names that occur twice.
+pub(super) fn make_names_unique(commands: &mut [Command]) {
     let names: Vec<String> = commands.iter().map(|command| command.name.clone()).collect();
     for command in commands {
         if names.iter().filter(|name| **name == command.name).count() > 1 {
@@ -171,59 +173,63 @@ pub(super) fn distinct(commands: &mut [Command]) {
 mod tests {
     use super::*;
 
-    fn places() -> Places<'static> {
+    fn substitutions() -> Substitutions<'static> {
         let dir = Path::new("/t");
-        Places { dir, certificates: dir, seat: Seat { client: 5, peer: 6, ..Seat::default() } }
+        Substitutions {
+            dir,
+            certificates: dir,
+            addresses: MemberAddresses { client: 5, peer: 6, ..MemberAddresses::default() },
+        }
     }
 
-    fn refused(line: &str) -> String {
+    fn rejected(line: &str) -> String {
         Command::parse('a', line, None).unwrap_err().to_string()
     }
 
     #[test]
-    fn places_are_filled() {
+    fn expands_placeholders() {
         let line =
             "x=1 bin/etcd --data-dir {dir}/d --l http://{endpoint} --p {peer-port} --c {client-port} ${HOME}";
         let command = Command::parse('a', line, None).unwrap();
         assert_eq!(command.name, "etcd");
-        let filled = command.filled(&places());
-        assert_eq!(filled, "x=1 bin/etcd --data-dir /t/d --l http://127.0.0.1:5 --p 6 --c 5 ${HOME}");
+        let expand = command.expand(&substitutions());
+        assert_eq!(expand, "x=1 bin/etcd --data-dir /t/d --l http://127.0.0.1:5 --p 6 --c 5 ${HOME}");
     }
 
     #[test]
-    fn a_command_says_whether_it_speaks_tls() {
+    fn detects_tls_from_the_client_url() {
         let command = |line: &str| Command::parse('a', &format!("{line} {{dir}}"), None).unwrap();
         for plain in ["etcd http://{endpoint}", "etcd http://{endpoint} https://127.0.0.1:{peer-port} {cert}"]
         {
-            assert!(!command(plain).speaks_tls(), "{plain}");
+            assert!(!command(plain).uses_tls(), "{plain}");
         }
         let secure =
             command("etcd --l=https://{endpoint},http://h --cert-file {cert} --key-file {key} --ca {cacert}");
-        assert!(secure.speaks_tls() && command("etcd 'https://localhost:{client-port}' {cert}").speaks_tls());
-        let filled = secure.filled(&places());
+        assert!(secure.uses_tls() && command("etcd 'https://localhost:{client-port}' {cert}").uses_tls());
+        let expand = secure.expand(&substitutions());
         let expected = "etcd --l=https://127.0.0.1:5,http://h --cert-file /t/cert.pem --key-file /t/key.pem --ca /t/cacert.pem /t";
-        assert_eq!(filled, expected);
+        assert_eq!(expand, expected);
     }
 
     #[test]
-    fn what_can_not_be_compared_is_refused() {
-        assert!(refused("etcd {dir} https://{endpoint}").contains("has no {cert}"));
-        assert!(refused("").contains("is empty"));
-        assert!(refused("etcd --listen {endpoint}").contains("has no {dir}"));
-        assert!(refused("etcd --data-dir {dir}").contains("neither {client-port}"));
-        assert!(refused("etcd {dir} {endpoint} {data}").contains("{data} is no placeholder"));
+    fn rejects_invalid_commands() {
+        assert!(rejected("etcd {dir} https://{endpoint}").contains("has no {cert}"));
+        assert!(rejected("").contains("is empty"));
+        assert!(rejected("etcd --listen {endpoint}").contains("has no {dir}"));
+        assert!(rejected("etcd --data-dir {dir}").contains("neither {client-port}"));
+        assert!(rejected("etcd {dir} {endpoint} {data}").contains("{data} is no placeholder"));
         for durable in ["--unsafe-no-fsync", "--unsafe-no-fsync=true"] {
-            assert!(refused(&format!("etcd {durable} {{dir}} {{endpoint}}")).contains("power cut"));
+            assert!(rejected(&format!("etcd {durable} {{dir}} {{endpoint}}")).contains("power cut"));
         }
-        assert!(refused("ETCD_UNSAFE_NO_FSYNC=true etcd {dir} {endpoint}").contains("power cut"));
+        assert!(rejected("ETCD_UNSAFE_NO_FSYNC=true etcd {dir} {endpoint}").contains("power cut"));
         assert!(check_dir(Path::new("/tmp/a b")).is_err() && check_dir(Path::new("/tmp/a-b_1.x")).is_ok());
     }
 
     #[test]
-    fn equal_names_are_told_apart() {
+    fn makes_equal_names_unique() {
         let one = |letter| Command::parse(letter, "etcd {dir} {endpoint}", None).unwrap();
         let mut commands = [one('a'), one('b')];
-        distinct(&mut commands);
+        make_names_unique(&mut commands);
         assert_eq!(commands.map(|command| command.name), ["etcd (a)", "etcd (b)"]);
     }
 }

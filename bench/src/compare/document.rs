@@ -1,17 +1,17 @@
-//! What a comparison found, as JSON; table and page are made from it.
+//! The results of a comparison as JSON. The table and the HTML page are rendered from it.
 
 use measure::machine::Machine;
 use measure::report::Page;
 use measure::{Latencies, Probe, median};
 use serde::{Deserialize, Serialize};
 
-use super::parity::{Durability, Turn, Verdict};
+use super::parity::{Durability, ParitySample, Verdict};
 use super::{page, table};
+use crate::document;
 use crate::load::{Ending, FailureCount};
-use crate::report;
-use crate::terminal::say;
+use crate::terminal::print_line;
 
-/// Which of this program's documents this is.
+/// The `kind` field of these documents.
 pub(crate) const KIND: &str = "compare";
 
 /// One comparison.
@@ -20,27 +20,27 @@ pub(crate) struct Document {
     pub(super) format: String,
     pub(super) version: u32,
     pub(super) kind: String,
-    /// Of the program that wrote it.
+    /// The version of `graven-bench`.
     pub(super) program: String,
-    /// Seconds since 1970 at which it began.
+    /// The start, in seconds since the Unix epoch.
     pub(super) started: f64,
     pub(super) machine: Machine,
     pub(super) settings: Settings,
     pub(super) ending: Ending,
-    /// Median of the device's own durable writes of 4 KiB in all probes, in microseconds.
+    /// The median latency of a durable 4 KiB write over all baseline probes, in microseconds.
     pub(super) floor_us: f64,
-    /// In the order of the command line; ratios are to the first.
+    /// In command-line order. Ratios are relative to the first.
     pub(super) servers: Vec<Server>,
-    /// Every time a server was measured, in the order it happened.
-    pub(super) turns: Vec<Measured>,
-    /// Why the figures must not be taken as they are, if so.
+    /// All turns, in chronological order.
+    pub(super) turns: Vec<Turn>,
+    /// A warning about durability, if there is one.
     pub(super) complaint: Option<String>,
 }
 
-/// With what.
+/// The parameters of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
-    /// Of each server, where it has several.
+    /// Members per server, if more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) members: Option<u8>,
     pub(super) rounds: u32,
@@ -52,17 +52,17 @@ pub(super) struct Settings {
     pub(super) seed: u64,
 }
 
-/// One of those compared.
+/// The results of one server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) command: String,
-    /// As it says itself.
+    /// The version that the server reports.
     pub(super) version: String,
     pub(super) durability: Durability,
-    /// Rounds during which the disk stayed as it was; the medians are of these.
+    /// The number of rounds in which the disk baseline was stable. The medians cover these rounds.
     pub(super) quiet_rounds: usize,
-    /// There was none, and the medians are of all rounds.
+    /// No round was stable, so the medians cover all rounds.
     pub(super) is_disturbed: bool,
     pub(super) loads: Vec<Load>,
 }
@@ -76,37 +76,37 @@ pub(super) struct Load {
     pub(super) per_second: f64,
     pub(super) least_per_second: f64,
     pub(super) most_per_second: f64,
-    /// To the first server's; 1 for itself.
+    /// Throughput relative to the first server.
     pub(super) ratio: f64,
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
     pub(super) p999_us: f64,
-    /// CPU seconds of the server's processes for a million requests.
+    /// CPU seconds of the server's processes per million requests.
     pub(super) cpu_per_million: f64,
-    /// CPU seconds of this program for a million requests.
+    /// CPU seconds of the load generator per million requests.
     pub(super) client_cpu_per_million: f64,
-    /// Bytes that the server caused to be written for each put; none without puts, or where the system does not tell.
+    /// Bytes that the server wrote to storage per put. `None` without puts, or if the kernel does not report it.
     pub(super) written_bytes: Option<f64>,
     pub(super) rss_anon_bytes: f64,
     pub(super) rss_file_bytes: f64,
-    /// Requests that failed, in all rounds.
+    /// Failed requests in all rounds.
     pub(super) failed: u64,
-    /// Of all rounds together.
+    /// The latencies of all rounds.
     pub(super) latency: Latencies,
 }
 
 /// One server's turn in a round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Measured {
+pub(super) struct Turn {
     pub(super) round: u32,
     pub(super) server: String,
     pub(super) before: Probe,
     pub(super) after: Probe,
-    /// The disk's floor moved by more than 30 % between them.
+    /// The disk baseline changed by more than 30 % between the two probes.
     pub(super) moved: bool,
-    /// Moved, and measured again: counts nowhere.
+    /// The turn was repeated because the baseline changed, and is excluded from the results.
     pub(super) dropped: bool,
-    pub(super) parity: Vec<Turn>,
+    pub(super) parity: Vec<ParitySample>,
     pub(super) samples: Vec<Sample>,
 }
 
@@ -129,33 +129,33 @@ pub(super) struct Sample {
 }
 
 impl Document {
-    /// Those whose figures are of turns during which the disk moved.
+    /// The servers that had no round with a stable disk baseline.
     pub(super) fn disturbed(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|server| server.is_disturbed)
     }
 
-    /// A server that answers before puts are durable: nothing can be said about the others beside it.
-    pub(super) fn has_liar(&self) -> bool {
+    /// Whether a server acknowledges puts before they are durable, which invalidates the comparison.
+    pub(super) fn has_non_durable_server(&self) -> bool {
         self.servers.iter().any(|server| server.durability.verdict == Verdict::DoesNotSync)
     }
 }
 
-impl report::Document for Document {
+impl document::Document for Document {
     fn print(&self) {
-        say(self.machine.line());
-        say(table::floor(self));
-        say(table::loads(self));
-        say("");
-        say(table::durability(self));
-        say("");
-        if let Some(words) = table::cut_short(self) {
-            say(format_args!("CAUTION: {words}"));
+        print_line(self.machine.line());
+        print_line(table::baseline(self));
+        print_line(table::loads(self));
+        print_line("");
+        print_line(table::durability(self));
+        print_line("");
+        if let Some(text) = table::early_end_text(self) {
+            print_line(format_args!("CAUTION: {text}"));
         }
         if let Some(complaint) = &self.complaint {
-            say(format_args!("CAUTION: {complaint}"));
+            print_line(format_args!("CAUTION: {complaint}"));
         }
-        if !self.has_liar() {
-            say(page::headline(self));
+        if !self.has_non_durable_server() {
+            print_line(page::headline(self));
         }
     }
 
@@ -164,7 +164,7 @@ impl report::Document for Document {
     }
 }
 
-/// Medians of one load over the turns that count.
+/// The medians of one load over the given turns.
 pub(super) fn load_of(samples: &[&Sample], first: Option<&Load>) -> Load {
     let median = |of: &dyn Fn(&Sample) -> f64| {
         let values: Vec<f64> = samples.iter().map(|sample| of(sample)).collect();

@@ -1,13 +1,13 @@
-//! `graven-bench compare`: two or more servers on the same disk, in turns.
+//! `graven-bench compare`: measures two or more servers in turns on the same disk.
 //!
-//! A round is one turn of every server; the order is reversed from round to round, so that nobody always runs on what another
-//! has left. In a turn the disk is probed, the server started in a fresh folder, its durability checked ([`parity`]), all keys
-//! put once, every load run with every number of clients (a warm-up, then what counts), the server stopped, the disk
-//! probed again. A turn during which the disk's own speed moved by more than 30 % says nothing about the server: it is dropped
-//! and measured again, a few times. Printed are medians over the rounds.
+//! A round is one turn of each server. The order is reversed after each round, so that no server always follows the
+//! same one. A turn probes the disk, starts the server in a new directory, checks its durability ([`parity`]), puts all
+//! keys once, runs each load with each client count after a warm-up, stops the server, and probes the disk again. If
+//! the disk's speed changed by more than 30 %, the turn is dropped and repeated, up to [`MAX_RETRIES`] times. The
+//! results are medians over the rounds.
 //!
-//! Servers are commands of the user's, run by the shell ([`crate::server`]), and spoken to with TLS if their command asks for
-//! it ([`certificates`]). A comparison that is cut short shows what it has of the turns that were finished.
+//! The user supplies each server as a shell command ([`crate::server`]). The client uses TLS if the command does
+//! ([`certificates`]). A comparison that ends early reports its finished turns.
 
 mod arguments;
 mod certificates;
@@ -24,52 +24,51 @@ use std::time::SystemTime;
 pub(crate) use arguments::Arguments;
 use command::{Command, check_dir};
 pub(crate) use document::{Document, KIND};
-use document::{Load, Measured, Sample, Server, Settings, load_of};
+use document::{Load, Sample, Server, Settings, Turn, load_of};
 use measure::machine::{Device, Machine, WriteCache};
-use measure::{Floor, Maker, Progress, Stop, WorkDir, free_bytes, median, units};
+use measure::{DirOwner, DiskBaseline, Progress, Stop, WorkDir, free_bytes, median, units};
 use rounds::Rounds;
 
+use crate::document::{Document as _, FORMAT, VERSION, write_json, write_page};
 use crate::error::{Error, Result};
 use crate::load::Ending;
-use crate::report::{Document as _, FORMAT, VERSION, write_json, write_page};
-use crate::server::Heir;
+use crate::server::Reaper;
 use crate::terminal::note;
 
-/// For the name of the directory.
-const MAKER: Maker = Maker { program: "graven-bench", option: "another --dir" };
-/// Of the file that is probed.
-const FLOOR_BYTES: u64 = 16 << 20;
-/// What has to be free: logs that servers prepare, and what is put in the time that is usual.
-const LEAST_FREE_BYTES: u64 = 2 << 30;
-/// How often a turn is measured again when the disk's floor moved.
-const AGAIN: usize = 2;
+const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
+/// The size of the file for baseline probes.
+const BASELINE_BYTES: u64 = 16 << 20;
+/// The free space needed for preallocated WAL segments and the puts of a typical run.
+const MIN_FREE_BYTES: u64 = 2 << 30;
+/// How often a turn is repeated if the disk baseline changes.
+const MAX_RETRIES: usize = 2;
 
-/// Compares, prints, and writes the files asked for.
+/// Runs the comparison, prints it, and writes the requested files.
 ///
 /// # Errors
-/// [`Error::Usage`] when a server does not start or the request contradicts itself; [`Error::Died`] when a server ends in
-/// the middle, [`Error::Wrong`] when one does not sync, or an interruption: what was measured of each server is printed and
-/// written then.
+/// [`Error::Usage`] if a server does not start or the flags conflict. [`Error::ServerLost`] if a server exits midway,
+/// [`Error::Runtime`] if one does not sync, or an interruption: in these cases the partial results are still printed
+/// and written.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let commands = arguments.commands()?;
     let stop = Stop::listen()?;
     let parent = rounds::absolute(&arguments.dir)?;
     check_dir(&parent)?;
-    let dir = WorkDir::create(&parent, MAKER)?;
+    let dir = WorkDir::create(&parent, DIR_OWNER)?;
     announce(arguments, &commands, &dir)?;
-    let floor = Floor::create(dir.path(), FLOOR_BYTES, wal::Method::Auto)?;
-    let machine = Machine::of(dir.path(), floor.method());
+    let baseline = DiskBaseline::create(dir.path(), BASELINE_BYTES, wal::Method::Auto)?;
+    let machine = Machine::of(dir.path(), baseline.method());
     let device = Device::of(dir.path());
     let cache = device.as_ref().map_or(WriteCache::Unknown, Device::write_cache);
     let started = SystemTime::now();
     let progress = Progress::new(1);
-    let heir = Rc::new(Heir::start()?);
-    let mut rounds = Rounds { arguments, dir: &dir, floor, device, heir, stop: &stop, progress };
+    let reaper = Rc::new(Reaper::start()?);
+    let mut rounds = Rounds { arguments, dir: &dir, baseline, device, reaper, stop: &stop, progress };
     let mut turns = Vec::new();
     let mut versions = vec![String::new(); commands.len()];
     let measured = measure_all(&mut rounds, &commands, &mut turns, &mut versions);
     drop(rounds);
-    // Cut short before every server had a turn, there is nothing to compare.
+    // There is nothing to compare unless every server had a turn.
     if !commands.iter().all(|command| turns.iter().any(|turn| turn.server == command.name)) {
         return measured;
     }
@@ -85,7 +84,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let servers = servers(&commands, &versions, &turns, cache, fastest_us);
     let durability: Vec<_> =
         servers.iter().map(|server| (server.name.as_str(), &server.durability)).collect();
-    let complaint = parity::complaint(&durability);
+    let complaint = parity::durability_warning(&durability);
     let document = Document {
         format: FORMAT.to_owned(),
         version: VERSION,
@@ -107,7 +106,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         floor_us,
         servers,
         turns,
-        complaint: complaint.as_ref().map(|(_, words)| words.clone()),
+        complaint: complaint.as_ref().map(|(_, text)| text.clone()),
     };
     document.print();
     if let Some(path) = &arguments.json {
@@ -118,9 +117,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
     match (measured, complaint) {
         (Err(error), _) if error.is_interruption() => Err(Error::Interrupted),
-        (Err(Error::Died(words)), _) => Err(Error::Died(format!("{words}; shown are the turns before"))),
+        (Err(Error::ServerLost(text)), _) => {
+            Err(Error::ServerLost(format!("{text}; shown are the turns before")))
+        }
         (Err(error), _) => Err(error),
-        (Ok(()), Some((parity::Verdict::DoesNotSync, words))) => Err(Error::Wrong(words)),
+        (Ok(()), Some((parity::Verdict::DoesNotSync, text))) => Err(Error::Runtime(text)),
         (Ok(()), _) => Ok(()),
     }
 }
@@ -139,8 +140,8 @@ fn announce(arguments: &Arguments, commands: &[Command], dir: &WorkDir) -> Resul
         units::bytes(free),
         units::seconds(turn * commands.len() as f64 * f64::from(arguments.rounds))
     ));
-    // Whoever fills the key space writes it to a log and to a store.
-    let needed = LEAST_FREE_BYTES
+    // Each member writes the key space twice: to its WAL and to its store.
+    let needed = MIN_FREE_BYTES
         .saturating_add(arguments.fill_bytes().saturating_mul(2 * u64::from(arguments.members)));
     if free < needed {
         return Err(Error::Usage(format!(
@@ -154,11 +155,11 @@ fn announce(arguments: &Arguments, commands: &[Command], dir: &WorkDir) -> Resul
     Ok(())
 }
 
-/// All turns of all rounds, and the servers' versions: as many as there are when it ends.
+/// Runs all rounds. After an error, `turns` and `versions` hold the results so far.
 fn measure_all(
     rounds: &mut Rounds<'_>,
     commands: &[Command],
-    turns: &mut Vec<Measured>,
+    turns: &mut Vec<Turn>,
     versions: &mut [String],
 ) -> Result<()> {
     for round in 0..rounds.arguments.rounds {
@@ -167,17 +168,17 @@ fn measure_all(
             order.reverse();
         }
         for number in order {
-            let mut again = 0;
+            let mut retries = 0;
             loop {
                 let (mut turn, version) = rounds.turn(round + 1, &commands[number])?;
                 versions[number] = version;
-                turn.dropped = turn.moved && again < AGAIN;
+                turn.dropped = turn.moved && retries < MAX_RETRIES;
                 let (dropped, probes) = (turn.dropped, (turn.before.per_second, turn.after.per_second));
                 turns.push(turn);
                 if !dropped {
                     break;
                 }
-                again += 1;
+                retries += 1;
                 rounds.progress.note(&format!(
                     "round {}, {}: the disk's own durable writes went from {}/s to {}/s; measured again",
                     round + 1,
@@ -194,17 +195,17 @@ fn measure_all(
 fn servers(
     commands: &[Command],
     versions: &[String],
-    turns: &[Measured],
+    turns: &[Turn],
     cache: WriteCache,
     fastest_us: f64,
 ) -> Vec<Server> {
     let mut servers: Vec<Server> = Vec::new();
     for (command, version) in commands.iter().zip(versions) {
         let own = || turns.iter().filter(|turn| turn.server == command.name);
-        let quiet: Vec<&Measured> = own().filter(|turn| !turn.moved).collect();
+        let quiet: Vec<&Turn> = own().filter(|turn| !turn.moved).collect();
         let is_disturbed = quiet.is_empty();
-        let counted: Vec<&Measured> = if is_disturbed { own().collect() } else { quiet };
-        let parity: Vec<parity::Turn> = own().flat_map(|turn| turn.parity.iter().copied()).collect();
+        let counted: Vec<&Turn> = if is_disturbed { own().collect() } else { quiet };
+        let parity: Vec<parity::ParitySample> = own().flat_map(|turn| turn.parity.iter().copied()).collect();
         let mut loads: Vec<Load> = Vec::new();
         for at in 0..counted[0].samples.len() {
             let samples: Vec<&Sample> = counted.iter().map(|turn| &turn.samples[at]).collect();

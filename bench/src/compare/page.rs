@@ -1,4 +1,4 @@
-//! The page of a comparison.
+//! The HTML page of a comparison.
 
 use measure::report::{
     Bar, Bars, Block, Curve, Fact, Figure, Knee, KneeSeries, Load as Point, Page, Percentiles, Scale,
@@ -9,7 +9,7 @@ use measure::{Tone, units};
 use super::document::{Document, Load, Server};
 use super::table;
 
-/// A page with the ratios, the pictures, and how it was measured.
+/// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {
     let names: Vec<&str> = document.servers.iter().map(|server| server.name.as_str()).collect();
     let settings = &document.settings;
@@ -33,7 +33,7 @@ pub(super) fn page(document: &Document) -> Page {
         verdict: Some(verdict(document)),
         facts: vec![
             Fact::new("machine", document.machine.line()),
-            Fact::new("disk", table::floor(document)),
+            Fact::new("disk", table::baseline(document)),
             Fact::new(
                 "keys and values",
                 format!(
@@ -54,14 +54,14 @@ pub(super) fn page(document: &Document) -> Page {
 }
 
 fn verdict(document: &Document) -> Verdict {
-    let complaints: Vec<String> =
-        table::cut_short(document).into_iter().chain(document.complaint.clone()).collect();
-    if document.has_liar() {
+    let warnings: Vec<String> =
+        table::early_end_text(document).into_iter().chain(document.complaint.clone()).collect();
+    if document.has_non_durable_server() {
         let headline = "Not comparable: not every server makes puts durable".to_owned();
-        return Verdict { tone: Tone::Bad, headline, reasons: complaints, figures: Vec::new() };
+        return Verdict { tone: Tone::Bad, headline, reasons: warnings, figures: Vec::new() };
     }
-    let is_calm = complaints.is_empty() && disturbed(document).is_none();
-    let tone = if is_calm { Tone::Good } else { Tone::Warn };
+    let is_clean = warnings.is_empty() && disturbed(document).is_none();
+    let tone = if is_clean { Tone::Good } else { Tone::Warn };
     let mut figures = Vec::new();
     for (server, load) in table::each(document) {
         if server.name != document.servers[0].name {
@@ -70,10 +70,10 @@ fn verdict(document: &Document) -> Verdict {
             figures.push(Fact::new(name, format!("{} x", table::ratio(document, server, load))));
         }
     }
-    Verdict { tone, headline: headline(document), reasons: complaints, figures }
+    Verdict { tone, headline: headline(document), reasons: warnings, figures }
 }
 
-/// Who was never measured on a quiet disk: medians of disturbed turns are set against nobody's.
+/// A warning that names the servers without a stable turn, whose medians are not comparable.
 fn disturbed(document: &Document) -> Option<String> {
     let names: Vec<&str> = document.disturbed().map(|server| server.name.as_str()).collect();
     if names.is_empty() {
@@ -85,10 +85,10 @@ fn disturbed(document: &Document) -> Option<String> {
     ))
 }
 
-/// The fastest against the slowest, at the first load with the most clients.
+/// Compares the fastest server with the slowest, on the first load at its highest client count.
 pub(super) fn headline(document: &Document) -> String {
-    if let Some(words) = disturbed(document) {
-        return words;
+    if let Some(text) = disturbed(document) {
+        return text;
     }
     let Some(first) = document.servers.first().and_then(|server| server.loads.first()) else {
         return "nothing was measured".to_owned();
@@ -100,12 +100,12 @@ pub(super) fn headline(document: &Document) -> String {
         .collect();
     rates.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
     match (rates.first(), rates.last()) {
-        (Some((fast, most)), Some((slow, least))) if fast.name != slow.name => format!(
+        (Some((fast, max)), Some((slow, min))) if fast.name != slow.name => format!(
             "{}: {:.1} times the requests/s of {} at {}",
             fast.name,
-            most.per_second / least.per_second,
+            max.per_second / min.per_second,
             slow.name,
-            table::name_of(most)
+            table::name_of(max)
         ),
         _ => "only one server was measured".to_owned(),
     }
@@ -121,7 +121,7 @@ fn load_names(document: &Document) -> Vec<&str> {
     names
 }
 
-/// One kind of load: rates, the knee, the tails.
+/// The section of one load: throughput, knee and tail latency.
 fn section(document: &Document, name: &str) -> Section {
     let mine = || table::each(document).filter(|(_, load)| load.name == name);
     let bar = |server: &Server, load: &Load, value, range| {
@@ -159,14 +159,14 @@ fn section(document: &Document, name: &str) -> Section {
                 .caption("One point a number of clients; to the right and down is better."),
         );
     }
-    let most = mine().map(|(_, load)| load.clients).max();
+    let max = mine().map(|(_, load)| load.clients).max();
     let curves = mine()
-        .filter(|(_, load)| Some(load.clients) == most)
+        .filter(|(_, load)| Some(load.clients) == max)
         .map(|(server, load)| Curve { name: server.name.clone(), latencies: load.latency.clone() })
         .collect();
     let curves = Percentiles { curves, ..Percentiles::default() };
     section.with(Figure::new(
-        format!("Latencies with {} clients, all rounds together", most.unwrap_or(0)),
+        format!("Latencies with {} clients, all rounds together", max.unwrap_or(0)),
         curves,
     ))
 }
@@ -186,12 +186,12 @@ fn clients_text(clients: u32) -> String {
     if clients == 1 { "1 client".to_owned() } else { format!("{clients} clients") }
 }
 
-/// The first number of clients with nearly all the throughput there is: beyond it only waiting grows.
+/// The lowest client count that reaches nearly the peak throughput. More clients only add latency.
 fn knee(server: &Server, name: &str) -> Option<usize> {
-    const NEARLY: f64 = 0.9;
+    const KNEE_THRESHOLD: f64 = 0.9;
     let points = points(server, name);
-    let most = points.iter().map(|point| point.per_second).fold(0.0, f64::max);
-    points.iter().position(|point| point.per_second >= most * NEARLY)
+    let max = points.iter().map(|point| point.per_second).fold(0.0, f64::max);
+    points.iter().position(|point| point.per_second >= max * KNEE_THRESHOLD)
 }
 
 fn cost(document: &Document) -> Section {
@@ -231,5 +231,5 @@ fn conditions(document: &Document) -> Section {
         .iter()
         .map(|server| Fact::new(server.name.clone(), server.command.clone()))
         .collect();
-    section.with(commands).with(table::floor(document))
+    section.with(commands).with(table::baseline(document))
 }

@@ -1,4 +1,4 @@
-//! One server's turn in a round: probe, start, parity, loads, stop, probe.
+//! One server's turn in a round: probe, start, parity check, loads, stop, probe.
 
 use std::fs::File;
 use std::path::Path;
@@ -8,51 +8,49 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::PutRequest;
 use measure::machine::{Counters, Device};
-use measure::{Floor, Latencies, Progress, Stop, WorkDir, free_bytes, units};
+use measure::{DiskBaseline, Latencies, Progress, Stop, WorkDir, free_bytes, units};
 use prost::Message;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::certificates;
-use super::command::{Command, Places};
-use super::document::{Measured, Sample};
-use super::parity::Turn;
-use crate::calls::{Calls, Done, Next, drive};
+use super::command::{Command, Substitutions};
+use super::document::{Sample, Turn};
+use super::parity::ParitySample;
+use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Target};
 use crate::error::{Error, Result};
-use crate::load::{self, End, Kind, Pace, Plan, Shape, Spread};
+use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan};
 use crate::process::usage_of_all;
-use crate::server::{Cluster, Heir, Role, Seat, Server};
+use crate::server::{Cluster, MemberAddresses, Reaper, Role, Server};
 
-/// Of rest and of puts, each, when parity is checked.
-const MOMENT: Duration = Duration::from_millis(250);
-/// How often.
-const MOMENTS: usize = 3;
-/// A server's end, and the removal of what it wrote, keep the disk busy for a moment.
-const SETTLE: Duration = Duration::from_millis(250);
-/// No load begins with less free: it might fill the disk, and others may live on it.
+/// The length of each idle window and each put window of the parity check.
+const PARITY_WINDOW: Duration = Duration::from_millis(250);
+const PARITY_SAMPLES: usize = 3;
+/// Stopping a server and removing its files keeps the disk busy for a short time.
+const COOLDOWN: Duration = Duration::from_millis(250);
+/// No load starts with less free space, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 1 << 30;
-/// Clients that fill the key space.
-const FILLERS: usize = 256;
+const FILL_CLIENTS: usize = 256;
 
-/// What turns are made with.
+/// The state shared by all turns.
 pub(super) struct Rounds<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) dir: &'a WorkDir,
-    pub(super) floor: Floor,
+    pub(super) baseline: DiskBaseline,
     pub(super) device: Option<Device>,
-    pub(super) heir: Rc<Heir>,
+    pub(super) reaper: Rc<Reaper>,
     pub(super) stop: &'a Stop,
     pub(super) progress: Progress,
 }
 
 impl Rounds<'_> {
-    /// Measures one server on a fresh folder. Returns also what it says its version is.
-    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(Measured, String)> {
+    /// Measures one server in a new directory. Also returns the version that it reports.
+    pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(Turn, String)> {
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("parity and fill"));
-        let before = self.floor.probe(self.arguments.probe, self.stop)?;
-        let certificates = self.dir.fresh("certificates")?;
+        let before = self.baseline.probe(self.arguments.probe, self.stop)?;
+        let certificates = self.dir.scratch_dir("certificates")?;
         let mut server = self.start(command, certificates.path())?;
         let parity = self.parity(&mut server)?;
         self.fill(&mut server)?;
@@ -66,51 +64,52 @@ impl Rounds<'_> {
         server.check()?;
         let version = server.first().version.clone();
         drop(server);
-        self.settle()?;
-        let after = self.floor.probe(self.arguments.probe, self.stop)?;
-        let moved = before.moved(&after);
+        self.cool_down()?;
+        let after = self.baseline.probe(self.arguments.probe, self.stop)?;
+        let moved = before.differs_from(&after);
         let server = command.name.clone();
-        Ok((Measured { round, server, before, after, moved, dropped: false, parity, samples }, version))
+        Ok((Turn { round, server, before, after, moved, dropped: false, parity, samples }, version))
     }
 
     fn start(&self, command: &Command, certificates: &Path) -> Result<Cluster> {
-        let tls = if command.speaks_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
+        let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
         let mut members = Vec::new();
-        for seat in Seat::free(self.arguments.members)? {
-            let (dir, target) = (self.dir.fresh(&seat.name)?, Target::local(seat.client, tls.clone()));
+        for addresses in MemberAddresses::free(self.arguments.members)? {
+            let (dir, target) =
+                (self.dir.scratch_dir(&addresses.name)?, Target::local(addresses.client, tls.clone()));
             let mut shell = process::Command::new("/bin/sh");
-            shell.arg("-c").arg(command.filled(&Places { dir: dir.path(), certificates, seat }));
-            members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.heir)?);
+            shell.arg("-c").arg(command.expand(&Substitutions { dir: dir.path(), certificates, addresses }));
+            members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.reaper)?);
         }
         Cluster::form(members, self.stop)
     }
 
-    /// Lets the disk finish what the server's turn has left it to do, so that the probe is of the disk alone.
-    fn settle(&self) -> Result<()> {
+    /// Waits until the disk has finished the server's I/O, so that the next probe measures only the disk.
+    fn cool_down(&self) -> Result<()> {
         let path = self.dir.path();
         let synced = File::open(path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
         synced.map_err(Error::io("sync", path))?;
-        Ok(self.stop.sleep(SETTLE)?)
+        Ok(self.stop.sleep(COOLDOWN)?)
     }
 
-    /// Rests and puts in turns, with the device's counters around them.
-    fn parity(&self, server: &mut Cluster) -> Result<Vec<Turn>> {
+    /// Alternates idle windows and put windows, and reads the device's counters between them.
+    fn parity(&self, server: &mut Cluster) -> Result<Vec<ParitySample>> {
         let counters = || self.device.as_ref().and_then(Device::counters);
         let between = |before: Option<Counters>, after: Option<Counters>| Some(after?.since(before?));
         let mut turns = Vec::new();
-        for _ in 0..MOMENTS {
+        for _ in 0..PARITY_SAMPLES {
             let first = counters();
-            self.stop.sleep(MOMENT)?;
+            self.stop.sleep(PARITY_WINDOW)?;
             let second = counters();
             let mut client = Client::connect(&server.target(Role::Leader, self.stop)?, 1)?;
-            let mut puts = OneClient::new(Instant::now() + MOMENT);
+            let mut puts = SequentialPuts::new(Instant::now() + PARITY_WINDOW);
             drive(&mut client, 1, self.stop, &mut puts)?;
             let third = counters();
             if let Some(why) = puts.failed {
-                server.check_gone()?;
-                return Err(Error::Wrong(format!("{}: a put failed: {why}", server.first().name)));
+                server.check_after_failure()?;
+                return Err(Error::Runtime(format!("{}: a put failed: {why}", server.first().name)));
             }
-            turns.push(Turn {
+            turns.push(ParitySample {
                 puts: puts.latencies.count(),
                 p50_us: puts.latencies.micros(0.5),
                 during: between(second, third),
@@ -123,10 +122,10 @@ impl Rounds<'_> {
     /// Puts every key once.
     fn fill(&self, server: &mut Cluster) -> Result<()> {
         let plan = Plan {
-            spread: Spread::Sequential,
+            distribution: Distribution::Sequential,
             end: End::Total(self.arguments.key_space),
-            clients: FILLERS,
-            connections: FILLERS.div_ceil(self.arguments.clients_per_connection as usize),
+            clients: FILL_CLIENTS,
+            connections: FILL_CLIENTS.div_ceil(self.arguments.clients_per_connection as usize),
             ..self.plan(server.target(Role::Leader, self.stop)?, Kind::Put)
         };
         self.measure(server, &plan).map(drop)
@@ -139,7 +138,7 @@ impl Rounds<'_> {
         let target = server.target(role, self.stop)?;
         let plan = Plan { clients: clients as usize, connections, ..self.plan(target, workload.kind()) };
         if !self.arguments.warm_up.is_zero() {
-            // A load of its own, so that the server's usage can be read between it and what counts.
+            // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
         }
         let processes = server.processes();
@@ -171,14 +170,14 @@ impl Rounds<'_> {
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
         let measured = load::measure(plan, self.stop, &mut Progress::silent());
         self.stop.check()?;
-        // Whatever went wrong, a server that has ended is the reason.
-        let complaint = match &measured {
-            Ok(document) => document.complaint(),
+        // If the server has exited, report that instead of the error it caused.
+        let error_text = match &measured {
+            Ok(document) => document.error_text(),
             Err(error) => Some(error.to_string()),
         };
-        if let Some(complaint) = complaint {
-            server.check_gone()?;
-            return Err(Error::Wrong(format!("{}: {complaint}", server.first().name)));
+        if let Some(error_text) = error_text {
+            server.check_after_failure()?;
+            return Err(Error::Runtime(format!("{}: {error_text}", server.first().name)));
         }
         measured
     }
@@ -195,10 +194,10 @@ impl Rounds<'_> {
             pace: Pace::Closed,
             end: End::After(self.arguments.duration),
             warm_up: Duration::ZERO,
-            shape: Shape::Plain,
+            key_format: KeyFormat::Plain,
             key_size: KEY_BYTES,
             key_space: self.arguments.key_space,
-            spread: Spread::Uniform,
+            distribution: Distribution::Uniform,
             value_sizes: self.arguments.value_size,
             seed: self.arguments.seed,
             fills: false,
@@ -209,42 +208,42 @@ impl Rounds<'_> {
 
 fn check_reserve(free: u64) -> Result<()> {
     if free < RESERVE_BYTES {
-        let (free, least) = (units::bytes(free), units::bytes(RESERVE_BYTES));
+        let (free, min) = (units::bytes(free), units::bytes(RESERVE_BYTES));
         return Err(Error::Usage(format!(
-            "too little space: {free} are free and a load begins with {least} at least; choose another --dir, or a shorter \
+            "too little space: {free} are free and a load begins with {min} at least; choose another --dir, or a shorter \
              --duration"
         )));
     }
     Ok(())
 }
 
-/// One put after the other until a moment.
-struct OneClient {
+/// Sends one put at a time until a deadline.
+struct SequentialPuts {
     until: Instant,
     request: Vec<u8>,
     latencies: Latencies,
     failed: Option<String>,
 }
 
-impl OneClient {
-    fn new(until: Instant) -> OneClient {
+impl SequentialPuts {
+    fn new(until: Instant) -> SequentialPuts {
         let (key, value) = (b"graven-bench/parity".to_vec().into(), vec![b'v'; 256].into());
         let request = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
-        OneClient { until, request, latencies: Latencies::new(), failed: None }
+        SequentialPuts { until, request, latencies: Latencies::new(), failed: None }
     }
 }
 
-impl Calls for OneClient {
-    fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<Next> {
+impl CallSource for SequentialPuts {
+    fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
         if now >= self.until || self.failed.is_some() {
-            return Ok(Next::End);
+            return Ok(NextCall::End);
         }
         message.extend_from_slice(&self.request);
-        Ok(Next::Call(Method::Put))
+        Ok(NextCall::Call(Method::Put))
     }
 
-    fn done(&mut self, done: Done<'_>) -> Result<()> {
-        match done.answer {
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        match done.response {
             Ok(_) => self.latencies.record(done.at.saturating_duration_since(done.sent)),
             Err(failure) => self.failed = Some(failure.to_string()),
         }
@@ -252,7 +251,7 @@ impl Calls for OneClient {
     }
 }
 
-/// Where a comparison writes, in full: commands may run anywhere.
+/// The absolute path of `--dir`, because a server's command may change its working directory.
 pub(super) fn absolute(dir: &Path) -> Result<std::path::PathBuf> {
     dir.canonicalize().map_err(|error| {
         Error::Usage(format!("--dir {}: {error}; give a directory that exists", dir.display()))
@@ -264,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_of_the_space_is_left_to_others() {
+    fn keeps_a_reserve_of_free_space() {
         assert!(check_reserve(RESERVE_BYTES).is_ok());
         assert!(check_reserve(RESERVE_BYTES - 1).is_err_and(|error| error.to_string().contains("--dir")));
     }

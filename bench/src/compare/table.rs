@@ -1,4 +1,4 @@
-//! What a comparison found, for the terminal and the page.
+//! The tables of a comparison, for the terminal and the HTML page.
 
 use measure::{Align, Cell, Table, Tone, units};
 
@@ -6,7 +6,7 @@ use super::document::{Document, Load, Server};
 use super::parity::Verdict;
 use crate::load::Ending;
 
-/// Every load with all its servers below each other.
+/// One row per load and server, grouped by load.
 pub(super) fn loads(document: &Document) -> Table {
     let mut columns = vec![("load", Align::Left), ("server", Align::Left)];
     let right = [
@@ -61,13 +61,13 @@ pub(super) fn loads(document: &Document) -> Table {
     table
 }
 
-/// A load's ratio to the first server's, marked where one of both was never measured on a quiet disk.
+/// The throughput relative to the first server, marked if either server had no stable turn.
 pub(super) fn ratio(document: &Document, server: &Server, load: &Load) -> String {
     let is_doubtful = server.is_disturbed || document.servers.first().is_some_and(|first| first.is_disturbed);
     format!("{:.2}{}", load.ratio, if is_doubtful { " (?)" } else { "" })
 }
 
-/// How each server's durability was judged.
+/// The durability verdict of each server, with its evidence.
 pub(super) fn durability(document: &Document) -> Table {
     let columns = ["server", "version", "every put is synced", "how that was found out"];
     let mut table = Table::new(columns.map(|name| (name, Align::Left)));
@@ -87,10 +87,10 @@ pub(super) fn durability(document: &Document) -> Table {
     table
 }
 
-/// How steady the disk was.
-pub(super) fn floor(document: &Document) -> String {
-    let floor = units::micros(document.floor_us);
-    let mut text = format!("a durable write of 4 KiB takes {floor} on this disk (median of the probes)");
+/// Describes the disk baseline and how stable it was.
+pub(super) fn baseline(document: &Document) -> String {
+    let baseline = units::micros(document.floor_us);
+    let mut text = format!("a durable write of 4 KiB takes {baseline} on this disk (median of the probes)");
     let dropped = document.turns.iter().filter(|turn| turn.dropped).count();
     if dropped > 0 {
         text.push_str(&format!(
@@ -106,19 +106,19 @@ pub(super) fn floor(document: &Document) -> String {
     text
 }
 
-/// What is missing, if the comparison did not come to its end.
-pub(super) fn cut_short(document: &Document) -> Option<String> {
+/// A warning if the comparison ended early.
+pub(super) fn early_end_text(document: &Document) -> Option<String> {
     let why = match &document.ending {
         Ending::Complete => return None,
         Ending::Interrupted => "interrupted",
         Ending::Lost(why) => why,
     };
     let turns = document.turns.iter().filter(|turn| !turn.dropped).count();
-    let asked = document.servers.len() * document.settings.rounds as usize;
-    Some(format!("the comparison was cut short after {turns} of {asked} turns: {why}"))
+    let requested = document.servers.len() * document.settings.rounds as usize;
+    Some(format!("the comparison was cut short after {turns} of {requested} turns: {why}"))
 }
 
-/// Loads with their servers, loads first.
+/// All (server, load) pairs, grouped by load.
 pub(super) fn each(document: &Document) -> impl Iterator<Item = (&Server, &Load)> {
     let loads = document.servers.first().map_or(0, |server| server.loads.len());
     (0..loads).flat_map(|at| {

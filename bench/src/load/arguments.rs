@@ -1,16 +1,16 @@
-//! What can be asked for on the command line.
+//! The flags of the loads.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-pub(crate) use measure::{time, time_or_none};
+pub(crate) use measure::{parse_duration, parse_duration_or_zero};
 
-use super::keys::{Shape, Spread};
-use super::values::Sizes;
+use super::keys::{Distribution, KeyFormat};
+use super::values::ValueSizes;
 use crate::client::Servers;
 
-/// One load and its own options.
+/// The flags of one load, followed by the shared ones.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Load<T: Args> {
     #[command(flatten)]
@@ -19,41 +19,41 @@ pub(crate) struct Load<T: Args> {
     pub(crate) shared: LoadArguments,
 }
 
-/// No options of its own.
+/// For a load without flags of its own.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Nothing {}
+pub(crate) struct NoArguments {}
 
-/// Reads: which keys, and how.
+/// The keys to read and the read options.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RangeArguments {
-    /// The key, or the first one of a range; without it, single keys out of the key space.
+    /// The key, or the start of the range. If omitted, single keys from the key space are read.
     pub(crate) key: Option<String>,
-    /// Where the range ends; that key is not part of it.
+    /// The exclusive end of the range.
     #[arg(requires = "key", conflicts_with = "prefix")]
     pub(crate) range_end: Option<String>,
-    /// All keys that begin with KEY.
+    /// Read all keys that start with KEY.
     #[arg(long, requires = "key")]
     pub(crate) prefix: bool,
     #[command(flatten)]
-    pub(crate) how: HowToRead,
+    pub(crate) read_flags: ReadArguments,
 }
 
-/// How reads are made.
+/// The read options.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct HowToRead {
-    /// At most so many keys an answer; 0 is no limit.
+pub(crate) struct ReadArguments {
+    /// The maximum number of keys per response, or 0 for no limit.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     pub(crate) limit: u64,
-    /// Read what the member has, without asking the others.
+    /// Use serializable reads, which the member serves from its local state.
     #[arg(long)]
     pub(crate) serializable: bool,
-    /// Only how many keys there are.
+    /// Return only the number of keys.
     #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
-    /// Keys without values.
+    /// Return keys without values.
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// First put every key of the key space once; this is not measured.
+    /// Put every key of the key space once before the measurement.
     #[arg(long)]
     pub(crate) fill: bool,
 }
@@ -78,77 +78,77 @@ pub(crate) struct TxnMixedArguments {
 /// Puts and reads.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct MixedArguments {
-    /// Of a hundred requests, so many read.
+    /// The percentage of requests that are reads.
     #[arg(long, value_name = "PERCENT", default_value_t = 50.0, value_parser = percent)]
     pub(crate) reads: f64,
     #[command(flatten)]
     pub(crate) range: RangeArguments,
 }
 
-/// What all loads share.
+/// The flags that all loads share.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArguments {
     #[command(flatten)]
     pub(crate) servers: Servers,
-    /// The server's process on this machine: its CPU time, memory and writes are shown beside the rest.
+    /// The process id of a local server. Its CPU time, memory and writes are added to the results.
     #[arg(long, help_heading = SERVER)]
     pub(crate) pid: Option<u32>,
 
-    /// How many connections.
+    /// The number of connections.
     #[arg(long, visible_alias = "conns", value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = LOAD)]
     pub(crate) connections: u32,
-    /// Requests outstanding, spread over the connections. With --rate: at most so many; others wait, and that counts.
-    /// [default: 1; with --rate 10000]
+    /// Requests in flight, spread over the connections. With --rate this is a limit: further requests wait, and the
+    /// wait counts as latency. [default: 1; with --rate 10000]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = LOAD)]
     pub(crate) clients: Option<u32>,
-    /// Measure so many requests.
+    /// Measure this many requests.
     #[arg(long, value_name = "COUNT", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..), help_heading = LOAD)]
     pub(crate) total: Option<u64>,
-    /// Measure for so long (300ms, 10s, 5m). [default: 10s]
-    #[arg(long, value_name = "TIME", value_parser = time, help_heading = LOAD)]
+    /// Measure for this long (300ms, 10s, 5m). [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = LOAD)]
     pub(crate) duration: Option<Duration>,
-    /// Open loop: so many requests a second, each when it is due, whether others were answered or not.
+    /// Open loop: send this many requests per second, whether or not earlier ones have completed.
     #[arg(long, value_name = "PER_SECOND", value_parser = rate, help_heading = LOAD)]
     pub(crate) rate: Option<f64>,
-    /// With --rate: one request each so many microseconds, and not at random moments (Poisson).
+    /// With --rate: send at fixed intervals instead of at random (Poisson) times.
     #[arg(long, requires = "rate", help_heading = LOAD)]
     pub(crate) fixed: bool,
-    /// Load for so long before anything counts.
-    #[arg(long, value_name = "TIME", value_parser = time_or_none, default_value = "1s", help_heading = LOAD)]
+    /// Run the load for this long before the measurement starts.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s", help_heading = LOAD)]
     pub(crate) warm_up: Duration,
-    /// Threads of this program, each with its share of connections and clients.
+    /// The number of threads. Each gets a share of the connections and clients.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), help_heading = LOAD)]
     pub(crate) threads: u32,
-    /// Taken and without effect: there is one client.
+    /// Accepted for compatibility. It has no effect.
     #[arg(long, value_parser = ["lean", "tonic"], hide = true)]
     pub(crate) client: Option<String>,
 
-    /// How many keys there are. [default: 100000]
+    /// The number of keys. [default: 100000]
     #[arg(long, visible_alias = "key-space-size", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1 << 40), help_heading = DATA)]
     pub(crate) key_space: Option<u64>,
-    /// In which order they are chosen.
-    #[arg(long, value_enum, default_value_t = Spread::Uniform, help_heading = DATA)]
-    pub(crate) distribution: Spread,
-    /// What they look like.
-    #[arg(long, value_enum, default_value_t = Shape::Plain, help_heading = DATA)]
-    pub(crate) keys: Shape,
-    /// Length of a plain key. [default: 16]
+    /// How keys are chosen.
+    #[arg(long, value_enum, default_value_t = Distribution::Uniform, help_heading = DATA)]
+    pub(crate) distribution: Distribution,
+    /// The format of the keys.
+    #[arg(long, value_enum, default_value_t = KeyFormat::Plain, help_heading = DATA)]
+    pub(crate) keys: KeyFormat,
+    /// The size of a plain key. [default: 16]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20), help_heading = DATA)]
     pub(crate) key_size: Option<u32>,
-    /// Length of a value, or two lengths between which it lies (64-1024).
+    /// The size of a value, or a range of sizes (64-1024).
     #[arg(long, visible_alias = "val-size", value_name = "BYTES", default_value = "256", help_heading = DATA)]
-    pub(crate) value_size: Sizes,
-    /// Decides what is random. The same seed asks for the same.
+    pub(crate) value_size: ValueSizes,
+    /// The random seed. The same seed gives the same requests.
     #[arg(long, default_value_t = 1, help_heading = DATA)]
     pub(crate) seed: u64,
 
-    /// Write everything that was measured to FILE.
+    /// Write all results to FILE as JSON.
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]
     pub(crate) json: Option<PathBuf>,
-    /// Write a page with pictures to FILE.
+    /// Write an HTML report with charts to FILE.
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]
     pub(crate) html: Option<PathBuf>,
-    /// Write a log of histograms, one a second, to FILE (HdrHistogram's log format V2).
+    /// Write one latency histogram per second to FILE (HdrHistogram log format V2).
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]
     pub(crate) hdr: Option<PathBuf>,
 }
@@ -158,10 +158,10 @@ const LOAD: &str = "Load";
 const DATA: &str = "Keys and values";
 const RESULTS: &str = "Results";
 
-/// How many a second.
+/// Parses a rate per second.
 pub(super) fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| (1e-3..=1e8).contains(rate));
-    rate.ok_or_else(|| "give how many a second, as 5000".to_owned())
+    rate.ok_or_else(|| "give a rate per second, as 5000".to_owned())
 }
 
 fn percent(text: &str) -> Result<f64, String> {

@@ -1,4 +1,4 @@
-//! What a load found, as JSON; table and page are made from it.
+//! The results of a load as JSON. The table and the HTML page are rendered from it.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -9,13 +9,13 @@ use measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{End, Kind, Pace, Plan};
-use super::process::Watched;
+use super::process::ProcessMonitor;
 use super::snapshot::SnapshotPart;
-use super::tally::{FOUND_NOTHING, Streamed, Tally};
+use super::stats::{EMPTY_READS, Stats, Streamed};
 use super::{page, table};
-use crate::report::{self, FORMAT, VERSION};
+use crate::document::{self, FORMAT, VERSION};
 
-/// Which of this program's documents this is.
+/// The `kind` field of these documents.
 pub(crate) const KIND: &str = "load";
 
 /// One load.
@@ -24,9 +24,9 @@ pub(crate) struct Document {
     pub(crate) format: String,
     pub(crate) version: u32,
     pub(crate) kind: String,
-    /// Of the program that wrote it.
+    /// The version of `graven-bench`.
     pub(crate) program: String,
-    /// Seconds since 1970 at which counting began.
+    /// The start of the measurement, in seconds since the Unix epoch.
     pub(crate) started: f64,
     pub(crate) machine: Machine,
     pub(crate) server: Server,
@@ -35,52 +35,52 @@ pub(crate) struct Document {
     pub(crate) results: Results,
 }
 
-/// Who was loaded.
+/// The servers under load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Server {
     pub(crate) endpoints: Vec<String>,
-    /// As the first of them says.
+    /// The version that the first endpoint reports.
     pub(crate) version: String,
     pub(crate) tls: bool,
 }
 
-/// With what.
+/// The parameters of a load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// `put`, `range` and so on.
     pub(crate) name: String,
-    /// What throughput is told in: `requests`, `transactions` and so on.
+    /// The unit of throughput: `requests`, `transactions` and so on.
     pub(crate) counted: String,
     pub(crate) client: String,
     pub(crate) threads: usize,
     pub(crate) connections: usize,
     pub(crate) clients: usize,
-    /// Requests a second of an open loop; none in a closed one.
+    /// Requests per second in an open loop. `None` in a closed loop.
     pub(crate) rate: Option<f64>,
-    /// They come evenly, not at random.
+    /// Requests are sent at fixed intervals instead of at random times.
     pub(crate) fixed: bool,
     pub(crate) warm_up_seconds: f64,
-    /// What was asked for, where the end was a number of requests.
+    /// The value of `--total`, if the load ends after a number of requests.
     pub(crate) total: Option<u64>,
-    /// The same, where it was a time.
+    /// The value of `--duration`, if the load ends after a time.
     pub(crate) duration_seconds: Option<f64>,
     pub(crate) key_space: u64,
     pub(crate) key_bytes: usize,
     pub(crate) distribution: String,
     pub(crate) value_bytes: String,
-    /// What only this load has, in words: `limit 10, serializable`.
+    /// The options specific to this load, as text: `limit 10, serializable`.
     pub(crate) details: String,
     pub(crate) seed: u64,
 }
 
 impl Settings {
-    /// One of what throughput is told in: `a request`, `an event`.
+    /// The singular of `counted` with its article: `a request`, `an event`.
     pub(crate) fn one(&self) -> String {
         let one = self.counted.strip_suffix('s').unwrap_or(&self.counted);
         format!("{} {one}", if one.starts_with('e') { "an" } else { "a" })
     }
 
-    /// When requests are sent, in words.
+    /// Describes when requests are sent.
     pub(crate) fn pace(&self) -> String {
         if self.name == Kind::SNAPSHOT {
             return "one snapshot after the other on each stream".to_owned();
@@ -89,9 +89,9 @@ impl Settings {
         let outstanding = units::number(*clients as f64);
         let pace = match self.rate {
             Some(rate) => {
-                let how = if self.fixed { "evenly" } else { "at random moments" };
+                let spacing = if self.fixed { "evenly" } else { "at random moments" };
                 format!(
-                    "open loop, {} requests/s {how}, at most {outstanding} outstanding",
+                    "open loop, {} requests/s {spacing}, at most {outstanding} outstanding",
                     units::number(rate)
                 )
             }
@@ -101,36 +101,33 @@ impl Settings {
     }
 }
 
-/// How it ended.
+/// How a load ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Ending {
-    /// As it should.
     Complete,
     /// By Ctrl-C.
     Interrupted,
-    /// No server was left, and why.
+    /// The servers were lost, for this reason.
     Lost(String),
 }
 
-/// What came of it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Results {
-    /// From the beginning of counting to the last answer.
+    /// From the start of the measurement to the last response.
     pub(crate) seconds: f64,
     pub(crate) requests: u64,
     pub(crate) per_second: f64,
     pub(crate) latency: Latencies,
     pub(crate) kinds: Vec<KindResults>,
     pub(crate) failures: Vec<FailureCount>,
-    /// Of the failures, answers that came and were wrong.
+    /// The number of failures that were wrong responses.
     pub(crate) wrong: u64,
-    /// Connections that did not last until the end.
     pub(crate) lost_connections: u64,
-    /// CPU time of this program for each request, sent and answered.
+    /// CPU time of the load generator per completed request.
     pub(crate) client_cpu_us: f64,
     pub(crate) process: Option<ProcessResults>,
-    /// What only this load counts.
+    /// The counters specific to this load.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) counts: Vec<Count>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,101 +137,102 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    /// Whether several kinds, taken together, are what throughput is told of; some are parts of others.
-    pub(crate) fn have_sum(&self) -> bool {
-        let told: Vec<u64> = self.told().map(|kind| kind.timeline.total().count()).collect();
-        told.len() > 1 && told.iter().sum::<u64>() == self.requests
+    /// Whether there are several primary kinds and their counts add up to `requests`.
+    pub(crate) fn kinds_add_up(&self) -> bool {
+        let primary_kinds: Vec<u64> =
+            self.primary_kinds().map(|kind| kind.timeline.total().count()).collect();
+        primary_kinds.len() > 1 && primary_kinds.iter().sum::<u64>() == self.requests
     }
 
-    /// The kinds that may be what throughput is told of.
-    pub(crate) fn told(&self) -> impl Iterator<Item = &KindResults> {
+    /// The kinds that may count toward throughput.
+    pub(crate) fn primary_kinds(&self) -> impl Iterator<Item = &KindResults> {
         self.kinds.iter().filter(|kind| !kind.aside)
     }
 }
 
-/// Something that was counted, by its name.
+/// A named counter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Count {
     pub(crate) what: String,
     pub(crate) count: u64,
 }
 
-/// What streams brought.
+/// The bytes received on snapshot streams.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StreamedResults {
     pub(crate) bytes: u64,
-    /// From when the first was asked for to the last byte of all.
+    /// From the first request to the last byte.
     pub(crate) seconds: f64,
     pub(crate) bytes_per_second: f64,
 }
 
-/// Counters that transactions have incremented, and what was found in them in the end.
+/// The result of `stm --verify`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verified {
-    /// Increments that the server has said are committed.
+    /// Increments that the server acknowledged.
     pub(crate) committed: u64,
-    /// Of which it never said.
+    /// Increments whose outcome is unknown.
     pub(crate) unknown: u64,
     /// The sum of the counters.
     pub(crate) found: u64,
 }
 
 impl Verified {
-    /// Nothing is missing, and nothing too much.
-    pub(crate) fn holds(&self) -> bool {
+    /// Whether no increment was lost or applied twice.
+    pub(crate) fn is_consistent(&self) -> bool {
         (self.committed..=self.committed + self.unknown).contains(&self.found)
     }
 }
 
-/// Of one kind of request.
+/// The results of one kind of request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct KindResults {
     pub(crate) name: String,
-    /// Throughput and latency are not told of it: it is a part of another, or comes of another.
+    /// A secondary kind: a part or an effect of another kind, excluded from the overall throughput and latency.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) aside: bool,
-    /// How long this kind took, where that is not the time of the whole: it came before, with a timeline of its own.
+    /// The duration of a kind that ran during the setup. Its timeline has its own start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seconds: Option<f64>,
-    /// The part of the whole that was this kind's, where others had the rest of it.
+    /// The duration of this kind's phase, if the measurement has several phases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) part_seconds: Option<f64>,
     pub(crate) timeline: Timeline,
 }
 
-/// How often something failed in the same words.
+/// The number of failures with the same message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailureCount {
     pub(crate) what: String,
     pub(crate) count: u64,
 }
 
-/// The server's process.
+/// The resource usage of the server's process.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessResults {
-    /// While counting.
+    /// During the measurement.
     pub(crate) cpu_seconds: f64,
-    /// For each request.
+    /// Per request.
     pub(crate) cpu_us: f64,
-    /// For each request.
+    /// Per request.
     pub(crate) written_bytes: Option<f64>,
     /// At the end.
     pub(crate) rss_anon_bytes: u64,
     pub(crate) rss_file_bytes: u64,
-    /// The most that was seen, looking twice a second.
+    /// The peak, sampled twice per second.
     pub(crate) peak_rss_anon_bytes: u64,
 }
 
 impl StreamedResults {
     fn new(streamed: Streamed) -> StreamedResults {
-        let (bytes, seconds) = (streamed.bytes, streamed.lasted.as_secs_f64());
+        let (bytes, seconds) = (streamed.bytes, streamed.duration.as_secs_f64());
         StreamedResults { bytes, seconds, bytes_per_second: bytes as f64 / seconds.max(1e-9) }
     }
 }
 
 impl ProcessResults {
-    pub(super) fn new(process: &Watched, requests: u64) -> ProcessResults {
-        let Watched { before, last: after, peak_rss_anon_bytes: peak, .. } = *process;
+    pub(super) fn new(process: &ProcessMonitor, requests: u64) -> ProcessResults {
+        let ProcessMonitor { before, last: after, peak_rss_anon_bytes: peak, .. } = *process;
         let each = |value: f64| value / requests.max(1) as f64;
         let cpu_seconds = after.cpu_seconds - before.cpu_seconds;
         let written = after.written_bytes.zip(before.written_bytes);
@@ -255,20 +253,20 @@ impl Document {
         server: String,
         started: SystemTime,
         ending: Ending,
-        tally: &Tally,
+        stats: &Stats,
         cpu: Duration,
         process: Option<ProcessResults>,
     ) -> Document {
-        let seconds = tally.lasted.as_secs_f64();
-        // What throughput is told of may begin later than what counts.
-        let told_seconds = match &plan.kind {
+        let seconds = stats.duration.as_secs_f64();
+        // Snapshots may start later than the measurement.
+        let primary_seconds = match &plan.kind {
             Kind::Snapshot(load) => {
                 load.part_seconds(SnapshotPart::Streams, seconds, plan.end).unwrap_or(seconds)
             }
             _ => seconds,
         };
-        let requests = tally.successes();
-        let answered = (requests + tally.failed()).max(1);
+        let requests = stats.successes();
+        let completed = (requests + stats.failed()).max(1);
         let (rate, fixed) = match plan.pace {
             Pace::Closed => (None, false),
             Pace::Open { per_second, is_fixed } => (Some(per_second), is_fixed),
@@ -303,7 +301,7 @@ impl Document {
                 duration_seconds: duration,
                 key_space: plan.key_space,
                 key_bytes: plan.key_bytes(),
-                distribution: format!("{:?}", plan.spread).to_lowercase(),
+                distribution: format!("{:?}", plan.distribution).to_lowercase(),
                 value_bytes: plan.value_sizes.to_string(),
                 details: plan.kind.details(),
                 seed: plan.seed,
@@ -312,15 +310,15 @@ impl Document {
             results: Results {
                 seconds,
                 requests,
-                per_second: if told_seconds > 0.0 { requests as f64 / told_seconds } else { 0.0 },
-                latency: tally.latencies(),
-                kinds: tally
+                per_second: if primary_seconds > 0.0 { requests as f64 / primary_seconds } else { 0.0 },
+                latency: stats.latencies(),
+                kinds: stats
                     .kinds()
                     .enumerate()
                     .map(|(at, (name, timeline))| KindResults {
                         name: name.to_owned(),
-                        aside: tally.aside.contains(&at),
-                        seconds: tally.lasted_before(name).map(|lasted| lasted.as_secs_f64()),
+                        aside: stats.secondary.contains(&at),
+                        seconds: stats.setup_duration(name).map(|duration| duration.as_secs_f64()),
                         part_seconds: match &plan.kind {
                             Kind::Snapshot(load) => {
                                 load.part_seconds(SnapshotPart::of(name), seconds, plan.end)
@@ -330,46 +328,46 @@ impl Document {
                         timeline: timeline.clone(),
                     })
                     .collect(),
-                failures: tally
+                failures: stats
                     .failures()
                     .iter()
                     .map(|(what, count)| FailureCount { what: what.clone(), count: *count })
                     .collect(),
-                wrong: tally.wrong,
-                lost_connections: tally.lost_connections,
-                client_cpu_us: cpu.as_secs_f64() * 1e6 / answered as f64,
+                wrong: stats.wrong,
+                lost_connections: stats.lost_connections,
+                client_cpu_us: cpu.as_secs_f64() * 1e6 / completed as f64,
                 process,
-                counts: tally
+                counts: stats
                     .counts
                     .iter()
                     .filter(|(_, count)| **count > 0)
                     .map(|(what, count)| Count { what: (*what).to_owned(), count: *count })
                     .collect(),
-                streamed: tally.streamed.map(StreamedResults::new),
+                streamed: stats.streamed.map(StreamedResults::new),
                 verified: None,
             },
         }
     }
 
-    /// Latencies of everything.
+    /// The overall latency statistics.
     pub(crate) fn summary(&self) -> Summary {
         self.results.latency.summary()
     }
 
-    /// How many requests failed.
+    /// The number of failed requests.
     pub(crate) fn failed(&self) -> u64 {
         self.results.failures.iter().map(|failure| failure.count).sum()
     }
 
-    /// Why the figures must not be taken as they are.
-    pub(crate) fn complaint(&self) -> Option<String> {
+    /// Why the results are incomplete or invalid, if they are.
+    pub(crate) fn error_text(&self) -> Option<String> {
         let Results { requests, wrong, lost_connections, verified, .. } = &self.results;
         match &self.ending {
             Ending::Lost(why) => {
                 Some(format!("the load ended early: {why}; shown is what was measured until then"))
             }
-            _ if verified.is_some_and(|verified| !verified.holds()) => {
-                let Verified { committed, unknown, found } = verified.expect("just looked at");
+            _ if verified.is_some_and(|verified| !verified.is_consistent()) => {
+                let Verified { committed, unknown, found } = verified.expect("checked by the match guard");
                 let unknown = if unknown > 0 { format!(" ({unknown} more may be)") } else { String::new() };
                 Some(format!(
                     "updates were lost or made twice: {committed} increments were committed{unknown}, and the counters \
@@ -383,8 +381,8 @@ impl Document {
                 Some("the load was interrupted; shown is what was measured until then".to_owned())
             }
             Ending::Complete if *requests == 0 => {
-                let most = self.results.failures.iter().max_by_key(|failure| failure.count);
-                let why = most.map_or(String::new(), |failure| format!("; most often: {}", failure.what));
+                let max = self.results.failures.iter().max_by_key(|failure| failure.count);
+                let why = max.map_or(String::new(), |failure| format!("; most often: {}", failure.what));
                 Some(format!("no request succeeded{why}"))
             }
             Ending::Complete if *lost_connections > 0 => Some(format!(
@@ -396,19 +394,19 @@ impl Document {
         }
     }
 
-    /// How far an open loop's server fell behind, if it did: by more than chance and a moment's stall explain.
-    pub(crate) fn behind(&self) -> Option<String> {
+    /// A warning if the server fell behind an open loop by more than chance and a short stall can explain.
+    pub(crate) fn lag_warning(&self) -> Option<String> {
         let Settings { rate, total, duration_seconds, .. } = &self.load;
         let rate = (*rate)?;
         if self.ending != Ending::Complete {
             return None;
         }
-        let (asked, chance) = match (total, duration_seconds) {
+        let (planned, chance) = match (total, duration_seconds) {
             (Some(total), _) => (*total as f64 / rate, 3.0 * (*total as f64).sqrt() / rate),
             (None, Some(seconds)) => (*seconds, 0.0),
             (None, None) => return None,
         };
-        let late = self.results.seconds - asked;
+        let late = self.results.seconds - planned;
         (late > 1.0 + chance).then(|| {
             format!(
                 "the server did not keep up with {} requests/s: the last answer came {} after the load's end",
@@ -418,21 +416,21 @@ impl Document {
         })
     }
 
-    /// What makes the figures another thing than they seem, though they are right.
-    pub(crate) fn doubts(&self) -> Vec<String> {
-        let empty = self.results.counts.iter().find(|count| count.what == FOUND_NOTHING);
+    /// Warnings about results that are valid but easy to misread.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let empty = self.results.counts.iter().find(|count| count.what == EMPTY_READS);
         let empty = empty.map(|Count { what, count }| format!("{} {what}", units::number(*count as f64)));
-        self.behind().into_iter().chain(empty).collect()
+        self.lag_warning().into_iter().chain(empty).collect()
     }
 
-    /// Whether that is because a server, or a connection to one, did not last.
-    pub(crate) fn has_lost_a_server(&self) -> bool {
+    /// Whether the error is a lost server or connection.
+    pub(crate) fn lost_a_server(&self) -> bool {
         let Results { wrong, lost_connections, .. } = &self.results;
         matches!(self.ending, Ending::Lost(_)) || *wrong == 0 && *lost_connections > 0
     }
 }
 
-impl report::Document for Document {
+impl document::Document for Document {
     fn print(&self) {
         table::print(self);
     }

@@ -1,90 +1,89 @@
-//! Does a load's work on one thread, in a closed or an open loop, and takes down what comes of it.
+//! Runs a scenario on one thread, in a closed or an open loop, and records the results.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use measure::{Arrivals, Stop, cpu};
 
-use super::live::Live;
+use super::live::LiveLatencies;
 use super::plan::End;
-use super::tally::{FOUND_NOTHING, Tally};
-use super::work::{How, Over, Work};
+use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::stats::{EMPTY_READS, Stats};
 use crate::client::{Client, Event, Events, Until};
 use crate::error::{Error, Result};
 
-/// How often Ctrl-C, the end and the silence of a server are looked at.
-const TICK: Duration = Duration::from_millis(50);
-/// How often the thread shows how far it is.
-const SHOW: Duration = Duration::from_secs(1);
-/// How long answers may still come after the last request was sent.
-const DRAIN: Duration = Duration::from_secs(10);
-/// A server that says nothing for so long, while something is outstanding, is given up.
-const SILENCE: Duration = Duration::from_secs(60);
-/// How long an open loop goes on sending, behind its end, what could not be sent in time.
-const CATCH_UP: Duration = Duration::from_secs(30);
-/// How long work that leaves something behind may take to settle when the load is cut short.
-const SETTLE: Duration = Duration::from_secs(5);
+/// How often the loop checks for Ctrl-C, the end of the load and timeouts.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the thread publishes its latencies for the progress line.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The idle timeout for the remaining responses after the last request was sent.
+const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The server counts as lost if it sends nothing for this long while requests are in flight.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an open loop keeps sending its backlog after the end of the load.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the operations in flight may take to finish, in a scenario that needs draining.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One thread's part of a load.
-pub(super) struct Part {
-    /// Requests outstanding, at most.
+/// One thread's share of a load.
+pub(super) struct ThreadShare {
+    /// The limit on operations in flight.
     pub(super) clients: usize,
     pub(super) end: End,
-    /// When requests are due since the start of the warm-up; without, in a closed loop.
+    /// The due times, relative to the start of the warm-up. `None` in a closed loop.
     pub(super) arrivals: Option<Arrivals>,
 }
 
-/// The moments all threads share.
+/// The start times that all threads share.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    /// Loading begins.
+    /// The start of the warm-up.
     pub(super) begin: Instant,
-    /// Counting begins.
+    /// The start of the measurement.
     pub(super) start: Instant,
 }
 
-/// How a part ended.
+/// How a thread's load ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Done,
     Interrupted,
-    /// No server was left, and why.
+    /// The servers were lost, for this reason.
     Lost(String),
 }
 
-/// What a thread found.
-pub(super) struct Found {
-    pub(super) tally: Tally,
+pub(super) struct ThreadResult {
+    pub(super) stats: Stats,
     pub(super) ending: Ending,
-    /// CPU time of the thread while it counted.
+    /// CPU time of the thread during the measurement.
     pub(super) cpu: Duration,
 }
 
 /// The state of one thread.
 pub(super) struct Driver<'a, W> {
     client: &'a mut Client,
-    work: W,
-    part: Part,
+    scenario: W,
+    part: ThreadShare,
     clock: Clock,
-    /// For each client, when its piece of work was, or should have been, begun.
+    /// The intended start of each client's current operation.
     intended: Vec<Instant>,
-    /// Clients without work.
+    /// The idle clients.
     free: Vec<usize>,
-    /// Pieces of work that are due and find no free client.
+    /// The due times of operations that wait for an idle client.
     backlog: VecDeque<Instant>,
-    /// The next to be used in an open loop.
+    /// The next connection to use in an open loop.
     connection: usize,
     outstanding: usize,
-    /// Of those that count, how many are still to be begun.
+    /// The number of measured operations that are still to be started.
     left: u64,
-    tally: Tally,
-    /// Why the last connection that was lost was lost.
+    stats: Stats,
+    /// Why the most recently lost connection was lost.
     lost: Option<String>,
 }
 
-impl<'a, W: Work> Driver<'a, W> {
-    pub(super) fn new(client: &'a mut Client, work: W, part: Part, clock: Clock) -> Driver<'a, W> {
-        let tally = Tally::new(work.kinds());
+impl<'a, W: Scenario> Driver<'a, W> {
+    pub(super) fn new(client: &'a mut Client, scenario: W, part: ThreadShare, clock: Clock) -> Driver<'a, W> {
+        let stats = Stats::new(scenario.kinds());
         let left = match part.end {
             End::Total(total) => total,
             End::After(_) => u64::MAX,
@@ -93,29 +92,30 @@ impl<'a, W: Work> Driver<'a, W> {
             intended: vec![clock.begin; part.clients],
             free: (0..part.clients).rev().collect(),
             client,
-            work,
+            scenario,
             part,
             clock,
             backlog: VecDeque::new(),
             connection: 0,
             outstanding: 0,
             left,
-            tally,
+            stats,
             lost: None,
         }
     }
 
-    /// Loads until the end, or until there is nobody left to load.
-    pub(super) fn run(mut self, stop: &Stop, shown: &Live) -> Result<Found> {
+    /// Runs until the load ends or all connections are lost.
+    pub(super) fn run(mut self, stop: &Stop, shown: &LiveLatencies) -> Result<ThreadResult> {
         let mut arrivals = self.part.arrivals.take();
         let mut due = arrivals.as_mut().and_then(Iterator::next).map(|at| self.clock.begin + at);
         let is_open = due.is_some();
-        let (mut events, mut over_now) = (Events::new(), Vec::new());
+        let (mut events, mut finished_ops) = (Events::new(), Vec::new());
         let mut cpu_before = cpu::of_thread();
-        let (mut counting, mut last_word, mut next_show) = (false, Instant::now(), self.clock.begin + SHOW);
+        let (mut is_measuring, mut last_response_at, mut next_show) =
+            (false, Instant::now(), self.clock.begin + PROGRESS_INTERVAL);
         let mut ending = Ending::Done;
         let mut catch_up_by: Option<Instant> = None;
-        if let Some(streams) = self.work.streams() {
+        if let Some(streams) = self.scenario.streams() {
             streams.start(self.client, self.clock);
         }
         if !is_open {
@@ -123,8 +123,8 @@ impl<'a, W: Work> Driver<'a, W> {
         }
         loop {
             let now = Instant::now();
-            if !counting && now >= self.clock.start {
-                counting = true;
+            if !is_measuring && now >= self.clock.start {
+                is_measuring = true;
                 cpu_before = cpu::of_thread();
             }
             while let Some(at) = due.filter(|at| *at <= now) {
@@ -136,18 +136,22 @@ impl<'a, W: Work> Driver<'a, W> {
                 }
             }
             if is_open && due.is_none() && !self.backlog.is_empty() {
-                let by = *catch_up_by.get_or_insert(now + CATCH_UP);
-                if now >= by {
-                    self.leave_backlog();
+                let deadline = *catch_up_by.get_or_insert(now + CATCH_UP_TIMEOUT);
+                if now >= deadline {
+                    self.drop_backlog();
                 }
             }
-            let over = if is_open { due.is_none() && self.backlog.is_empty() } else { !self.may_send(now) };
-            let awaited = self.work.streams().map_or(0, |streams| streams.awaited(over));
-            if over && self.outstanding + awaited == 0 {
+            let is_ending =
+                if is_open { due.is_none() && self.backlog.is_empty() } else { !self.may_send(now) };
+            let pending = self.scenario.streams().map_or(0, |streams| streams.pending(is_ending));
+            if is_ending && self.outstanding + pending == 0 {
                 break;
             }
-            if let Some(why) =
-                self.work.streams().and_then(|streams| streams.lost()).or_else(|| self.nobody_left())
+            if let Some(why) = self
+                .scenario
+                .streams()
+                .and_then(|streams| streams.lost())
+                .or_else(|| self.all_connections_lost())
             {
                 ending = Ending::Lost(why);
                 break;
@@ -156,59 +160,59 @@ impl<'a, W: Work> Driver<'a, W> {
                 ending = Ending::Interrupted;
                 break;
             }
-            let patience = if over { DRAIN } else { SILENCE };
-            if self.outstanding + awaited > 0 && now.saturating_duration_since(last_word) > patience {
+            let timeout = if is_ending { FINAL_RESPONSE_TIMEOUT } else { IDLE_TIMEOUT };
+            if self.outstanding + pending > 0 && now.saturating_duration_since(last_response_at) > timeout {
                 if self.outstanding > 0 {
-                    let words = format!("not answered within {patience:?}");
-                    self.tally.failures_of(&words, self.outstanding as u64);
+                    let text = format!("not answered within {timeout:?}");
+                    self.stats.add_failures(&text, self.outstanding as u64);
                 }
-                self.give_up(now);
-                if !over {
-                    ending = Ending::Lost(format!("no answer for {patience:?}"));
+                self.expire(now);
+                if !is_ending {
+                    ending = Ending::Lost(format!("no answer for {timeout:?}"));
                 }
                 break;
             }
             if now >= next_show {
-                next_show = now + SHOW;
-                self.tally.show(shown);
-                if let Some(before) = now.checked_sub(SILENCE) {
-                    self.give_up(before);
+                next_show = now + PROGRESS_INTERVAL;
+                self.stats.show(shown);
+                if let Some(before) = now.checked_sub(IDLE_TIMEOUT) {
+                    self.expire(before);
                 }
             }
-            let tick = now + TICK;
+            let tick = now + POLL_INTERVAL;
             let until = due.map_or(tick, |due| due.min(tick));
-            self.turn(until, &mut events)?;
+            self.poll(until, &mut events)?;
             for event in events.iter() {
-                last_word = event.at;
-                self.heard(&event, &mut over_now, is_open);
+                last_response_at = event.at;
+                self.on_event(&event, &mut finished_ops, is_open);
             }
-            if let Some(streams) = self.work.streams() {
-                streams.tell(&mut self.tally);
+            if let Some(streams) = self.scenario.streams() {
+                streams.flush_to(&mut self.stats);
             }
-            if self.outstanding + awaited == 0 {
-                last_word = Instant::now();
+            if self.outstanding + pending == 0 {
+                last_response_at = Instant::now();
             }
         }
         let cpu = cpu::of_thread().saturating_sub(cpu_before);
-        if self.work.settles() {
-            self.settle(&mut events)?;
+        if self.scenario.needs_drain() {
+            self.drain(&mut events)?;
         }
-        self.work.close(self.client, &mut self.tally);
-        // Some are lost without a call to tell of it.
+        self.scenario.close(self.client, &mut self.stats);
+        // A connection can be lost without any call failing.
         let connections = 0..self.client.connections();
-        self.tally.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
-        Ok(Found { tally: self.tally, ending, cpu })
+        self.stats.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
+        Ok(ThreadResult { stats: self.stats, ending, cpu })
     }
 
-    /// Waits no longer for what was caused before that moment.
-    fn give_up(&mut self, before: Instant) {
-        if let Some(streams) = self.work.streams() {
-            streams.give_up(before);
-            streams.tell(&mut self.tally);
+    /// Stops waiting for the events of writes that were due before `before`.
+    fn expire(&mut self, before: Instant) {
+        if let Some(streams) = self.scenario.streams() {
+            streams.expire(before);
+            streams.flush_to(&mut self.stats);
         }
     }
 
-    /// Closed loop: every client sends its first.
+    /// Closed loop: starts the first operation of every client.
     fn fill_slots(&mut self, at: Instant) {
         while let Some(slot) = self.free.pop() {
             if !self.may_send(at) {
@@ -218,7 +222,7 @@ impl<'a, W: Work> Driver<'a, W> {
         }
     }
 
-    /// Whether a request of this moment still belongs to the load.
+    /// Whether an operation that is due at `at` is still part of the load.
     fn may_send(&self, at: Instant) -> bool {
         match self.part.end {
             End::Total(_) => at < self.clock.start || self.left > 0,
@@ -226,12 +230,12 @@ impl<'a, W: Work> Driver<'a, W> {
         }
     }
 
-    /// Open loop: a request is due.
+    /// Open loop: starts an operation that is due, or queues it.
     fn arrive(&mut self, at: Instant) {
         match self.free.pop() {
             Some(slot) => self.send_anywhere(slot, at),
             None => {
-                // It counts from now on, though it is sent later.
+                // It counts toward the total now, although it is sent later.
                 if at >= self.clock.start {
                     self.left = self.left.saturating_sub(1);
                 }
@@ -240,18 +244,19 @@ impl<'a, W: Work> Driver<'a, W> {
         }
     }
 
-    /// The server is too far behind to be waited for.
-    fn leave_backlog(&mut self) {
+    /// Records the backlog as failed, because the server is too far behind.
+    fn drop_backlog(&mut self) {
         let counted = self.backlog.drain(..).filter(|at| *at >= self.clock.start).count();
-        let words = format!("due, and not sent until {CATCH_UP:?} behind the end, for want of a free client");
-        self.tally.failures_of(&words, counted as u64);
+        let text =
+            format!("due, and not sent until {CATCH_UP_TIMEOUT:?} behind the end, for want of a free client");
+        self.stats.add_failures(&text, counted as u64);
     }
 
     fn send_anywhere(&mut self, slot: usize, at: Instant) {
         let connections = self.client.connections();
         let living = (0..connections).map(|step| (self.connection + step) % connections);
         let chosen = living.into_iter().find(|connection| self.client.is_alive(*connection));
-        // With none alive it fails at once, and the run with it.
+        // If no connection is alive, the call fails at once and the load stops.
         let chosen = chosen.unwrap_or(self.connection % connections);
         self.connection = chosen + 1;
         self.send(slot, chosen, at);
@@ -267,48 +272,48 @@ impl<'a, W: Work> Driver<'a, W> {
     fn launch(&mut self, index: usize, connection: usize, at: Instant) {
         self.intended[index] = at;
         self.outstanding += 1;
-        if let Some(streams) = self.work.streams() {
+        if let Some(streams) = self.scenario.streams() {
             streams.due(at);
         }
-        self.work.begin(self.client, connection, index);
+        self.scenario.begin(self.client, connection, index);
     }
 
-    fn heard(&mut self, event: &Event<'_>, over: &mut Vec<Over>, is_open: bool) {
-        self.work.heard(self.client, event, over);
-        for over in over.drain(..) {
-            self.over(over, event, is_open);
+    fn on_event(&mut self, event: &Event<'_>, finished: &mut Vec<FinishedOp>, is_open: bool) {
+        self.scenario.on_event(self.client, event, finished);
+        for finished in finished.drain(..) {
+            self.finish_operation(finished, event, is_open);
         }
     }
 
-    /// A client's piece of work has ended.
-    fn over(&mut self, over: Over, event: &Event<'_>, is_open: bool) {
+    /// Records a finished operation and starts the client's next one.
+    fn finish_operation(&mut self, finished: FinishedOp, event: &Event<'_>, is_open: bool) {
         self.outstanding -= 1;
-        let Over { client: index, how } = over;
+        let FinishedOp { client: index, result } = finished;
         let (at, intended) = (event.at, self.intended[index]);
         let since = |at: Instant| at.saturating_duration_since(self.clock.start);
-        let counts = intended >= self.clock.start;
+        let is_measured = intended >= self.clock.start;
         let mut is_lost = false;
-        match how {
-            How::Right(kind) if counts => self.tally.success(kind, since(intended), since(at)),
-            How::Empty(kind) if counts => {
-                self.tally.success(kind, since(intended), since(at));
-                self.tally.count(FOUND_NOTHING, 1);
+        match result {
+            OpResult::Success(kind) if is_measured => self.stats.success(kind, since(intended), since(at)),
+            OpResult::Empty(kind) if is_measured => {
+                self.stats.success(kind, since(intended), since(at));
+                self.stats.count(EMPTY_READS, 1);
             }
-            How::Right(_) | How::Empty(_) => {}
-            // A wrong answer is one too many whenever it comes.
-            How::Wrong(why) => {
-                self.tally.failure(why, since(at));
-                self.tally.wrong += 1;
+            OpResult::Success(_) | OpResult::Empty(_) => {}
+            // A wrong response counts even during the warm-up.
+            OpResult::Wrong(why) => {
+                self.stats.failure(why, since(at));
+                self.stats.wrong += 1;
             }
-            How::Failed(failure) => {
-                let words = failure.to_string();
+            OpResult::Failed(failure) => {
+                let text = failure.to_string();
                 is_lost = failure.is_lost();
-                // A lost connection is worth telling even where nothing counts yet.
-                if counts || is_lost {
-                    self.tally.failure(&words, since(at));
+                // A lost connection counts even during the warm-up.
+                if is_measured || is_lost {
+                    self.stats.failure(&text, since(at));
                 }
                 if is_lost {
-                    self.lost = Some(words);
+                    self.lost = Some(text);
                 }
             }
         }
@@ -318,39 +323,40 @@ impl<'a, W: Work> Driver<'a, W> {
                 None => self.free.push(index),
             }
         } else if !is_lost && self.may_send(at) {
-            // From the moment the answer was read: what this program takes to go on counts as latency too.
+            // The next operation starts when the response was read, so the load generator's own delay counts as
+            // latency.
             self.send(index, event.connection, at);
         }
     }
 
-    /// Lets what is under way come to its end, without counting it.
-    fn settle(&mut self, events: &mut Events) -> Result<()> {
-        let by = Instant::now() + SETTLE;
-        let mut over = Vec::new();
-        while self.outstanding > 0 && Instant::now() < by {
-            self.turn(by, events)?;
+    /// Waits for the operations in flight, without recording them.
+    fn drain(&mut self, events: &mut Events) -> Result<()> {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let mut finished = Vec::new();
+        while self.outstanding > 0 && Instant::now() < deadline {
+            self.poll(deadline, events)?;
             for event in events.iter() {
-                self.work.heard(self.client, &event, &mut over);
-                self.outstanding -= over.drain(..).count();
+                self.scenario.on_event(self.client, &event, &mut finished);
+                self.outstanding -= finished.drain(..).count();
             }
         }
         Ok(())
     }
 
-    fn turn(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        let turned = self.client.turn(Until::Time(until), events);
-        turned.map_err(|error| Error::Wrong(format!("cannot wait for answers: {error}")))
+    fn poll(&mut self, until: Instant, events: &mut Events) -> Result<()> {
+        let polled = self.client.poll(Until::Time(until), events);
+        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
     }
 
     fn launch_anywhere(&mut self, slot: usize, at: Instant) {
-        // It was counted when it arrived.
+        // `arrive` has already counted it.
         let left = self.left;
         self.send_anywhere(slot, at);
         self.left = left;
     }
 
-    /// Why there is no connection any more, if so.
-    fn nobody_left(&self) -> Option<String> {
+    /// The reason, if all connections are lost and no operation is in flight.
+    fn all_connections_lost(&self) -> Option<String> {
         let lost = self.lost.as_ref()?;
         let alive = (0..self.client.connections()).any(|connection| self.client.is_alive(connection));
         (!alive && self.outstanding == 0).then(|| lost.clone())

@@ -1,4 +1,4 @@
-//! Which keys are asked for.
+//! Key generation.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -7,60 +7,60 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-/// In which order keys are chosen.
+/// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Spread {
-    /// One after the other, then again from the first.
+pub(crate) enum Distribution {
+    /// In order, wrapping around at the end.
     Sequential,
-    /// Each as likely as any other.
+    /// Each key with the same probability.
     Uniform,
-    /// A few very often, most hardly ever (Zipf's law, exponent 0.99, as YCSB has it).
+    /// A few keys very often, most keys rarely (Zipf's law with exponent 0.99, as in YCSB).
     Zipf,
 }
 
-/// What keys look like.
+/// The format of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Shape {
-    /// `key-` and digits, of exactly --key-size bytes.
+pub(crate) enum KeyFormat {
+    /// `key-` and digits, exactly --key-size bytes long.
     Plain,
-    /// As Kubernetes names its objects: /registry/pods/NAMESPACE/NAME.
+    /// Like Kubernetes objects: /registry/pods/NAMESPACE/NAME.
     Kubernetes,
 }
 
-/// What keys of kubernetes begin with.
+/// The prefix of Kubernetes-style keys.
 const REGISTRY: &str = "/registry/pods/";
-/// What plain keys begin with, if there is room.
+/// The prefix of plain keys, if they are long enough.
 const PLAIN: &str = "key-";
 const NAMESPACES: u64 = 97;
 
-impl Shape {
-    /// Fewer bytes can't tell the keys apart.
-    pub(crate) fn least_bytes(space: u64) -> usize {
+impl KeyFormat {
+    /// The smallest key size that gives `space` distinct keys.
+    pub(crate) fn min_bytes(space: u64) -> usize {
         (space.max(2) - 1).ilog10() as usize + 1
     }
 
-    /// Writes a key in place of what `into` held.
+    /// Replaces the contents of `into` with key `number`.
     pub(crate) fn write(self, number: u64, size: usize, into: &mut Vec<u8>) {
         into.clear();
         let written = match self {
-            Shape::Plain => {
+            KeyFormat::Plain => {
                 let prefix = if size >= PLAIN.len() + 12 { PLAIN } else { "" };
                 write!(into, "{prefix}{number:0width$}", width = size - prefix.len())
             }
-            Shape::Kubernetes => {
-                // Neighbors in number are none in name, as it is with names that a controller makes up.
+            KeyFormat::Kubernetes => {
+                // Consecutive numbers get unrelated names, like the names that a controller generates.
                 let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 write!(into, "{REGISTRY}namespace-{:02}/pod-{scattered:016x}", number % NAMESPACES)
             }
         };
-        written.expect("memory takes everything");
+        written.expect("writing to a Vec cannot fail");
     }
 }
 
 /// Chooses keys.
 #[derive(Clone)]
 pub(crate) struct Keys {
-    shape: Shape,
+    key_format: KeyFormat,
     size: usize,
     space: u64,
     choice: Choice,
@@ -68,31 +68,31 @@ pub(crate) struct Keys {
 
 #[derive(Clone)]
 enum Choice {
-    /// Shared by all threads.
+    /// The counter is shared by all threads.
     Sequential(Arc<AtomicU64>),
     Uniform,
     Zipf {
         zipf: Zipf,
-        /// Coprime with the space: ranks times this are other numbers for other ranks.
+        /// Coprime with the size of the key space, so multiplying by it maps distinct ranks to distinct keys.
         stride: u64,
     },
 }
 
 impl Keys {
-    /// `space` keys, the numbers below it. `counter` is where sequential ones go on.
+    /// Keys are numbered from 0 to `space - 1`. `counter` is the position of the sequential distribution.
     pub(crate) fn new(
-        shape: Shape,
+        key_format: KeyFormat,
         size: usize,
         space: u64,
-        spread: Spread,
+        distribution: Distribution,
         counter: &Arc<AtomicU64>,
     ) -> Keys {
-        let choice = match spread {
-            Spread::Sequential => Choice::Sequential(counter.clone()),
-            Spread::Uniform => Choice::Uniform,
-            Spread::Zipf => Choice::Zipf { zipf: Zipf::new(space), stride: stride(space) },
+        let choice = match distribution {
+            Distribution::Sequential => Choice::Sequential(counter.clone()),
+            Distribution::Uniform => Choice::Uniform,
+            Distribution::Zipf => Choice::Zipf { zipf: Zipf::new(space), stride: stride(space) },
         };
-        Keys { shape, size, space, choice }
+        Keys { key_format, size, space, choice }
     }
 
     /// The number of the next key.
@@ -100,7 +100,7 @@ impl Keys {
         match &self.choice {
             Choice::Sequential(next) => next.fetch_add(1, Ordering::Relaxed) % self.space,
             Choice::Uniform => random.random_range(0..self.space),
-            // Popular keys lie anywhere, not side by side.
+            // Scatter the popular keys over the key space.
             Choice::Zipf { zipf, stride } => {
                 let number = u128::from(zipf.rank(random)) * u128::from(*stride) % u128::from(self.space);
                 number as u64
@@ -108,18 +108,18 @@ impl Keys {
         }
     }
 
-    /// The number behind another, and behind the last the first.
+    /// The next key number, wrapping around at the end.
     pub(crate) fn after(&self, number: u64) -> u64 {
         (number + 1) % self.space
     }
 
-    /// Writes the key with a number in place of what `into` held.
+    /// Replaces the contents of `into` with key `number`.
     pub(crate) fn write(&self, number: u64, into: &mut Vec<u8>) {
-        self.shape.write(number % self.space, self.size, into);
+        self.key_format.write(number % self.space, self.size, into);
     }
 }
 
-/// A number near the golden section of the space that has no divisor in common with it.
+/// A number near the golden section of `space` that is coprime with it.
 fn stride(space: u64) -> u64 {
     let from = ((space as f64 * 0.618) as u64).max(1);
     let common_divisor = |mut a: u64, mut b: u64| {
@@ -128,10 +128,11 @@ fn stride(space: u64) -> u64 {
         }
         a
     };
-    (from..).find(|stride| common_divisor(*stride, space) == 1).expect("primes do not end")
+    (from..).find(|stride| common_divisor(*stride, space) == 1).expect("a coprime number exists")
 }
 
-/// Ranks by Zipf's law, drawn in constant time (Gray et al., "Quickly generating billion-record synthetic databases").
+/// Draws Zipf-distributed ranks in constant time (Gray et al., "Quickly generating billion-record synthetic
+/// databases").
 #[derive(Clone, Copy, Debug)]
 struct Zipf {
     space: f64,
@@ -141,22 +142,22 @@ struct Zipf {
 }
 
 const THETA: f64 = 0.99;
-/// Up to here the sum is exact; beyond, the integral is closer than anybody will notice.
-const EXACT: u64 = 100_000;
+/// The zeta sum is exact up to this term. An integral approximates the rest closely enough.
+const MAX_EXACT_TERMS: u64 = 100_000;
 
 impl Zipf {
     fn new(space: u64) -> Zipf {
         let zeta = |n: u64| {
-            let exact: f64 = (1..=n.min(EXACT)).map(|rank| (rank as f64).powf(-THETA)).sum();
+            let exact: f64 = (1..=n.min(MAX_EXACT_TERMS)).map(|rank| (rank as f64).powf(-THETA)).sum();
             let tail = |x: f64| x.powf(1.0 - THETA) / (1.0 - THETA);
-            exact + if n > EXACT { tail(n as f64) - tail(EXACT as f64) } else { 0.0 }
+            exact + if n > MAX_EXACT_TERMS { tail(n as f64) - tail(MAX_EXACT_TERMS as f64) } else { 0.0 }
         };
         let (n, whole) = (space as f64, zeta(space));
         let eta = (1.0 - (2.0 / n).powf(1.0 - THETA)) / (1.0 - zeta(2) / whole);
         Zipf { space: n, alpha: 1.0 / (1.0 - THETA), zeta: whole, eta }
     }
 
-    /// From 0, the most popular.
+    /// Rank 0 is the most popular.
     fn rank(&self, random: &mut ChaCha8Rng) -> u64 {
         let u: f64 = random.random();
         let scaled = u * self.zeta;
@@ -179,28 +180,28 @@ mod tests {
 
     use super::*;
 
-    fn numbers(spread: Spread, space: u64, count: usize) -> Vec<u64> {
+    fn numbers(distribution: Distribution, space: u64, count: usize) -> Vec<u64> {
         let seed = 11;
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let keys = Keys::new(Shape::Plain, 16, space, spread, &Arc::default());
+        let keys = Keys::new(KeyFormat::Plain, 16, space, distribution, &Arc::default());
         (0..count).map(|_| keys.number(&mut random)).collect()
     }
 
     #[test]
-    fn sequential_keys_begin_again_and_are_shared() {
-        assert_eq!(numbers(Spread::Sequential, 3, 7), [0, 1, 2, 0, 1, 2, 0]);
+    fn sequential_keys_wrap_and_share_a_counter() {
+        assert_eq!(numbers(Distribution::Sequential, 3, 7), [0, 1, 2, 0, 1, 2, 0]);
         let counter = Arc::default();
         let mut random = ChaCha8Rng::seed_from_u64(0);
-        let make = || Keys::new(Shape::Plain, 16, 10, Spread::Sequential, &counter);
+        let make = || Keys::new(KeyFormat::Plain, 16, 10, Distribution::Sequential, &counter);
         let (one, other) = (make(), make());
         assert_eq!([one.number(&mut random), other.number(&mut random), one.number(&mut random)], [0, 1, 2]);
     }
 
     #[test]
-    fn uniform_keys_are_each_as_likely() {
+    fn uniform_keys_are_evenly_distributed() {
         let mut counts = BTreeMap::new();
-        for number in numbers(Spread::Uniform, 10, 10_000) {
+        for number in numbers(Distribution::Uniform, 10, 10_000) {
             *counts.entry(number).or_insert(0) += 1;
         }
         assert_eq!(counts.len(), 10);
@@ -208,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn zipf_prefers_a_few_as_its_law_says() {
+    fn zipf_keys_follow_the_expected_frequencies() {
         let (space, count) = (1000, 100_000);
         let mut counts = BTreeMap::new();
-        for number in numbers(Spread::Zipf, space, count) {
+        for number in numbers(Distribution::Zipf, space, count) {
             assert!(number < space);
             *counts.entry(number).or_insert(0usize) += 1;
         }
@@ -223,25 +224,28 @@ mod tests {
             let found = sorted[rank - 1] as f64;
             assert!((found / expected - 1.0).abs() < 0.06, "rank {rank}: {found} of {expected}");
         }
-        // Most keys are seldom asked for, but a good part of them at all.
+        // Most keys are rare, but are still chosen at least once.
         assert!(counts.len() > 800, "{}", counts.len());
     }
 
     #[test]
-    fn keys_have_the_size_asked_for_and_differ() {
-        for (shape, size) in
-            [(Shape::Plain, 6), (Shape::Plain, 16), (Shape::Plain, 200), (Shape::Kubernetes, 0)]
-        {
+    fn keys_are_unique_and_of_the_requested_size() {
+        for (key_format, size) in [
+            (KeyFormat::Plain, 6),
+            (KeyFormat::Plain, 16),
+            (KeyFormat::Plain, 200),
+            (KeyFormat::Kubernetes, 0),
+        ] {
             let mut seen = BTreeSet::new();
             for number in 0..2000 {
                 let mut key = Vec::new();
-                shape.write(number, size, &mut key);
-                assert!(size == 0 || key.len() == size, "{shape:?} {size}");
+                key_format.write(number, size, &mut key);
+                assert!(size == 0 || key.len() == size, "{key_format:?} {size}");
                 assert!(seen.insert(key));
             }
         }
-        assert_eq!(Shape::least_bytes(1), 1);
-        assert_eq!(Shape::least_bytes(1000), 3);
-        assert_eq!(Shape::least_bytes(1001), 4);
+        assert_eq!(KeyFormat::min_bytes(1), 1);
+        assert_eq!(KeyFormat::min_bytes(1000), 3);
+        assert_eq!(KeyFormat::min_bytes(1001), 4);
     }
 }

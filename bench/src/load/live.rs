@@ -1,36 +1,36 @@
-//! What is shown while a load runs. The threads that send only hand over what they saw; what can be said of it is worked out by
-//! whoever shows it.
+//! Latencies for the progress line. The load threads only hand off their samples, and the main thread computes the
+//! percentiles.
 
 use std::sync::Mutex;
 
 use measure::Latencies;
 
-/// Where one thread leaves what it saw.
-pub(super) struct Live {
-    left: Mutex<Latencies>,
+/// The handoff slot of one thread.
+pub(super) struct LiveLatencies {
+    slot: Mutex<Latencies>,
 }
 
-impl Live {
-    pub(super) fn new() -> Live {
-        Live { left: Mutex::new(Latencies::new()) }
+impl LiveLatencies {
+    pub(super) fn new() -> LiveLatencies {
+        LiveLatencies { slot: Mutex::new(Latencies::new()) }
     }
 
-    /// Leaves all of `recent`, which is empty then. Never waits: where what was left before still lies there, or is being looked
-    /// at, nothing is left until the next time.
-    pub(super) fn leave(&self, recent: &mut Latencies) {
-        if let Ok(mut left) = self.left.try_lock()
-            && left.count() == 0
+    /// Moves `recent` into the slot without blocking. If the slot is full or locked, `recent` is kept for the next
+    /// call.
+    pub(super) fn publish(&self, recent: &mut Latencies) {
+        if let Ok(mut slot) = self.slot.try_lock()
+            && slot.count() == 0
         {
-            std::mem::swap(&mut *left, recent);
+            std::mem::swap(&mut *slot, recent);
         }
     }
 
-    /// Adds what was left to what was there before.
+    /// Moves the slot's samples into `sum`.
     pub(super) fn collect(&self, sum: &mut Latencies) {
-        let mut left = self.left.lock().expect("nobody panics with it");
-        if left.count() > 0 {
-            sum.merge(&left);
-            *left = Latencies::new();
+        let mut slot = self.slot.lock().expect("the lock is not poisoned");
+        if slot.count() > 0 {
+            sum.merge(&slot);
+            *slot = Latencies::new();
         }
     }
 }
@@ -42,21 +42,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_left_once_and_nobody_waits() {
-        let live = Live::new();
+    fn hands_off_each_sample_once_without_blocking() {
+        let live = LiveLatencies::new();
         let (mut recent, mut sum) = (Latencies::new(), Latencies::new());
         recent.record(Duration::from_millis(1));
-        live.leave(&mut recent);
+        live.publish(&mut recent);
         recent.record(Duration::from_millis(2));
-        // The first is still there, and then somebody is looking.
-        live.leave(&mut recent);
+        // The slot is first full, and then locked.
+        live.publish(&mut recent);
         live.collect(&mut sum);
         assert_eq!((sum.count(), recent.count()), (1, 1));
-        let looked_at = live.left.lock().unwrap();
-        live.leave(&mut recent);
-        drop(looked_at);
+        let locked = live.slot.lock().unwrap();
+        live.publish(&mut recent);
+        drop(locked);
         assert_eq!(recent.count(), 1);
-        live.leave(&mut recent);
+        live.publish(&mut recent);
         live.collect(&mut sum);
         live.collect(&mut sum);
         assert_eq!((sum.count(), recent.count()), (2, 0));

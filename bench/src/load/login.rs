@@ -1,30 +1,30 @@
-//! `login`: one login after the other, with the right password or each with another wrong one.
+//! `login`: repeated logins, with the right password or with a different wrong one each time.
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use clap::Args;
 use prost::Message;
 
-use super::work::{How, Over, Work};
-use super::workload::GARBLED;
+use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::workload::MALFORMED;
 use crate::client::{Client, Credentials, Event, Failure, Method, Outcome};
 
-/// Logins as the user of `--user`.
+/// Logins as `--user`.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct LoginArguments {
-    /// Guess: a password that is wrong, and another one each time.
+    /// Use a different wrong password for each login.
     #[arg(long)]
     pub(crate) wrong: bool,
 }
 
-/// What becomes of a guess.
+/// The outcomes of a wrong password.
 static VERDICTS: [&str; 2] = ["compared", "refused at once"];
 const COMPARED: usize = 0;
-const REFUSED: usize = 1;
+const REJECTED: usize = 1;
 
 /// The logins of one thread.
 pub(super) struct Logins {
     credentials: Credentials,
-    /// Of the next wrong password, if they are to be wrong.
+    /// The counter from which wrong passwords are built. `None` to use the right password.
     guess: Option<u64>,
     message: Vec<u8>,
 }
@@ -34,36 +34,38 @@ impl Logins {
         Logins { credentials, guess: wrong.then_some((thread as u64) << 48), message: Vec::new() }
     }
 
-    fn verdict(&self, outcome: &Outcome<'_>) -> How {
+    fn verdict(&self, outcome: &Outcome<'_>) -> OpResult {
         match (outcome, self.guess) {
-            (Outcome::Answer(_), Some(_)) => How::Wrong("wrong answer: a wrong password was taken for right"),
-            (Outcome::Answer(answer), None) => match AuthenticateResponse::decode(*answer) {
-                Ok(answer) if !answer.token.is_empty() => How::Right(0),
-                Ok(_) => How::Wrong("wrong answer: there is no token in it"),
-                Err(_) => How::Wrong(GARBLED),
+            (Outcome::Response(_), Some(_)) => {
+                OpResult::Wrong("wrong answer: a wrong password was taken for right")
+            }
+            (Outcome::Response(response), None) => match AuthenticateResponse::decode(*response) {
+                Ok(response) if !response.token.is_empty() => OpResult::Success(0),
+                Ok(_) => OpResult::Wrong("wrong answer: there is no token in it"),
+                Err(_) => OpResult::Wrong(MALFORMED),
             },
             (Outcome::Failed(failure), guess) => match failure {
                 Failure::Status { message, .. } if guess.is_some() && message.contains("failed") => {
-                    How::Right(COMPARED)
+                    OpResult::Success(COMPARED)
                 }
                 Failure::Status { message, .. }
                     if guess.is_some() && message.contains("too many requests") =>
                 {
-                    How::Right(REFUSED)
+                    OpResult::Success(REJECTED)
                 }
-                failure => How::Failed(Failure::clone(failure)),
+                failure => OpResult::Failed(Failure::clone(failure)),
             },
             (Outcome::Message(_) | Outcome::Ended, _) => unreachable!("only unary calls are made"),
         }
     }
 }
 
-impl Work for Logins {
+impl Scenario for Logins {
     fn kinds(&self) -> &'static [&'static str] {
         if self.guess.is_some() { &VERDICTS } else { &["login"] }
     }
 
-    fn begin(&mut self, wire: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
         let Credentials { name, password } = &self.credentials;
         let password = match &mut self.guess {
             Some(number) => {
@@ -74,11 +76,11 @@ impl Work for Logins {
         };
         self.message.clear();
         let request = AuthenticateRequest { name: name.clone(), password };
-        request.encode(&mut self.message).expect("a vector grows");
-        wire.call(connection, Method::Authenticate, &self.message, client as u64);
+        request.encode(&mut self.message).expect("writing to a Vec cannot fail");
+        grpc.call(connection, Method::Authenticate, &self.message, client as u64);
     }
 
-    fn heard(&mut self, _: &mut Client, event: &Event<'_>, over: &mut Vec<Over>) {
-        over.push(Over { client: event.tag as usize, how: self.verdict(&event.outcome) });
+    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
+        finished.push(FinishedOp { client: event.tag as usize, result: self.verdict(&event.outcome) });
     }
 }

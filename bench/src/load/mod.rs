@@ -1,17 +1,16 @@
-//! Loads: what is asked of a server, how often, and what came of it.
+//! The loads: which requests are sent, when they are sent, and the results.
 //!
-//! *Closed loop*: so many clients, each with one request outstanding, the next sent when the answer is there. Shows what a server
-//! can do at most; its latencies say little, because a stall holds back the very requests that would have seen it.
+//! *Closed loop*: each client has one request in flight and sends the next after the response. This shows the peak
+//! throughput. Its latencies say little, because a stall also delays the requests that would have observed it.
 //!
-//! *Open loop* (`--rate`): requests come when they come, whether those before are answered or not, and their latency counts
-//! from the moment they should have been sent. A stall of a second then shows in the latency of everything that fell into it.
+//! *Open loop* (`--rate`): requests are due at scheduled times, whether or not earlier ones have completed, and latency
+//! is measured from the due time. A stall then shows in the latency of every request that was due during it.
 //!
-//! A [`Workload`](workload::Workload) says what the next request is and whether an answer is right; [`work`] is that or
-//! something longer, as a transaction of several calls ([`stm`], [`lease`]), or keeps [`streams`] open on which what was
-//! written has to come back ([`watching`], [`kubernetes`]); a [`driver`] does it on one thread; a [`Tally`](tally::Tally)
-//! counts; [`run`] puts it together and writes a [`document`], from which table and page are made.
+//! A [`Workload`](workload::Workload) generates single requests and checks their responses. A [`scenario`] runs
+//! operations, which may span several calls ([`stm`], [`lease`]) or expect events on [`streams`] ([`watching`],
+//! [`kubernetes`]). The [`driver`] runs a scenario on one thread and records its [`Stats`](stats::Stats). [`run`] merges
+//! the threads' results into a [`document`], from which the table and the HTML page are rendered.
 
-pub(crate) mod answer;
 mod arguments;
 mod document;
 mod driver;
@@ -23,32 +22,33 @@ mod login;
 mod page;
 mod plan;
 mod process;
+pub(crate) mod response;
 mod run;
+mod scenario;
 mod schedule;
 mod snapshot;
+mod stats;
 mod stm;
 mod streams;
 mod table;
-mod tally;
 mod values;
 mod watching;
-mod work;
 mod workload;
 
 pub(crate) use arguments::{
-    Load, LoadArguments, MixedArguments, Nothing, RangeArguments, TxnArguments, TxnMixedArguments, time,
-    time_or_none,
+    Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
+    parse_duration, parse_duration_or_zero,
 };
 pub(crate) use document::{Document, Ending, FailureCount, KIND, Server};
-pub(crate) use keys::{Shape, Spread};
+pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
 pub(crate) use login::LoginArguments;
-pub(crate) use plan::{End, Files, Kind, Pace, Plan, how, reads, what};
+pub(crate) use plan::{End, Files, Kind, Pace, Plan, mixed_options, point_read_options, range_options};
 pub(crate) use process::Process;
 pub(crate) use run::{measure, run};
 pub(crate) use snapshot::SnapshotArguments;
 pub(crate) use stm::StmArguments;
-pub(crate) use values::Sizes;
+pub(crate) use values::ValueSizes;
 pub(crate) use watching::{WatchArguments, WatchGetArguments, WatchLatencyArguments};
-pub(crate) use workload::What;
+pub(crate) use workload::ReadOptions;

@@ -1,4 +1,4 @@
-//! The page of a document.
+//! The HTML page of a load.
 
 use measure::report::{
     Block, Curve, Fact, Figure, HeatMap, Line, Lines, Page, Percentiles, Section, Verdict,
@@ -9,24 +9,24 @@ use super::document::{Document, Ending};
 use super::plan::Kind;
 use super::table;
 
-/// A page with the figures, the percentiles, and how they went over time.
+/// A page with the key results, the percentiles, and their course over time.
 pub(super) fn page(document: &Document) -> Page {
     let (results, load) = (&document.results, &document.load);
     let summary = document.summary();
     let per_second = units::rounded(results.per_second);
     let failed = document.failed();
     let mut reasons = Vec::new();
-    reasons.extend(document.complaint());
-    let doubts = document.doubts();
-    reasons.extend(doubts.clone());
+    reasons.extend(document.error_text());
+    let warnings = document.warnings();
+    reasons.extend(warnings.clone());
     if failed > 0 {
         let requests = if failed == 1 { "request" } else { "requests" };
         reasons.push(format!("{} {requests} failed", units::number(failed as f64)));
     }
     let is_interrupted = document.ending == Ending::Interrupted && results.wrong == 0;
-    let tone = if document.complaint().is_some() && !is_interrupted {
+    let tone = if document.error_text().is_some() && !is_interrupted {
         Tone::Bad
-    } else if is_interrupted || failed > 0 || !doubts.is_empty() {
+    } else if is_interrupted || failed > 0 || !warnings.is_empty() {
         Tone::Warn
     } else {
         Tone::Good
@@ -69,7 +69,7 @@ pub(super) fn page(document: &Document) -> Page {
     }
 }
 
-/// Its disk does not matter here: nothing is written but results.
+/// Omits the disk, because the client writes only results.
 fn machine(document: &Document) -> String {
     let machine = &document.machine;
     let memory = units::bytes(machine.memory_bytes);
@@ -84,7 +84,7 @@ fn latencies(document: &Document) -> Section {
         .filter(|kind| kind.timeline.total().count() > 0)
         .map(|kind| Curve { name: kind.name.clone(), latencies: kind.timeline.total().clone() })
         .collect();
-    if results.have_sum() {
+    if results.kinds_add_up() {
         curves.push(Curve { name: "all".to_owned(), latencies: results.latency.clone() });
     }
     let from = match document.load.rate {
@@ -111,11 +111,11 @@ fn over_time(document: &Document) -> Section {
     let results = &document.results;
     let mut all = Timeline::new();
     let mut lines = Vec::new();
-    // Where kinds make no sum, it is the puts beside that are worth a picture.
-    let has_puts = results.told().any(|kind| kind.name.starts_with("put"));
-    // What came before has a time of its own, and no place in this one.
+    // If the kinds do not add up, the heat map shows only the puts.
+    let has_puts = results.primary_kinds().any(|kind| kind.name.starts_with("put"));
+    // A kind that ran during the setup has a different time axis.
     for kind in results.kinds.iter().filter(|kind| kind.seconds.is_none()) {
-        if !kind.aside && (results.have_sum() || !has_puts || kind.name.starts_with("put")) {
+        if !kind.aside && (results.kinds_add_up() || !has_puts || kind.name.starts_with("put")) {
             all.merge(&kind.timeline);
         }
         let counts = kind.timeline.intervals().enumerate();

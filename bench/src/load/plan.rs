@@ -1,4 +1,4 @@
-//! What is going to be done: the command line, checked.
+//! The validated command line of a load.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -6,71 +6,69 @@ use std::time::Duration;
 
 use measure::check_outputs;
 
-use super::arguments::{HowToRead, LoadArguments, MixedArguments, RangeArguments};
-use super::keys::{Shape, Spread};
+use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments};
+use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
 use super::process::Process;
 use super::snapshot::{SnapshotArguments, SnapshotLoad};
 use super::stm::{Isolation, StmArguments, StmLoad};
-use super::values::Sizes;
-use super::watching::Watching;
-use super::workload::What;
+use super::values::ValueSizes;
+use super::watching::WatchOptions;
+use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
 use crate::prefix;
 use crate::terminal::note;
 
-/// Requests outstanding in an open loop, unless told otherwise: more than a server that keeps up ever has.
+/// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
 const OPEN_CLIENTS: usize = 10_000;
 const DURATION: Duration = Duration::from_secs(10);
 const KEY_BYTES: usize = 16;
 const KEY_SPACE: u64 = 100_000;
 
-/// Which load, and what only it needs to know.
+/// The kind of load, with its specific parameters.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Put,
-    Range(What),
+    Range(ReadOptions),
     TxnPut {
         operations: u64,
     },
     TxnMixed {
         operations: u64,
-        /// 0 to 1.
+        /// The fraction of reads, from 0 to 1.
         reads: f64,
-        what: What,
+        read_options: ReadOptions,
     },
     Mixed {
-        /// 0 to 1.
+        /// The fraction of reads, from 0 to 1.
         reads: f64,
-        what: What,
+        read_options: ReadOptions,
     },
     Lease(LeaseLoad),
     Login {
-        /// Guesses.
+        /// Use wrong passwords.
         wrong: bool,
     },
     Stm(StmLoad),
     Snapshot(SnapshotLoad),
-    Watch(Watching),
-    WatchLatency(Watching),
+    Watch(WatchOptions),
+    WatchLatency(WatchOptions),
     WatchGet {
-        watching: Watching,
-        /// Events of each watched key before watches begin.
+        watching: WatchOptions,
+        /// The events written to each watched key before the watches start.
         history: u32,
-        what: What,
+        read_options: ReadOptions,
     },
     Kubernetes(Cluster),
 }
 
 impl Kind {
-    /// The name of one that is made of streams.
     pub(crate) const SNAPSHOT: &'static str = "snapshot";
-    /// The name of the one that has keys and values of its own.
     pub(crate) const KUBERNETES: &'static str = "kubernetes";
 
-    /// As the command line knows it.
+    /// The name on the command line.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Kind::Put => "put",
@@ -89,7 +87,7 @@ impl Kind {
         }
     }
 
-    /// What throughput is told in.
+    /// The unit of throughput.
     pub(crate) fn counted(&self) -> &'static str {
         match self {
             Kind::Login { .. } => "logins",
@@ -100,18 +98,18 @@ impl Kind {
         }
     }
 
-    /// What only this load has, in words.
+    /// The parameters specific to this load, as text.
     pub(crate) fn details(&self) -> String {
         let reads = |reads: f64| format!("{} reads", measure::units::percent(reads));
         let operations = |count: u64| format!("{count} operation{} each", if count == 1 { "" } else { "s" });
-        let (mut words, what) = match self {
+        let (mut parts, read_options) = match self {
             Kind::Put => (Vec::new(), None),
-            Kind::Range(what) => (Vec::new(), Some(what)),
+            Kind::Range(read_options) => (Vec::new(), Some(read_options)),
             Kind::TxnPut { operations: count } => (vec![operations(*count)], None),
-            Kind::TxnMixed { operations: count, reads: share, what } => {
-                (vec![operations(*count), reads(*share)], Some(what))
+            Kind::TxnMixed { operations: count, reads: share, read_options } => {
+                (vec![operations(*count), reads(*share)], Some(read_options))
             }
-            Kind::Mixed { reads: share, what } => (vec![reads(*share)], Some(what)),
+            Kind::Mixed { reads: share, read_options } => (vec![reads(*share)], Some(read_options)),
             Kind::Lease(load) => (load.details(), None),
             Kind::Login { wrong } => {
                 (wrong.then(|| "wrong passwords".to_owned()).into_iter().collect(), None)
@@ -119,33 +117,33 @@ impl Kind {
             Kind::Stm(load) => (load.details(), None),
             Kind::Snapshot(load) => (load.details(), None),
             Kind::Watch(watching) | Kind::WatchLatency(watching) => (vec![watching.details()], None),
-            Kind::WatchGet { watching, history, what } => {
+            Kind::WatchGet { watching, history, read_options } => {
                 let behind = (*history > 0).then(|| format!("{history} events behind"));
-                ([watching.details()].into_iter().chain(behind).collect(), Some(what))
+                ([watching.details()].into_iter().chain(behind).collect(), Some(read_options))
             }
             Kind::Kubernetes(cluster) => (vec![cluster.details()], None),
         };
-        if let Some(what) = what {
+        if let Some(read_options) = read_options {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
-            match &what.fixed {
-                Some((key, end)) if end.is_empty() => words.push(format!("key {}", text(key))),
-                Some((key, end)) => words.push(format!("keys from {} to {}", text(key), text(end))),
+            match &read_options.fixed {
+                Some((key, end)) if end.is_empty() => parts.push(format!("key {}", text(key))),
+                Some((key, end)) => parts.push(format!("keys from {} to {}", text(key), text(end))),
                 None => {}
             }
-            if what.limit > 0 {
-                words.push(format!("limit {}", what.limit));
+            if read_options.limit > 0 {
+                parts.push(format!("limit {}", read_options.limit));
             }
             let flags = [
-                (what.serializable, "serializable"),
-                (what.count_only, "count only"),
-                (what.keys_only, "keys only"),
+                (read_options.serializable, "serializable"),
+                (read_options.count_only, "count only"),
+                (read_options.keys_only, "keys only"),
             ];
-            words.extend(flags.iter().filter(|(set, _)| *set).map(|(_, word)| (*word).to_owned()));
+            parts.extend(flags.iter().filter(|(set, _)| *set).map(|(_, word)| (*word).to_owned()));
         }
-        words.join(", ")
+        parts.join(", ")
     }
 
-    /// How many keys it puts to, where it says that itself.
+    /// The size of the key space, if the load defines it itself.
     fn key_space(&self) -> Option<u64> {
         match self {
             Kind::Watch(watching) | Kind::WatchLatency(watching) => Some(watching.watched_keys.into()),
@@ -153,7 +151,7 @@ impl Kind {
         }
     }
 
-    /// Puts in one transaction, which need as many different keys.
+    /// The number of puts in one transaction, each of which needs a distinct key.
     fn operations(&self) -> u64 {
         match self {
             Kind::TxnPut { operations } | Kind::TxnMixed { operations, .. } => *operations,
@@ -166,20 +164,20 @@ impl Kind {
 /// When requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pace {
-    /// As soon as the one before is answered.
+    /// As soon as the previous one completes.
     Closed,
-    /// So many a second, at random moments or evenly.
+    /// At a given rate, at random or fixed intervals.
     Open { per_second: f64, is_fixed: bool },
 }
 
-/// When it is over.
+/// When the load ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Total(u64),
     After(Duration),
 }
 
-/// Everything about a load.
+/// All parameters of a load.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) kind: Kind,
@@ -192,17 +190,17 @@ pub(crate) struct Plan {
     pub(crate) pace: Pace,
     pub(crate) end: End,
     pub(crate) warm_up: Duration,
-    pub(crate) shape: Shape,
+    pub(crate) key_format: KeyFormat,
     pub(crate) key_size: usize,
     pub(crate) key_space: u64,
-    pub(crate) spread: Spread,
-    pub(crate) value_sizes: Sizes,
+    pub(crate) distribution: Distribution,
+    pub(crate) value_sizes: ValueSizes,
     pub(crate) seed: u64,
     pub(crate) fills: bool,
     pub(crate) files: Files,
 }
 
-/// Where results go besides the terminal.
+/// The output files.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
     pub(crate) json: Option<PathBuf>,
@@ -210,13 +208,13 @@ pub(crate) struct Files {
     pub(crate) hdr: Option<PathBuf>,
 }
 
-fn usage<T>(what: impl Display) -> Result<T> {
-    Err(Error::Usage(what.to_string()))
+fn usage<T>(message: impl Display) -> Result<T> {
+    Err(Error::Usage(message.to_string()))
 }
 
 impl Plan {
     /// # Errors
-    /// [`Error::Usage`] when the arguments contradict each other.
+    /// [`Error::Usage`] if the flags conflict.
     pub(crate) fn new(kind: Kind, arguments: &LoadArguments, fills: bool) -> Result<Plan> {
         let connections = arguments.connections as usize;
         let pace = match (&kind, arguments.rate) {
@@ -251,16 +249,16 @@ impl Plan {
                 "--operations {operations} needs as many different keys: raise --key-space {key_space}"
             ));
         }
-        if arguments.keys == Shape::Kubernetes && arguments.key_size.is_some() {
+        if arguments.keys == KeyFormat::Kubernetes && arguments.key_size.is_some() {
             return usage(
                 "--key-size does not go with --keys kubernetes, whose names have a length of their own",
             );
         }
         let key_size = arguments.key_size.map_or(KEY_BYTES, |size| size as usize);
-        let least = Shape::least_bytes(key_space);
-        if key_size < least {
+        let min = KeyFormat::min_bytes(key_space);
+        if key_size < min {
             return usage(format_args!(
-                "--key-size {key_size} can't tell {key_space} keys apart: give at least {least}, or a smaller --key-space"
+                "--key-size {key_size} can't tell {key_space} keys apart: give at least {min}, or a smaller --key-space"
             ));
         }
         let end = match (arguments.total, arguments.duration) {
@@ -286,10 +284,10 @@ impl Plan {
             pace,
             end,
             warm_up: arguments.warm_up,
-            shape: arguments.keys,
+            key_format: arguments.keys,
             key_size,
             key_space,
-            spread: arguments.distribution,
+            distribution: arguments.distribution,
             value_sizes: arguments.value_size,
             seed: arguments.seed,
             fills,
@@ -301,7 +299,7 @@ impl Plan {
         }
         match &plan.kind {
             Kind::Login { .. } if plan.credentials.is_none() => {
-                return usage("whose logins? give --user NAME:PASSWORD");
+                return usage("login needs a user: give --user NAME:PASSWORD");
             }
             Kind::Watch(watching) | Kind::WatchLatency(watching) | Kind::WatchGet { watching, .. } => {
                 watching.check(&plan)?;
@@ -314,10 +312,10 @@ impl Plan {
 }
 
 impl Plan {
-    /// `stm`, whose keys are fewer.
+    /// The plan of `stm`, which has its own, smaller key space.
     ///
     /// # Errors
-    /// [`Error::Usage`] when the arguments contradict each other.
+    /// [`Error::Usage`] if the flags conflict.
     pub(crate) fn stm(own: &StmArguments, arguments: &LoadArguments) -> Result<Plan> {
         let StmArguments { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
         if arguments.key_space.is_some() {
@@ -337,10 +335,10 @@ impl Plan {
         Plan::new(Kind::Stm(StmLoad { isolation, keys, verify }), &arguments, false)
     }
 
-    /// `snapshot`, whose connections, clients and rate are those of the puts beside it.
+    /// The plan of `snapshot`. Its connections, clients and rate apply to the concurrent puts.
     ///
     /// # Errors
-    /// [`Error::Usage`] when the arguments contradict each other.
+    /// [`Error::Usage`] if the flags conflict.
     pub(crate) fn snapshot(own: &SnapshotArguments, arguments: &LoadArguments) -> Result<Plan> {
         if arguments.rate.is_some() {
             return usage(
@@ -359,17 +357,17 @@ impl Plan {
             End::After(duration) if own.puts.is_some() && own.alone >= duration => {
                 usage("--alone leaves no time for snapshots: give a longer --duration")
             }
-            // A thread for the snapshots, and one for the puts.
+            // One thread for the snapshots, and one for the puts.
             _ => Ok(Plan { threads: 1 + usize::from(own.puts.is_some()), ..plan }),
         }
     }
 
-    /// How much of something falls to one of the threads.
+    /// One thread's share of `all`.
     pub(crate) fn share(&self, thread: usize, all: usize) -> usize {
         all / self.threads + usize::from(thread < all % self.threads)
     }
 
-    /// Those of snapshots as well.
+    /// The number of connections, including those for snapshots.
     pub(crate) fn all_connections(&self) -> usize {
         match &self.kind {
             Kind::Snapshot(SnapshotLoad { streams, puts: None, .. }) => *streams,
@@ -378,24 +376,24 @@ impl Plan {
         }
     }
 
-    /// How long keys are.
+    /// The actual size of a key.
     pub(crate) fn key_bytes(&self) -> usize {
         let mut key = Vec::new();
-        self.shape.write(0, self.key_size, &mut key);
+        self.key_format.write(0, self.key_size, &mut key);
         key.len()
     }
 }
 
 impl Files {
-    /// Finds out before the measurement, and not after it, that a file can't be written.
+    /// Checks before the measurement that the files are writable.
     fn check(&self) -> Result<()> {
-        let asked = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
-        Ok(check_outputs(asked.map(|(option, path)| (option, path.as_deref())))?)
+        let outputs = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
+        Ok(check_outputs(outputs.map(|(option, path)| (option, path.as_deref())))?)
     }
 }
 
-/// What a `range` reads.
-pub(crate) fn what(arguments: &RangeArguments) -> Result<What> {
+/// The read options of `range`.
+pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
     let fixed = arguments.key.as_ref().map(|key| {
         let key = key.as_bytes().to_vec();
         let end = match &arguments.range_end {
@@ -412,23 +410,23 @@ pub(crate) fn what(arguments: &RangeArguments) -> Result<What> {
         Some((key, end)) if !end.is_empty() && *end != [0] && end <= key => {
             return usage("the range ends before it begins: give KEY and then a larger RANGE_END");
         }
-        Some(_) if arguments.how.fill => {
+        Some(_) if arguments.read_flags.fill => {
             return usage("--fill puts the key space, but KEY reads something else; leave one out");
         }
         _ => {}
     }
-    // Every key there is begins behind the empty one.
+    // The key `\0` is the smallest valid key.
     let fixed = fixed.map(|(key, end)| if key.is_empty() { (vec![0], end) } else { (key, end) });
-    Ok(What { fixed, ..how(&arguments.how) })
+    Ok(ReadOptions { fixed, ..point_read_options(&arguments.read_flags) })
 }
 
-/// What is read where nothing says which keys: single ones.
-pub(crate) fn how(arguments: &HowToRead) -> What {
-    let HowToRead { limit, serializable, count_only, keys_only, fill: _ } = *arguments;
-    What { fixed: None, limit, serializable, count_only, keys_only }
+/// The options for reading single keys from the key space.
+pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
+    let ReadArguments { limit, serializable, count_only, keys_only, fill: _ } = *arguments;
+    ReadOptions { fixed: None, limit, serializable, count_only, keys_only }
 }
 
-/// What `mixed` reads, and how often.
-pub(crate) fn reads(arguments: &MixedArguments) -> Result<(f64, What)> {
-    Ok((arguments.reads / 100.0, what(&arguments.range)?))
+/// The fraction of reads and the read options of `mixed`.
+pub(crate) fn mixed_options(arguments: &MixedArguments) -> Result<(f64, ReadOptions)> {
+    Ok((arguments.reads / 100.0, range_options(&arguments.range)?))
 }

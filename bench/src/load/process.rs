@@ -1,10 +1,10 @@
-//! The server's process while a load runs.
+//! Monitors the server's process during a load.
 
 use crate::error::{Error, Result};
 use crate::process::{self, Usage};
 use crate::terminal::note;
 
-/// A process of this machine.
+/// A process on this machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process {
     pid: u32,
@@ -12,7 +12,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// # Errors
-    /// [`Error::Usage`] when there is no such process, or it can't be looked at.
+    /// [`Error::Usage`] if the process does not exist or cannot be inspected.
     pub(crate) fn find(pid: u32) -> Result<Process> {
         let process = Process { pid };
         match process.usage() {
@@ -23,11 +23,10 @@ impl Process {
         }
     }
 
-    /// Makes sure that it may be the server: `pidof` may name another.
+    /// Checks that the process can be the server, because `pidof` may have returned another one.
     ///
     /// # Errors
-    /// [`Error::Usage`] when it can be looked into and listens nowhere. That it listens on another port is only told:
-    /// somebody may stand between.
+    /// [`Error::Usage`] if it listens on no port. A different port is only a warning, because there may be a proxy.
     pub(crate) fn check_listens(self, ports: &[u16]) -> Result<()> {
         let Some(own) = process::listening_ports(self.pid) else { return Ok(()) };
         if ports.iter().any(|port| own.contains(port)) {
@@ -45,42 +44,47 @@ impl Process {
         Ok(())
     }
 
-    /// What it has used; none once it has ended.
+    /// Its resource usage, or `None` after it has exited.
     pub(crate) fn usage(self) -> Option<Usage> {
         process::usage(self.pid)
     }
 }
 
-/// A process over the time that counts.
-pub(super) struct Watched {
+/// The resource usage of a process during the measurement.
+pub(super) struct ProcessMonitor {
     process: Process,
-    counts: bool,
-    /// When it began to count.
+    is_measuring: bool,
+    /// The usage at the start of the measurement.
     pub(super) before: Usage,
-    /// Now; once the process has ended, what was seen last stands for it.
+    /// The latest sample. It is kept after the process exits.
     pub(super) last: Usage,
-    /// The most that was seen.
     pub(super) peak_rss_anon_bytes: u64,
 }
 
-impl Watched {
-    /// Looks for the first time, right before it begins to count, or before a warm-up. None if the process has ended.
-    pub(super) fn new(process: Process, counts: bool) -> Option<Watched> {
+impl ProcessMonitor {
+    /// Takes the first sample, just before the warm-up or the measurement. `None` if the process has exited.
+    pub(super) fn new(process: Process, is_measuring: bool) -> Option<ProcessMonitor> {
         let before = process.usage()?;
-        Some(Watched { process, counts, before, last: before, peak_rss_anon_bytes: before.rss_anon_bytes })
+        Some(ProcessMonitor {
+            process,
+            is_measuring,
+            before,
+            last: before,
+            peak_rss_anon_bytes: before.rss_anon_bytes,
+        })
     }
 
-    /// Looks again; `counts` when the warm-up is over.
-    pub(super) fn look(&mut self, counts: bool) {
+    /// Takes a sample. `is_measuring` is true after the warm-up.
+    pub(super) fn sample(&mut self, is_measuring: bool) {
         if let Some(usage) = self.process.usage() {
-            self.see(usage, counts);
+            self.record(usage, is_measuring);
         }
     }
 
-    fn see(&mut self, usage: Usage, counts: bool) {
-        if !self.counts {
+    fn record(&mut self, usage: Usage, is_measuring: bool) {
+        if !self.is_measuring {
             self.before = usage;
-            self.counts = counts;
+            self.is_measuring = is_measuring;
         }
         self.last = usage;
         self.peak_rss_anon_bytes = self.peak_rss_anon_bytes.max(usage.rss_anon_bytes);
@@ -91,19 +95,19 @@ impl Watched {
 mod tests {
     use super::*;
 
-    /// With a warm-up it begins with the first look behind that, without one with the look before the first request.
+    /// The baseline is the first sample after the warm-up or, without a warm-up, the sample before the first request.
     #[test]
-    fn what_counts_begins_behind_the_warm_up() {
+    fn measurement_starts_after_the_warm_up() {
         let at = |cpu_seconds| Usage { cpu_seconds, rss_anon_bytes: 5, ..Usage::default() };
         for (warm, expected) in [(true, [3.0, 9.0]), (false, [0.0, 9.0])] {
             let process = Process { pid: 0 };
             let before = at(0.0);
-            let mut watched =
-                Watched { process, counts: !warm, before, last: before, peak_rss_anon_bytes: 5 };
-            for (cpu_seconds, counts) in [(1.0, !warm), (2.0, !warm), (3.0, true), (9.0, true)] {
-                watched.see(at(cpu_seconds), counts);
+            let mut monitor =
+                ProcessMonitor { process, is_measuring: !warm, before, last: before, peak_rss_anon_bytes: 5 };
+            for (cpu_seconds, is_measuring) in [(1.0, !warm), (2.0, !warm), (3.0, true), (9.0, true)] {
+                monitor.record(at(cpu_seconds), is_measuring);
             }
-            assert_eq!([watched.before.cpu_seconds, watched.last.cpu_seconds], expected, "warm-up: {warm}");
+            assert_eq!([monitor.before.cpu_seconds, monitor.last.cpu_seconds], expected, "warm-up: {warm}");
         }
     }
 }

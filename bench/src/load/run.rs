@@ -1,4 +1,4 @@
-//! One load from the first connection to the last file.
+//! Runs one load, from the first connection to the last output file.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -8,36 +8,36 @@ use std::time::{Duration, Instant, SystemTime};
 use measure::{Latencies, Progress, Stop};
 
 use super::document::{Document, Ending, ProcessResults};
-use super::driver::{self, Clock, Driver, Found, Part};
-use super::keys::Spread;
+use super::driver::{self, Clock, Driver, ThreadResult, ThreadShare};
+use super::keys::Distribution;
 use super::kubernetes::ControlPlane;
 use super::lease::Leases;
-use super::live::Live;
+use super::live::LiveLatencies;
 use super::login::Logins;
 use super::plan::{End, Files, Kind, Pace, Plan};
-use super::process::Watched;
+use super::process::ProcessMonitor;
+use super::scenario::{Scenario, SingleCalls};
 use super::schedule;
-use super::snapshot::{self, Beside, SnapshotLoad, Streams};
+use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
+use super::stats::Stats;
 use super::stm::{self, Stm};
-use super::tally::Tally;
-use super::values::Sizes;
-use super::watching::{Measures, Watch, WatchGet};
-use super::work::{Single, Work};
-use super::workload::{self, Source};
+use super::values::ValueSizes;
+use super::watching::{Watch, WatchGet, WatchMode};
+use super::workload::{self, RequestSource};
 use crate::client::{Client, log_in};
+use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
-use crate::report::{Document as _, write_json, write_log, write_page};
 
-/// How often the server's process is looked at.
-const LOOK: Duration = Duration::from_millis(500);
-/// Requests outstanding while keys are put that are to be read.
+/// How often the server's process is sampled.
+const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of requests in flight during `--fill`.
 const FILL_CLIENTS: usize = 256;
 
-/// Loads, prints, and writes the files asked for.
+/// Runs the load, prints the results, and writes the requested files.
 ///
 /// # Errors
-/// [`Error::Usage`] when nothing could be measured; [`Error::Died`] and [`Error::Wrong`] when what was measured (and was
-/// printed) is not what was asked for; an interruption.
+/// [`Error::Usage`] if nothing could be measured. [`Error::ServerLost`], [`Error::Runtime`] or an interruption if the
+/// printed results are incomplete or invalid.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
@@ -48,23 +48,23 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     json.as_deref().map_or(Ok(()), |path| write_json(&document, path))?;
     html.as_deref().map_or(Ok(()), |path| write_page(&document, path))?;
     hdr.as_deref().map_or(Ok(()), |path| write_log(&document, path))?;
-    match document.complaint() {
+    match document.error_text() {
         _ if document.ending == Ending::Interrupted => Err(Error::Interrupted),
-        Some(complaint) if document.has_lost_a_server() => Err(Error::Died(complaint)),
-        Some(complaint) => Err(Error::Wrong(complaint)),
+        Some(error_text) if document.lost_a_server() => Err(Error::ServerLost(error_text)),
+        Some(error_text) => Err(Error::Runtime(error_text)),
         None => Ok(()),
     }
 }
 
-/// Loads, and returns what was found. The stage of `progress` is the caller's.
+/// Runs the load and returns its results. The caller sets the stage of `progress`.
 ///
 /// # Errors
-/// [`Error::Usage`] when the servers can't be loaded. A load that ends early is no error: the document says so.
+/// [`Error::Usage`] if the load cannot start. An early end is not an error: the document records it.
 pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     measure_as(None, plan, stop, progress)
 }
 
-/// The stage is named once it is clear that there will be one: a refusal is a single line.
+/// Starts `stage` only after the checks, so that a rejected load prints a single line.
 fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     let mut plan = plan.clone();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
@@ -80,20 +80,20 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
         progress.stage(stage);
     }
     let all = load(&plan, stop, progress)?;
-    let Loaded { tally, ending, cpu, process, started } = all;
+    let LoadResult { stats, ending, cpu, process, started } = all;
     let verified = match &plan.kind {
         Kind::Stm(load) if load.verify && !matches!(ending, driver::Ending::Lost(_)) => {
-            Some(stm::verify(&plan, *load, &tally)?)
+            Some(stm::verify(&plan, *load, &stats)?)
         }
         _ => None,
     };
-    let process = process.map(|process| ProcessResults::new(&process, tally.successes() + tally.failed()));
+    let process = process.map(|process| ProcessResults::new(&process, stats.successes() + stats.failed()));
     let ending = match ending {
         driver::Ending::Done => Ending::Complete,
         driver::Ending::Interrupted => Ending::Interrupted,
         driver::Ending::Lost(why) => Ending::Lost(why),
     };
-    let mut document = Document::new(&plan, version, started, ending, &tally, cpu, process);
+    let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
     document.results.verified = verified;
     Ok(document)
 }
@@ -108,124 +108,124 @@ fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
         pace: Pace::Closed,
         end: End::Total(plan.key_space),
         warm_up: Duration::ZERO,
-        spread: Spread::Sequential,
-        value_sizes: Sizes { ..plan.value_sizes },
+        distribution: Distribution::Sequential,
+        value_sizes: ValueSizes { ..plan.value_sizes },
         process: None,
         ..plan.clone()
     };
     let loaded = load(&fill, stop, &mut Progress::silent())?;
     stop.check()?;
-    match loaded.tally.failures().keys().next() {
+    match loaded.stats.failures().keys().next() {
         None if loaded.ending == driver::Ending::Done => Ok(()),
-        why => Err(Error::Wrong(format!(
+        why => Err(Error::Runtime(format!(
             "--fill: the keys could not be put: {}",
             why.map_or("the server was lost", String::as_str)
         ))),
     }
 }
 
-/// What the threads found together.
-struct Loaded {
-    tally: Tally,
+/// The merged results of all threads.
+struct LoadResult {
+    stats: Stats,
     ending: driver::Ending,
     cpu: Duration,
-    process: Option<Watched>,
+    process: Option<ProcessMonitor>,
     started: SystemTime,
 }
 
-/// What a thread says: first that it is connected, then what it found.
-enum Word {
+/// A load thread sends `Connected` first, and then its result.
+enum ThreadMessage {
     Connected,
-    Found(Box<Result<Found>>),
+    ThreadResult(Box<Result<ThreadResult>>),
 }
 
-fn load(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Loaded> {
-    let (words, heard) = channel::<Word>();
+fn load(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<LoadResult> {
+    let (sender, receiver) = channel::<ThreadMessage>();
     let counter = Arc::new(AtomicU64::new(0));
-    let shown: Vec<Live> = (0..plan.threads).map(|_| Live::new()).collect();
+    let shown: Vec<LiveLatencies> = (0..plan.threads).map(|_| LiveLatencies::new()).collect();
     std::thread::scope(|scope| {
         let mut clocks: Vec<Sender<Clock>> = Vec::new();
         for (number, shown) in shown.iter().enumerate() {
-            let (clock, given) = channel();
+            let (clock, clock_channel) = channel();
             clocks.push(clock);
-            let (words, counter) = (words.clone(), &counter);
+            let (sender, counter) = (sender.clone(), &counter);
             scope.spawn(move || {
-                let found = thread(plan, number, counter, &words, &given, stop, shown);
-                // Nobody listens after the first error, and then nobody needs to know.
-                let _ = words.send(Word::Found(Box::new(found)));
+                let found = thread(plan, number, counter, &sender, &clock_channel, stop, shown);
+                // The receiver is gone after the first error, and then this result is not needed.
+                let _ = sender.send(ThreadMessage::ThreadResult(Box::new(found)));
             });
         }
-        drop(words);
+        drop(sender);
         for _ in 0..plan.threads {
-            match heard.recv() {
-                Ok(Word::Connected) => {}
-                // Without a clock the others end as well.
-                Ok(Word::Found(found)) => return found.and(Err(gone())),
-                Err(_) => return Err(gone()),
+            match receiver.recv() {
+                Ok(ThreadMessage::Connected) => {}
+                // Returning drops the clock channels, which stops the other threads.
+                Ok(ThreadMessage::ThreadResult(found)) => return found.and(Err(thread_exited())),
+                Err(_) => return Err(thread_exited()),
             }
         }
-        // A load without warm-up counts from its first request on: the server is looked at before that.
-        let process = plan.process.and_then(|process| Watched::new(process, plan.warm_up.is_zero()));
+        // Without a warm-up the first request is measured, so sample the server before it.
+        let process = plan.process.and_then(|process| ProcessMonitor::new(process, plan.warm_up.is_zero()));
         let begin = Instant::now();
         let clock = Clock { begin, start: begin + plan.warm_up };
         let started = SystemTime::now() + plan.warm_up;
-        for given in clocks {
-            given.send(clock).map_err(|_| gone())?;
+        for clock_channel in clocks {
+            clock_channel.send(clock).map_err(|_| thread_exited())?;
         }
-        watch(plan, &heard, clock, started, process, &shown, progress)
+        monitor(plan, &receiver, clock, started, process, &shown, progress)
     })
 }
 
-fn gone() -> Error {
-    Error::Wrong("a thread of this program ended without a word".to_owned())
+fn thread_exited() -> Error {
+    Error::Runtime("a load thread exited without a result".to_owned())
 }
 
-/// Looks at the server's process and at how far the threads are until they have all ended.
-fn watch(
+/// Samples the server's process and shows the progress until all threads have finished.
+fn monitor(
     plan: &Plan,
-    heard: &Receiver<Word>,
+    receiver: &Receiver<ThreadMessage>,
     clock: Clock,
     started: SystemTime,
-    mut process: Option<Watched>,
-    shown: &[Live],
+    mut process: Option<ProcessMonitor>,
+    shown: &[LiveLatencies],
     progress: &mut Progress,
-) -> Result<Loaded> {
+) -> Result<LoadResult> {
     let mut seen = Latencies::new();
-    let mut all: Option<(Tally, driver::Ending, Duration)> = None;
+    let mut all: Option<(Stats, driver::Ending, Duration)> = None;
     let mut running = plan.threads;
     while running > 0 {
         let now = Instant::now();
         let wait = clock.start.saturating_duration_since(now);
-        let wait = if wait.is_zero() { LOOK } else { wait.min(LOOK) };
-        match heard.recv_timeout(wait) {
-            Ok(Word::Found(found)) => {
-                let Found { tally, ending, cpu } = (*found)?;
+        let wait = if wait.is_zero() { MONITOR_INTERVAL } else { wait.min(MONITOR_INTERVAL) };
+        match receiver.recv_timeout(wait) {
+            Ok(ThreadMessage::ThreadResult(found)) => {
+                let ThreadResult { stats, ending, cpu } = (*found)?;
                 running -= 1;
                 match &mut all {
-                    None => all = Some((tally, ending, cpu)),
-                    Some((whole, how, time)) => {
-                        whole.merge(&tally);
+                    None => all = Some((stats, ending, cpu)),
+                    Some((whole, overall_ending, time)) => {
+                        whole.merge(&stats);
                         *time += cpu;
-                        if *how == driver::Ending::Done {
-                            *how = ending;
+                        if *overall_ending == driver::Ending::Done {
+                            *overall_ending = ending;
                         }
                     }
                 }
             }
-            Ok(Word::Connected) | Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err(gone()),
+            Ok(ThreadMessage::Connected) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Err(thread_exited()),
         }
         if let Some(process) = &mut process {
-            process.look(Instant::now() >= clock.start);
+            process.sample(Instant::now() >= clock.start);
         }
         show(plan, clock, shown, &mut seen, progress);
     }
-    let (tally, ending, cpu) = all.ok_or_else(gone)?;
-    Ok(Loaded { tally, ending, cpu, process, started })
+    let (stats, ending, cpu) = all.ok_or_else(thread_exited)?;
+    Ok(LoadResult { stats, ending, cpu, process, started })
 }
 
-/// `seen` is what was shown before.
-fn show(plan: &Plan, clock: Clock, shown: &[Live], seen: &mut Latencies, progress: &mut Progress) {
+/// `seen` accumulates the latencies so far.
+fn show(plan: &Plan, clock: Clock, shown: &[LiveLatencies], seen: &mut Latencies, progress: &mut Progress) {
     shown.iter().for_each(|live| live.collect(seen));
     let share = match plan.end {
         End::Total(total) => seen.count() as f64 / total as f64,
@@ -241,16 +241,16 @@ fn thread(
     plan: &Plan,
     number: usize,
     counter: &Arc<AtomicU64>,
-    words: &Sender<Word>,
-    given: &Receiver<Clock>,
+    sender: &Sender<ThreadMessage>,
+    clock_channel: &Receiver<Clock>,
     stop: &Stop,
-    shown: &Live,
-) -> Result<Found> {
+    shown: &LiveLatencies,
+) -> Result<ThreadResult> {
     let ready = || {
-        let _ = words.send(Word::Connected);
-        given.recv().map_err(|_| gone())
+        let _ = sender.send(ThreadMessage::Connected);
+        clock_channel.recv().map_err(|_| thread_exited())
     };
-    // The threads that share the load as it is described; this one's number among them.
+    // The number of threads that share the load, and this thread's index among them.
     let (threads, number) = match &plan.kind {
         Kind::Snapshot(load) if number == 0 => return read_snapshots(plan, load, ready, stop, shown),
         Kind::Snapshot(_) => (1, 0),
@@ -258,7 +258,7 @@ fn thread(
     };
     let share = |all: usize| all / threads + usize::from(number < all % threads);
     let connections = share(plan.connections);
-    // Taken together, the threads' connections go to the endpoints in turn.
+    // Rotate the endpoints, so that the connections of all threads together are assigned round-robin.
     let before: usize = (0..number)
         .map(|number| plan.connections / threads + usize::from(number < plan.connections % threads))
         .sum();
@@ -272,20 +272,20 @@ fn thread(
     };
     let arrivals = schedule::arrivals(plan.pace, plan.seed, threads, number);
     let clients = share(plan.clients);
-    let part = Part { clients, end, arrivals };
-    let source = || Source::new(plan, number, counter);
+    let part = ThreadShare { clients, end, arrivals };
+    let source = || RequestSource::new(plan, number, counter);
     let client = &mut client;
     match &plan.kind {
         Kind::Watch(watching) => {
-            let watch = Watch::new(plan, number, watching, Measures::Throughput);
-            return prepared(client, watch, part, ready, stop, shown);
+            let monitor = Watch::new(plan, number, watching, WatchMode::Throughput);
+            return prepared(client, monitor, part, ready, stop, shown);
         }
         Kind::WatchLatency(watching) => {
-            let watch = Watch::new(plan, number, watching, Measures::Latency);
-            return prepared(client, watch, part, ready, stop, shown);
+            let monitor = Watch::new(plan, number, watching, WatchMode::Latency);
+            return prepared(client, monitor, part, ready, stop, shown);
         }
-        Kind::WatchGet { watching, history, what } => {
-            let watches = WatchGet::new(plan, number, watching, *history, what.clone(), counter);
+        Kind::WatchGet { watching, history, read_options } => {
+            let watches = WatchGet::new(plan, number, watching, *history, read_options.clone(), counter);
             return prepared(client, watches, part, ready, stop, shown);
         }
         Kind::Kubernetes(cluster) => {
@@ -304,52 +304,52 @@ fn thread(
             shown,
         ),
         Kind::Login { wrong } => {
-            let credentials = plan.credentials.clone().expect("the plan asks for them");
+            let credentials = plan.credentials.clone().expect("the plan requires credentials for logins");
             drive(client, Logins::new(credentials, *wrong, number), part, clock, stop, shown)
         }
         Kind::Stm(load) => {
             drive(client, Stm::new(*load, source(), clients, clock.start), part, clock, stop, shown)
         }
         Kind::Snapshot(load) => {
-            let puts = Box::new(Beside::new(source(), load.clone()));
-            drive(client, Single::new(puts, clients), part, clock, stop, shown)
+            let puts = Box::new(BackgroundPuts::new(source(), load.clone()));
+            drive(client, SingleCalls::new(puts, clients), part, clock, stop, shown)
         }
         _ => {
             let workload = workload::make(plan, number, counter);
-            drive(client, Single::new(workload, clients), part, clock, stop, shown)
+            drive(client, SingleCalls::new(workload, clients), part, clock, stop, shown)
         }
     }
 }
 
-/// A load that puts something at the server and opens streams before the clock runs.
-fn prepared<W: Work>(
+/// Runs a scenario that writes initial data and opens streams before the clock starts.
+fn prepared<W: Scenario>(
     client: &mut Client,
-    mut work: W,
-    part: Part,
+    mut scenario: W,
+    part: ThreadShare,
     ready: impl FnOnce() -> Result<Clock>,
     stop: &Stop,
-    shown: &Live,
-) -> Result<Found> {
-    let prepared = work.streams().map_or(Ok(()), |streams| streams.prepare(client, stop));
+    shown: &LiveLatencies,
+) -> Result<ThreadResult> {
+    let prepared = scenario.streams().map_or(Ok(()), |streams| streams.prepare(client, stop));
     match prepared.and_then(|()| ready()) {
-        Ok(clock) => drive(client, work, part, clock, stop, shown),
+        Ok(clock) => drive(client, scenario, part, clock, stop, shown),
         Err(error) => {
-            let mut tally = Tally::new(work.kinds());
-            work.close(client, &mut tally);
+            let mut stats = Stats::new(scenario.kinds());
+            scenario.close(client, &mut stats);
             Err(error)
         }
     }
 }
 
-fn drive<W: Work>(
+fn drive<W: Scenario>(
     client: &mut Client,
-    work: W,
-    part: Part,
+    scenario: W,
+    part: ThreadShare,
     clock: Clock,
     stop: &Stop,
-    shown: &Live,
-) -> Result<Found> {
-    Driver::new(client, work, part, clock).run(stop, shown)
+    shown: &LiveLatencies,
+) -> Result<ThreadResult> {
+    Driver::new(client, scenario, part, clock).run(stop, shown)
 }
 
 fn read_snapshots(
@@ -357,8 +357,8 @@ fn read_snapshots(
     load: &SnapshotLoad,
     ready: impl FnOnce() -> Result<Clock>,
     stop: &Stop,
-    shown: &Live,
-) -> Result<Found> {
+    shown: &LiveLatencies,
+) -> Result<ThreadResult> {
     let mut client = Client::connect(&plan.target, load.streams)?;
     let clock = ready()?;
     Streams::new(&mut client, load, plan.end, clock).run(stop, shown)

@@ -1,5 +1,5 @@
-//! What a load's seed decides for each of its threads: what is drawn for requests says nothing about when they come, and no
-//! thread of one seed repeats one of the next.
+//! Derives independent random streams from the seed, one for each thread and purpose. Request contents are unrelated to
+//! arrival times, and no stream of one seed repeats a stream of another.
 
 use measure::Arrivals;
 use rand::SeedableRng;
@@ -7,32 +7,32 @@ use rand_chacha::ChaCha8Rng;
 
 use super::plan::Pace;
 
-/// What is drawn for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Draw {
+pub(crate) enum RngPurpose {
     Requests,
     Values,
     Arrivals,
 }
 
-const DRAWS: u64 = 3;
+const PURPOSES: u64 = 3;
 
-/// A generator for one purpose of one thread.
-pub(crate) fn random(seed: u64, thread: usize, draw: Draw) -> ChaCha8Rng {
+/// The generator for one thread and purpose.
+pub(crate) fn random(seed: u64, thread: usize, purpose: RngPurpose) -> ChaCha8Rng {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    random.set_stream(thread as u64 * DRAWS + draw as u64);
+    random.set_stream(thread as u64 * PURPOSES + purpose as u64);
     random
 }
 
-/// When one of so many threads is to send; none in a closed loop.
+/// The due times of thread `number`. `None` in a closed loop.
 pub(super) fn arrivals(pace: Pace, seed: u64, threads: usize, number: usize) -> Option<Arrivals> {
     match pace {
         Pace::Closed => None,
-        // The threads take turns, or they would all send at once.
+        // Stagger the threads, so that they do not all send at once.
         Pace::Open { per_second, is_fixed: true } => Some(Arrivals::fixed_share(per_second, threads, number)),
-        Pace::Open { per_second, is_fixed: false } => {
-            Some(Arrivals::poisson_of(per_second / threads as f64, random(seed, number, Draw::Arrivals)))
-        }
+        Pace::Open { per_second, is_fixed: false } => Some(Arrivals::poisson_of(
+            per_second / threads as f64,
+            random(seed, number, RngPurpose::Arrivals),
+        )),
     }
 }
 
@@ -46,18 +46,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_drawn_twice() {
+    fn random_streams_are_distinct() {
         let mut first = BTreeSet::new();
         for seed in 5..9 {
             for thread in 0..4 {
-                for draw in [Draw::Requests, Draw::Values, Draw::Arrivals] {
-                    let drawn = random(seed, thread, draw).random::<u64>();
-                    assert!(first.insert(drawn), "seed {seed}, thread {thread}, {draw:?}");
+                for purpose in [RngPurpose::Requests, RngPurpose::Values, RngPurpose::Arrivals] {
+                    let drawn = random(seed, thread, purpose).random::<u64>();
+                    assert!(first.insert(drawn), "seed {seed}, thread {thread}, {purpose:?}");
                 }
             }
         }
-        let again = |draw| random(5, 1, draw).random::<u64>();
-        assert_eq!(again(Draw::Values), again(Draw::Values));
+        let again = |purpose| random(5, 1, purpose).random::<u64>();
+        assert_eq!(again(RngPurpose::Values), again(RngPurpose::Values));
     }
 
     #[test]

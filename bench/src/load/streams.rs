@@ -1,92 +1,92 @@
-//! What some loads do besides their clients' pieces of work: they keep streams open, and what they write has to come back on
-//! them.
+//! Support for scenarios that keep streams open and expect an event for each write.
 
 use std::time::{Duration, Instant};
 
 use measure::Stop;
 
 use super::driver::Clock;
-use super::tally::Tally;
-use super::workload::Wrong;
+use super::stats::Stats;
+use super::workload::Violation;
 use crate::client::Client;
 use crate::error::Result;
 
-/// Tags of streams have this bit; those without are clients' numbers.
-pub(super) const STREAM: u64 = 1 << 63;
+/// This bit marks the tags of streams. Other tags are client indexes.
+pub(super) const STREAM_TAG: u64 = 1 << 63;
 
-/// The streams that belong to a [`Work`](super::work::Work), which hears what comes on them.
+/// The streams of a [`Scenario`](super::scenario::Scenario), which itself receives their events.
 pub(super) trait Streams {
-    /// Puts at the server what the load needs, and opens the streams. Nothing is measured yet.
+    /// Writes the initial data and opens the streams, before the measurement.
     ///
     /// # Errors
-    /// [`Error::Usage`](crate::error::Error::Usage) when the server refuses; Ctrl-C.
-    fn prepare(&mut self, wire: &mut Client, stop: &Stop) -> Result<()>;
+    /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, or Ctrl-C.
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()>;
 
-    /// Loading begins.
-    fn start(&mut self, wire: &mut Client, clock: Clock);
+    /// Called when the load starts.
+    fn start(&mut self, grpc: &mut Client, clock: Clock);
 
-    /// The piece of work that is begun next was due at that moment.
+    /// Sets the due time of the next operation.
     fn due(&mut self, intended: Instant);
 
-    /// Tells what came besides the ends of pieces of work.
-    fn tell(&mut self, tally: &mut Tally);
+    /// Moves the samples from the streams into `stats`.
+    fn flush_to(&mut self, stats: &mut Stats);
 
-    /// How much is still to come on them. `is_over`: no further piece of work will be begun.
-    fn awaited(&mut self, is_over: bool) -> usize;
+    /// The number of writes or watches that still wait for events. `is_ending` means that no more operations will
+    /// start.
+    fn pending(&mut self, is_ending: bool) -> usize;
 
-    /// What was caused before that moment and has not come will not come any more.
-    fn give_up(&mut self, before: Instant);
+    /// Records as missing the events of all writes that were due before `before`.
+    fn expire(&mut self, before: Instant);
 
-    /// Why the load can't go on, if so.
+    /// Why the load cannot continue, if it cannot.
     fn lost(&self) -> Option<String>;
 }
 
-/// What came on streams, until it is told.
+/// Buffers the results from streams until they are moved into [`Stats`].
 #[derive(Debug)]
-pub(super) struct Notes {
-    /// When counting begins.
+pub(super) struct StreamSamples {
+    /// The start of the measurement.
     start: Instant,
-    came: Vec<Came>,
-    wrong: Vec<(Wrong, Instant)>,
+    successes: Vec<Sample>,
+    wrong: Vec<(Violation, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Came {
+struct Sample {
     kind: usize,
     from: Instant,
     at: Instant,
 }
 
-impl Notes {
-    pub(super) fn new() -> Notes {
-        Notes { start: Instant::now(), came: Vec::new(), wrong: Vec::new() }
+impl StreamSamples {
+    pub(super) fn new() -> StreamSamples {
+        StreamSamples { start: Instant::now(), successes: Vec::new(), wrong: Vec::new() }
     }
 
     pub(super) fn start(&mut self, clock: Clock) {
         self.start = clock.start;
     }
 
-    /// Something came as it should, `from` being when its latency begins. It counts if what caused it counts.
+    /// Records a latency from `from` to `at`, unless the operation that was due at `cause` is part of the warm-up.
     pub(super) fn success(&mut self, kind: usize, cause: Instant, from: Instant, at: Instant) {
         if cause >= self.start {
-            self.came.push(Came { kind, from, at });
+            self.successes.push(Sample { kind, from, at });
         }
     }
 
-    /// Something came that must not come, or did not come: one too many whenever it is.
-    pub(super) fn wrong(&mut self, why: Wrong, at: Instant) {
+    /// Records a wrong or missing event. It counts even during the warm-up.
+    pub(super) fn wrong(&mut self, why: Violation, at: Instant) {
         self.wrong.push((why, at));
     }
 
-    pub(super) fn tell(&mut self, tally: &mut Tally) {
+    pub(super) fn flush_to(&mut self, stats: &mut Stats) {
         let start = self.start;
         let since = |at: Instant| -> Duration { at.saturating_duration_since(start) };
-        for Came { kind, from, at } in self.came.drain(..) {
-            tally.success(kind, since(from), since(at));
+        for Sample { kind, from, at } in self.successes.drain(..) {
+            stats.success(kind, since(from), since(at));
         }
         for (why, at) in self.wrong.drain(..) {
-            tally.failure(why, since(at));
-            tally.wrong += 1;
+            stats.failure(why, since(at));
+            stats.wrong += 1;
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The terminal's view of a document.
+//! Prints the results of a load.
 
 use measure::{Align, Latencies, Table, units};
 
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;
-use crate::terminal::say;
+use crate::terminal::print_line;
 
-/// Kinds of requests by percentiles.
+/// A table with one row per kind of request and one column per percentile.
 pub(super) fn latencies(results: &Results) -> Table {
     let columns = ["", "requests", "requests/s", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
     let mut table =
@@ -26,13 +26,13 @@ pub(super) fn latencies(results: &Results) -> Table {
     for kind in &results.kinds {
         row(&kind.name, kind.timeline.total(), kind.seconds.or(kind.part_seconds).unwrap_or(results.seconds));
     }
-    if results.have_sum() {
+    if results.kinds_add_up() {
         row("all", &results.latency, results.seconds);
     }
     table
 }
 
-/// What was done, in a line.
+/// A one-line description of the load.
 pub(super) fn describe(load: &Settings) -> String {
     let Settings { name, key_space, key_bytes, value_bytes, distribution, .. } = load;
     let details = if load.details.is_empty() { String::new() } else { format!(" ({})", load.details) };
@@ -47,7 +47,7 @@ pub(super) fn describe(load: &Settings) -> String {
     )
 }
 
-/// The server's process, in a line.
+/// A one-line summary of the server's resource usage.
 pub(super) fn process(document: &Document) -> Option<String> {
     let (process, one) = (document.results.process.as_ref()?, document.load.one());
     let written = match process.written_bytes {
@@ -63,7 +63,7 @@ pub(super) fn process(document: &Document) -> Option<String> {
     ))
 }
 
-/// What only some loads have, a line each.
+/// One line for each result that is specific to the load.
 pub(super) fn others(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(streamed) = &results.streamed {
@@ -90,7 +90,7 @@ pub(super) fn others(results: &Results) -> Vec<String> {
     lines
 }
 
-/// The client's cost, in a line.
+/// A one-line summary of the load generator's CPU cost.
 pub(super) fn client(document: &Document) -> String {
     let Settings { client, threads, .. } = &document.load;
     let plural = if *threads == 1 { "" } else { "s" };
@@ -101,31 +101,34 @@ pub(super) fn client(document: &Document) -> String {
     )
 }
 
-/// Prints everything.
 pub(super) fn print(document: &Document) {
     let results = &document.results;
-    say(describe(&document.load));
-    say(format_args!("server {} at {}", document.server.version, document.server.endpoints.join(", ")));
-    say("");
-    say(latencies(results));
-    say("");
-    say(format_args!("client: {}", client(document)));
+    print_line(describe(&document.load));
+    print_line(format_args!(
+        "server {} at {}",
+        document.server.version,
+        document.server.endpoints.join(", ")
+    ));
+    print_line("");
+    print_line(latencies(results));
+    print_line("");
+    print_line(format_args!("client: {}", client(document)));
     if let Some(process) = process(document) {
-        say(format_args!("server: {process}"));
+        print_line(format_args!("server: {process}"));
     }
     for line in others(results) {
-        say(line);
+        print_line(line);
     }
     if results.failures.is_empty() {
-        say("failures: none");
+        print_line("failures: none");
     }
     for failure in &results.failures {
-        say(format_args!("failures: {} x {}", units::number(failure.count as f64), failure.what));
+        print_line(format_args!("failures: {} x {}", units::number(failure.count as f64), failure.what));
     }
-    if let Some(behind) = document.behind() {
-        say(format_args!("CAUTION: {behind}"));
+    if let Some(lag_warning) = document.lag_warning() {
+        print_line(format_args!("CAUTION: {lag_warning}"));
     }
-    if let Some(complaint) = document.complaint() {
-        say(format_args!("CAUTION: {complaint}"));
+    if let Some(complaint) = document.error_text() {
+        print_line(format_args!("CAUTION: {complaint}"));
     }
 }

@@ -1,68 +1,63 @@
-//! What is put.
+//! Value generation.
 
 use std::str::FromStr;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-/// Lengths of values: one, or anything between two, each as likely.
+/// An inclusive range of value sizes, all equally likely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sizes {
-    pub(crate) least: usize,
-    pub(crate) most: usize,
+pub(crate) struct ValueSizes {
+    pub(crate) min: usize,
+    pub(crate) max: usize,
 }
 
-impl FromStr for Sizes {
+impl FromStr for ValueSizes {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Sizes, String> {
+    fn from_str(text: &str) -> Result<ValueSizes, String> {
         let wrong = || "give a number of bytes, or two as 64-1024".to_owned();
-        let (least, most) = text.split_once('-').unwrap_or((text, text));
+        let (min, max) = text.split_once('-').unwrap_or((text, text));
         let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
-        let sizes = Sizes { least: number(least)?, most: number(most)? };
-        if sizes.least > sizes.most {
+        let sizes = ValueSizes { min: number(min)?, max: number(max)? };
+        if sizes.min > sizes.max {
             return Err(wrong());
         }
-        if sizes.most > NOISE_BYTES {
+        if sizes.max > NOISE_BYTES {
             return Err(format!("no value may be larger than {NOISE_BYTES} bytes"));
         }
         Ok(sizes)
     }
 }
 
-impl std::fmt::Display for Sizes {
+impl std::fmt::Display for ValueSizes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.least == self.most {
-            write!(f, "{}", self.least)
-        } else {
-            write!(f, "{}-{}", self.least, self.most)
-        }
+        if self.min == self.max { write!(f, "{}", self.min) } else { write!(f, "{}-{}", self.min, self.max) }
     }
 }
 
-/// Larger than any request a server takes, and no multiple of a usual length, so that values differ.
+/// Larger than any request that a server accepts, and not a multiple of a common size, so that values differ.
 const NOISE_BYTES: usize = (4 << 20) + 61;
 
-/// Values that do not compress, without making each anew.
+/// Incompressible values, sliced from one random buffer.
 pub(crate) struct Values {
-    sizes: Sizes,
+    sizes: ValueSizes,
     noise: Vec<u8>,
     next: usize,
 }
 
 impl Values {
-    pub(crate) fn new(sizes: Sizes, mut random: ChaCha8Rng) -> Values {
-        // A small window of noise stays in the processor's cache; large values need a large one.
-        let bytes = (sizes.most * 4).next_power_of_two().clamp(64 << 10, NOISE_BYTES) + 61;
+    pub(crate) fn new(sizes: ValueSizes, mut random: ChaCha8Rng) -> Values {
+        // A small buffer stays in the CPU cache, but large values need a large one.
+        let bytes = (sizes.max * 4).next_power_of_two().clamp(64 << 10, NOISE_BYTES) + 61;
         let mut noise = vec![0; bytes];
         random.fill(&mut noise[..]);
         Values { sizes, noise, next: 0 }
     }
 
-    /// The next one.
     pub(crate) fn next(&mut self, random: &mut ChaCha8Rng) -> &[u8] {
-        let Sizes { least, most } = self.sizes;
-        let length = if least == most { least } else { random.random_range(least..=most) };
+        let ValueSizes { min, max } = self.sizes;
+        let length = if min == max { min } else { random.random_range(min..=max) };
         if self.next + length > self.noise.len() {
             self.next %= 61;
         }
@@ -79,20 +74,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_kept() {
-        for (text, least, most) in
+    fn values_have_the_requested_sizes() {
+        for (text, min, max) in
             [("0", 0, 0), ("256", 256, 256), ("10-2000", 10, 2000), ("4194304", 1 << 22, 1 << 22)]
         {
-            let sizes: Sizes = text.parse().unwrap();
-            assert_eq!(sizes, Sizes { least, most });
+            let sizes: ValueSizes = text.parse().unwrap();
+            assert_eq!(sizes, ValueSizes { min, max });
             let mut random = ChaCha8Rng::seed_from_u64(1);
             let mut values = Values::new(sizes, ChaCha8Rng::seed_from_u64(1));
             let lengths: Vec<usize> = (0..300).map(|_| values.next(&mut random).len()).collect();
-            assert!(lengths.iter().all(|length| (least..=most).contains(length)), "{text}");
-            assert!(least == most || lengths.iter().any(|length| *length > most / 2), "{text}");
+            assert!(lengths.iter().all(|length| (min..=max).contains(length)), "{text}");
+            assert!(min == max || lengths.iter().any(|length| *length > max / 2), "{text}");
         }
         for wrong in ["", "x", "9-3", "-1", "5000000"] {
-            assert!(wrong.parse::<Sizes>().is_err(), "{wrong:?}");
+            assert!(wrong.parse::<ValueSizes>().is_err(), "{wrong:?}");
         }
     }
 }

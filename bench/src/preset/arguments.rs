@@ -1,4 +1,4 @@
-//! What can be asked for on the command line, and etcd's numbers.
+//! The flags of `perf` and `datascale`, and etcd's load sizes.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use measure::check_outputs;
 
+use super::config::CheckConfig;
 use super::document::Document;
-use super::order::Order;
 use crate::client::{Servers, log_in};
+use crate::document::{write_json, write_page};
 use crate::error::{Error, Result};
-use crate::report::{write_json, write_page};
 
-/// A size of cluster, as etcd names them.
+/// A cluster size, as etcd names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Size {
     /// small
@@ -29,14 +29,14 @@ pub(crate) enum Size {
     Xl,
 }
 
-/// Puts at a rate.
+/// The parameters of `check perf`: puts at a fixed rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Perf {
     pub(super) per_second: u32,
     pub(super) clients: usize,
 }
 
-/// Puts as fast as they go.
+/// The parameters of `check datascale`: puts at full speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Datascale {
     pub(super) keys: u64,
@@ -44,12 +44,12 @@ pub(super) struct Datascale {
 }
 
 impl Size {
-    /// The one of this name, whole or short.
+    /// Parses the short or the full name.
     pub(crate) fn named(name: &str) -> Option<Size> {
         Size::from_str(name, false).ok()
     }
 
-    /// As the command line knows it.
+    /// The name on the command line.
     pub(super) fn name(self) -> &'static str {
         match self {
             Size::S => "s",
@@ -80,24 +80,24 @@ impl Size {
     }
 }
 
-/// The server, and what is done behind a check.
+/// The flags that both checks share.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Shared {
-    /// The size whose load it is to carry.
+    /// The cluster size whose load is applied.
     #[arg(long, value_enum, default_value_t = Size::S)]
     pub(super) load: Size,
-    /// Compact the history behind it.
+    /// Compact the history after the check.
     #[arg(long)]
     pub(super) auto_compact: bool,
-    /// Defragment every endpoint behind it.
+    /// Defragment every endpoint after the check.
     #[arg(long)]
     pub(super) auto_defrag: bool,
     #[command(flatten)]
     servers: Servers,
-    /// Write everything that was measured to FILE.
+    /// Write all results to FILE as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Write a page with pictures to FILE.
+    /// Write an HTML report with charts to FILE.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -107,10 +107,10 @@ pub(crate) struct Shared {
 pub(crate) struct PerfArguments {
     #[command(flatten)]
     pub(super) shared: Shared,
-    /// Where its keys go.
+    /// The prefix of the check's keys.
     #[arg(long, default_value = "/etcdctl-check-perf/")]
     pub(super) prefix: String,
-    /// Seconds; with other than etcd's 60 it is another check.
+    /// The duration in seconds. The results match etcd's check only with 60.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) duration: u64,
 }
@@ -120,10 +120,10 @@ pub(crate) struct PerfArguments {
 pub(crate) struct DatascaleArguments {
     #[command(flatten)]
     pub(super) shared: Shared,
-    /// Where its keys go.
+    /// The prefix of the check's keys.
     #[arg(long, default_value = "/etcdctl-check-datascale/")]
     pub(super) prefix: String,
-    /// Another number of keys than the load has; then it is another check.
+    /// Override the number of keys. The results then do not match etcd's check.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(super) keys: Option<u64>,
 }
@@ -135,23 +135,23 @@ impl PerfArguments {
 }
 
 impl Shared {
-    /// Writes the files asked for.
+    /// Writes the requested files.
     pub(super) fn write(&self, document: &Document) -> Result<()> {
         self.json.as_deref().map_or(Ok(()), |path| write_json(document, path))?;
         self.html.as_deref().map_or(Ok(()), |path| write_page(document, path))
     }
 
-    /// Finds the servers and makes sure that they are etcds, and that files can be written.
-    pub(super) fn order<'a>(&self, prefix: &'a str) -> Result<Order<'a>> {
+    /// Checks the output files, connects to the servers and authenticates.
+    pub(super) fn config<'a>(&self, prefix: &'a str) -> Result<CheckConfig<'a>> {
         check_outputs([("--json", self.json.as_deref()), ("--html", self.html.as_deref())])?;
         let mut target = self.servers.target()?;
         let version = log_in(&mut target, self.servers.credentials()?.as_ref())?;
         let (size, auto_compact, auto_defrag) = (self.load, self.auto_compact, self.auto_defrag);
-        Ok(Order { size, prefix, auto_compact, auto_defrag, target, version })
+        Ok(CheckConfig { size, prefix, auto_compact, auto_defrag, target, version })
     }
 }
 
-/// An empty prefix would delete everything there is.
+/// Rejects an empty prefix, because the cleanup would delete all keys.
 pub(crate) fn check_prefix(prefix: &str) -> Result<()> {
     if prefix.is_empty() {
         return Err(Error::Usage("--prefix is empty; give one that nothing else uses".to_owned()));

@@ -1,4 +1,4 @@
-//! `check datascale`: how much memory does a server take for so many keys?
+//! `check datascale`: measures the server's memory use for a number of keys.
 
 use std::time::SystemTime;
 
@@ -6,45 +6,49 @@ use measure::{Progress, Stop};
 
 use super::arguments::{Datascale, DatascaleArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
+use super::config::CheckConfig;
 use super::document::{DATASCALE, Document, Settings};
 use super::memory::resident_bytes;
-use super::order::Order;
 use super::puts::{Pace, Puts};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::terminal::{note, say};
+use crate::terminal::{note, print_line};
 
-/// Of keys behind the prefix, and of values.
+/// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (512, 512);
-/// As etcd says it: without the prefix.
+/// Excludes the prefix, as etcd's output does.
 const PAIR_BYTES: usize = SIZES.0 + SIZES.1;
 
-/// Loads the servers and prints etcd's lines.
+/// Runs the check and prints etcd's output lines.
 ///
 /// # Errors
-/// [`Error::Failed`] when a line says FAIL.
+/// [`Error::CheckFailed`] if a line says FAIL.
 pub(crate) fn run(arguments: &DatascaleArguments) -> Result<()> {
     check_prefix(&arguments.prefix)?;
     let stop = Stop::listen()?;
-    let order = arguments.shared.order(&arguments.prefix)?;
-    let (document, ending) = check(&order, arguments.keys, &stop)?;
+    let config = arguments.shared.config(&arguments.prefix)?;
+    let (document, ending) = check(&config, arguments.keys, &stop)?;
     arguments.shared.write(&document)?;
     ending
 }
 
-/// The check itself, with as many keys as its size has if no number is given: what was found, and how it ended.
+/// Runs the check with `keys` keys, by default those of the cluster size. Returns the results and the outcome.
 ///
 /// # Errors
-/// When nothing, or too little, was found.
-pub(crate) fn check(order: &Order<'_>, keys: Option<u64>, stop: &Stop) -> Result<(Document, Result<()>)> {
-    let Datascale { keys: usual, clients } = order.size.datascale();
+/// If the check stopped before it had results.
+pub(crate) fn check(
+    config: &CheckConfig<'_>,
+    keys: Option<u64>,
+    stop: &Stop,
+) -> Result<(Document, Result<()>)> {
+    let Datascale { keys: usual, clients } = config.size.datascale();
     let keys = keys.unwrap_or(usual);
-    let (target, prefix) = (&order.target, order.prefix);
+    let (target, prefix) = (&config.target, config.prefix);
     check_empty(target, prefix)?;
-    let _undo = clean_on_panic(target, prefix);
+    let _cleanup = clean_on_panic(target, prefix);
     let before = memory(target, "before")?;
-    say(format_args!(
+    print_line(format_args!(
         "Start data scale check for work load [{keys} key-value pairs, {PAIR_BYTES} bytes per key-value, {clients} \
          concurrent clients]."
     ));
@@ -54,29 +58,29 @@ pub(crate) fn check(order: &Order<'_>, keys: Option<u64>, stop: &Stop) -> Result
     progress.stage("check datascale");
     let mut puts = Puts::new(prefix, SIZES, clients, Pace::Total(keys), &mut progress);
     let driven = drive(&mut client, clients, stop, &mut puts);
-    let found = puts.found();
+    let stats = puts.stats();
     drop((client, progress));
     let after = memory(target, "after");
-    let cleaned = clean(order);
-    if driven.is_err() || found.lost().is_some() {
-        note(found.percentiles());
+    let cleaned = clean(config);
+    if driven.is_err() || stats.lost().is_some() {
+        note(stats.percentiles());
     }
     driven?;
-    if let Some(why) = found.lost() {
-        return Err(Error::Died(why));
+    if let Some(why) = stats.lost() {
+        return Err(Error::ServerLost(why));
     }
     cleaned?;
     let after = after?;
-    note(format_args!("{}/s; {}", measure::units::rounded(found.per_second()), found.percentiles()));
-    let mut lines = found.error_lines();
+    note(format_args!("{}/s; {}", measure::units::rounded(stats.per_second()), stats.percentiles()));
+    let mut lines = stats.error_lines();
     let passed = lines.is_empty();
     if passed {
         let megabytes = (after - before) / f64::from(1 << 20);
         lines.push(format!("PASS: Approximate system memory used : {megabytes:.2} MB."));
     }
-    lines.iter().for_each(say);
+    lines.iter().for_each(print_line);
     let settings = Settings {
-        load: order.size.name().to_owned(),
+        load: config.size.name().to_owned(),
         clients,
         per_second: None,
         seconds: None,
@@ -85,15 +89,17 @@ pub(crate) fn check(order: &Order<'_>, keys: Option<u64>, stop: &Stop) -> Result
         key_bytes: SIZES.0,
         value_bytes: SIZES.1,
     };
-    let results = found.results(Some(after - before));
-    let document = Document::new(DATASCALE, started, order.server(), settings, results, (lines, passed));
-    Ok((document, if passed { Ok(()) } else { Err(Error::Failed) }))
+    let results = stats.results(Some(after - before));
+    let document = Document::new(DATASCALE, started, config.server(), settings, results, (lines, passed));
+    Ok((document, if passed { Ok(()) } else { Err(Error::CheckFailed) }))
 }
 
 fn memory(target: &crate::client::Target, when: &str) -> Result<f64> {
     resident_bytes(target).map_err(|why| {
-        say(format_args!("FAIL: Could not read process_resident_memory_bytes {when} the put operations."));
+        print_line(format_args!(
+            "FAIL: Could not read process_resident_memory_bytes {when} the put operations."
+        ));
         note(why);
-        Error::Failed
+        Error::CheckFailed
     })
 }

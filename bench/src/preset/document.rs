@@ -1,4 +1,4 @@
-//! What a check found, as JSON; lines, page and exit code are made from it.
+//! The results of a check as JSON. The output, the HTML page and the exit code are derived from it.
 
 use std::time::SystemTime;
 
@@ -7,11 +7,11 @@ use measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold
 use measure::{Align, Latencies, Table, Tone, units};
 use serde::{Deserialize, Serialize};
 
+use crate::document::{self, FORMAT, VERSION};
 use crate::load::{FailureCount, Server};
-use crate::report::{self, FORMAT, VERSION};
-use crate::terminal::say;
+use crate::terminal::print_line;
 
-/// Which of this program's documents these are.
+/// The `kind` field of these documents.
 pub(crate) const PERF: &str = "perf";
 pub(crate) const DATASCALE: &str = "datascale";
 
@@ -21,54 +21,53 @@ pub(crate) struct Document {
     pub(super) format: String,
     pub(super) version: u32,
     pub(super) kind: String,
-    /// Of the program that wrote it.
+    /// The version of `graven-bench`.
     pub(super) program: String,
-    /// Seconds since 1970 at which it began.
+    /// The start, in seconds since the Unix epoch.
     pub(super) started: f64,
     pub(super) machine: Machine,
     pub(super) server: Server,
     pub(super) settings: Settings,
     pub(super) results: Results,
-    /// etcd's lines about it, word for word.
+    /// The output lines, in etcd's exact wording.
     pub(super) lines: Vec<String>,
     pub(super) passed: bool,
 }
 
-/// With what.
+/// The parameters of a check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
     /// `s`, `m`, `l` or `xl`.
     pub(super) load: String,
     pub(super) clients: usize,
-    /// The rate of puts; none where they follow each other.
+    /// The rate of puts. `None` in a closed loop.
     pub(super) per_second: Option<u32>,
-    /// How long, where there is a rate.
+    /// The duration, if there is a rate.
     pub(super) seconds: Option<f64>,
-    /// How many puts, where there is none.
+    /// The number of puts, if there is no rate.
     pub(super) keys: Option<u64>,
     pub(super) prefix: String,
-    /// Behind the prefix.
+    /// Without the prefix.
     pub(super) key_bytes: usize,
     pub(super) value_bytes: usize,
 }
 
-/// What came of it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Results {
-    /// From the first put to the last answer.
+    /// From the first put to the last response.
     pub(super) seconds: f64,
     pub(super) requests: u64,
     pub(super) per_second: f64,
-    /// From the moment a client sent a put: what the check looks at.
+    /// Measured from when a put was sent. The check uses this latency.
     pub(super) latency: Latencies,
-    /// From the moment it should have been sent: what a user would have waited.
+    /// Measured from when a put was due. A user would see this latency.
     pub(super) latency_from_due: Latencies,
-    /// Puts that were due and never made, because as many as there are clients were late already.
+    /// Puts that were due but never sent, because the queue (one slot per client) was full.
     pub(super) skipped: u64,
-    /// Standard deviation of the first.
+    /// The standard deviation of `latency`.
     pub(super) deviation_seconds: f64,
     pub(super) failures: Vec<FailureCount>,
-    /// By which the server's resident memory grew, where that was asked for.
+    /// The growth of the server's resident memory, for `datascale`.
     pub(super) memory_bytes: Option<f64>,
 }
 
@@ -96,7 +95,7 @@ impl Document {
         }
     }
 
-    /// What was done, in a line.
+    /// A one-line description of the check.
     fn describe(&self) -> String {
         let Settings { clients, per_second, seconds, keys, key_bytes, value_bytes, load, .. } =
             &self.settings;
@@ -127,8 +126,8 @@ impl Document {
         table
     }
 
-    /// What the latencies are, and what is not among them.
-    fn how(&self) -> String {
+    /// Explains the two latencies and any skipped puts.
+    fn latency_note(&self) -> String {
         let mut text =
             "The check looks at the time from when a client sent a put; who had to wait for a client waited longer."
                 .to_owned();
@@ -148,14 +147,14 @@ impl Document {
     }
 }
 
-impl report::Document for Document {
+impl document::Document for Document {
     fn print(&self) {
-        say(self.describe());
-        say(format_args!("server {} at {}", self.server.version, self.server.endpoints.join(", ")));
-        say("");
-        say(self.latencies());
-        say("");
-        self.lines.iter().for_each(say);
+        print_line(self.describe());
+        print_line(format_args!("server {} at {}", self.server.version, self.server.endpoints.join(", ")));
+        print_line("");
+        print_line(self.latencies());
+        print_line("");
+        self.lines.iter().for_each(print_line);
     }
 
     fn page(&self) -> Page {
@@ -164,15 +163,18 @@ impl report::Document for Document {
         let curves = self
             .named()
             .map(|(name, latencies)| Curve { name: name.to_owned(), latencies: latencies.clone() });
-        // Of the slowest of all, which is where the curves end.
+        // The limit applies to the slowest put, which is where the curves end.
         let thresholds = match self.kind.as_str() {
             PERF => {
-                vec![Threshold { at: super::perf::LONGEST * 1e6, label: "the slowest may take".to_owned() }]
+                vec![Threshold {
+                    at: super::perf::MAX_LATENCY * 1e6,
+                    label: "the slowest may take".to_owned(),
+                }]
             }
             _ => Vec::new(),
         };
         let section = Section::new("latency", "Latency")
-            .with(self.how())
+            .with(self.latency_note())
             .with(self.latencies())
             .with(Figure::new("Latency by percentile", Percentiles { curves: curves.into(), thresholds }));
         let mut figures = vec![

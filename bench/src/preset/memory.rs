@@ -1,4 +1,4 @@
-//! The server's memory as its metrics tell it.
+//! Reads the server's memory use from its metrics.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,12 +9,12 @@ use rustls::{ClientConnection, StreamOwned};
 
 use crate::client::Target;
 
-const PATIENCE: Duration = Duration::from_secs(10);
-/// More than all metrics of a server.
-const MOST_BYTES: u64 = 64 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// More than the size of all metrics of a server.
+const MAX_BYTES: u64 = 64 << 20;
 const RESIDENT: &str = "process_resident_memory_bytes ";
 
-/// Resident bytes of the first endpoint's process; the reason in words when they can't be had.
+/// The resident memory of the first endpoint's process, or an error message.
 pub(super) fn resident_bytes(target: &Target) -> Result<f64, String> {
     let endpoint = target.endpoint(0);
     let text = fetch(target).map_err(|error| format!("{}/metrics: {error}", target.name(0)))?;
@@ -26,8 +26,8 @@ pub(super) fn resident_bytes(target: &Target) -> Result<f64, String> {
 fn fetch(target: &Target) -> std::io::Result<String> {
     let endpoint = target.endpoint(0);
     let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     match &target.tls {
         None => exchange(stream, &endpoint.to_string()),
         Some(config) => {
@@ -40,15 +40,15 @@ fn fetch(target: &Target) -> std::io::Result<String> {
     }
 }
 
-/// HTTP/1.0, so that the body comes as it is and ends with the connection.
+/// Uses HTTP/1.0, so that the body is not chunked and ends with the connection.
 fn exchange(mut stream: impl Read + Write, host: &str) -> std::io::Result<String> {
     write!(stream, "GET /metrics HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
     stream.flush()?;
-    let mut answer = Vec::new();
-    let read = stream.take(MOST_BYTES).read_to_end(&mut answer);
-    // Without TLS's goodbye the body may still be whole; the metric is looked for in it anyway.
-    if answer.is_empty() {
+    let mut response = Vec::new();
+    let read = stream.take(MAX_BYTES).read_to_end(&mut response);
+    // A missing TLS close_notify is an error, but the body may still contain the metric.
+    if response.is_empty() {
         read?;
     }
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }

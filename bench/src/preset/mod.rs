@@ -1,19 +1,19 @@
-//! `perf` and `datascale`: the scenarios of `etcdctl check` with their thresholds and words, and with percentiles beside them.
+//! `perf` and `datascale`: the scenarios of `etcdctl check`, with its thresholds and output, plus percentiles.
 //!
-//! Keys go below a prefix that has to be empty, and are deleted again, also after Ctrl-C. As in etcd each client has a
-//! connection of its own and one put outstanding; keys and values have etcd's lengths.
+//! The keys use a prefix that must be empty, and are deleted afterwards, also after Ctrl-C. As in etcd, each client has
+//! its own connection and one put in flight. Keys and values have etcd's sizes.
 
 mod arguments;
 mod clean;
+mod config;
 mod datascale;
 mod document;
 mod memory;
-mod order;
 mod perf;
 mod puts;
 
 pub(crate) use arguments::{DatascaleArguments, PerfArguments, Size, check_prefix};
+pub(crate) use config::CheckConfig;
 pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};
-pub(crate) use order::Order;
 pub(crate) use perf::{check as check_perf, run as run_perf};

@@ -1,4 +1,4 @@
-//! `check perf`: does a rate of puts go through without long waits?
+//! `check perf`: checks that the cluster sustains a put rate without high latency.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -6,45 +6,45 @@ use measure::{Progress, Stop};
 
 use super::arguments::{Perf, PerfArguments, check_prefix};
 use super::clean::{check_empty, clean, clean_on_panic};
+use super::config::CheckConfig;
 use super::document::{Document, PERF, Settings};
-use super::order::Order;
-use super::puts::{Found, Pace, Puts};
+use super::puts::{Pace, PutStats, Puts};
 use crate::calls::drive;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::terminal::{note, say};
+use crate::terminal::{note, print_line};
 
-/// Of keys behind the prefix, and of values.
+/// The key size without the prefix, and the value size.
 const SIZES: (usize, usize) = (256, 1024);
-/// Of the rate; less is too little.
-const LEAST_SHARE: f64 = 0.9;
-/// Seconds.
-pub(super) const LONGEST: f64 = 0.5;
-/// Seconds.
-const MOST_DEVIATION: f64 = 0.1;
+/// The throughput must exceed this fraction of the requested rate.
+const MIN_RATE_RATIO: f64 = 0.9;
+/// In seconds.
+pub(super) const MAX_LATENCY: f64 = 0.5;
+/// In seconds.
+const MAX_DEVIATION: f64 = 0.1;
 
-/// Loads the servers and prints etcd's lines.
+/// Runs the check and prints etcd's output lines.
 ///
 /// # Errors
-/// [`Error::Failed`] when a line says FAIL.
+/// [`Error::CheckFailed`] if a line says FAIL.
 pub(crate) fn run(arguments: &PerfArguments) -> Result<()> {
     check_prefix(&arguments.prefix)?;
     let stop = Stop::listen()?;
-    let order = arguments.shared.order(&arguments.prefix)?;
-    let (document, ending) = check(&order, arguments.duration(), &stop)?;
+    let config = arguments.shared.config(&arguments.prefix)?;
+    let (document, ending) = check(&config, arguments.duration(), &stop)?;
     arguments.shared.write(&document)?;
     ending
 }
 
-/// The check itself: what was found, and how it ended.
+/// Runs the check. Returns the results and the outcome.
 ///
 /// # Errors
-/// When nothing, or too little, was found.
-pub(crate) fn check(order: &Order<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {
-    let Perf { per_second, clients } = order.size.perf();
-    let (target, prefix) = (&order.target, order.prefix);
+/// If the check stopped before it had results.
+pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {
+    let Perf { per_second, clients } = config.size.perf();
+    let (target, prefix) = (&config.target, config.prefix);
     check_empty(target, prefix)?;
-    let _undo = clean_on_panic(target, prefix);
+    let _cleanup = clean_on_panic(target, prefix);
     note(format_args!(
         "{per_second} puts/s from {clients} clients for {} s below {prefix:?}; they are deleted afterwards",
         time.as_secs()
@@ -57,18 +57,18 @@ pub(crate) fn check(order: &Order<'_>, time: Duration, stop: &Stop) -> Result<(D
     let pace = Pace::Every { interval, until: Instant::now() + time };
     let mut puts = Puts::new(prefix, SIZES, clients, pace, &mut progress);
     let driven = drive(&mut client, clients, stop, &mut puts);
-    let found = puts.found();
+    let stats = puts.stats();
     drop((client, progress));
-    let cleaned = clean(order);
+    let cleaned = clean(config);
     if driven.is_err() {
-        note(found.percentiles());
+        note(stats.percentiles());
     }
     driven?;
-    note(found.percentiles());
-    let (lines, passed) = judged(&found, per_second, time);
-    lines.iter().for_each(say);
+    note(stats.percentiles());
+    let (lines, passed) = verdict_lines(&stats, per_second, time);
+    lines.iter().for_each(print_line);
     let settings = Settings {
-        load: order.size.name().to_owned(),
+        load: config.size.name().to_owned(),
         clients,
         per_second: Some(per_second),
         seconds: Some(time.as_secs_f64()),
@@ -77,38 +77,38 @@ pub(crate) fn check(order: &Order<'_>, time: Duration, stop: &Stop) -> Result<(D
         key_bytes: SIZES.0,
         value_bytes: SIZES.1,
     };
-    let results = found.results(None);
-    let document = Document::new(PERF, started, order.server(), settings, results, (lines, passed));
-    let ending = match found.lost() {
-        Some(why) => Err(Error::Died(why)),
-        None => cleaned.and(if passed { Ok(()) } else { Err(Error::Failed) }),
+    let results = stats.results(None);
+    let document = Document::new(PERF, started, config.server(), settings, results, (lines, passed));
+    let ending = match stats.lost() {
+        Some(why) => Err(Error::ServerLost(why)),
+        None => cleaned.and(if passed { Ok(()) } else { Err(Error::CheckFailed) }),
     };
     Ok((document, ending))
 }
 
-/// etcd's lines, word for word; whether they all say PASS.
-fn judged(found: &Found, wanted: u32, asked: Duration) -> (Vec<String>, bool) {
-    let mut lines = found.error_lines();
+/// The output lines in etcd's exact wording, and whether the check passed.
+fn verdict_lines(stats: &PutStats, wanted: u32, planned: Duration) -> (Vec<String>, bool) {
+    let mut lines = stats.error_lines();
     let mut ok = lines.is_empty();
-    // Of a server that was lost on the way, the time that it was not there counts too.
-    let lasted = if found.lost().is_some() { found.lasted.max(asked) } else { found.lasted };
-    let per_second = found.latencies.count() as f64 / lasted.as_secs_f64().max(1e-9);
+    // If the server was lost, the rest of the planned duration counts too.
+    let duration = if stats.lost().is_some() { stats.duration.max(planned) } else { stats.duration };
+    let per_second = stats.latencies.count() as f64 / duration.as_secs_f64().max(1e-9);
     let shown = per_second as u64 + 1;
-    if per_second / f64::from(wanted) <= LEAST_SHARE {
+    if per_second / f64::from(wanted) <= MIN_RATE_RATIO {
         lines.push(format!("FAIL: Throughput too low: {shown} writes/s"));
         ok = false;
     } else {
         lines.push(format!("PASS: Throughput is {shown} writes/s"));
     }
-    let longest = found.latencies.longest().as_secs_f64();
-    if longest > LONGEST {
+    let longest = stats.latencies.max().as_secs_f64();
+    if longest > MAX_LATENCY {
         lines.push(format!("Slowest request took too long: {longest:.6}s"));
         ok = false;
     } else {
         lines.push(format!("PASS: Slowest request took {longest:.6}s"));
     }
-    let deviation = found.deviation();
-    if deviation > MOST_DEVIATION {
+    let deviation = stats.deviation();
+    if deviation > MAX_DEVIATION {
         lines.push(format!("Stddev too high: {deviation:.6}s"));
         ok = false;
     } else {

@@ -1,4 +1,4 @@
-//! Servers that are the members of one cluster on this machine.
+//! A cluster of local server processes.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -7,13 +7,13 @@ use std::time::Instant;
 use api::etcdserverpb::{StatusRequest, StatusResponse};
 use measure::Stop;
 
-use super::{ASK, CLOSING, START, Server};
-use crate::client::{Client, Method, Target, ask};
+use super::{EXIT_GRACE, POLL_INTERVAL, START_TIMEOUT, Server};
+use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 
-/// Who one member is, and where it listens.
+/// The name and ports of one member.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seat {
+pub(crate) struct MemberAddresses {
     pub(crate) name: String,
     pub(crate) client: u16,
     pub(crate) peer: u16,
@@ -21,25 +21,36 @@ pub(crate) struct Seat {
     pub(crate) all: String,
 }
 
-impl Seat {
-    /// For so many members, with ports that nobody listens on right now.
-    pub(crate) fn free(members: u8) -> Result<Vec<Seat>> {
+impl MemberAddresses {
+    /// Addresses for `members` members, on ports that are currently free.
+    pub(crate) fn free(members: u8) -> Result<Vec<MemberAddresses>> {
         let mut held = Vec::new();
         let mut port = || {
             let bound = TcpListener::bind("127.0.0.1:0").and_then(|one| Ok((one.local_addr()?.port(), one)));
-            let (port, listener) = bound.map_err(|error| Error::Wrong(format!("no free port: {error}")))?;
+            let (port, listener) = bound.map_err(|error| Error::Runtime(format!("no free port: {error}")))?;
             held.push(listener);
             Ok::<_, Error>(port)
         };
-        let seat = |number| {
-            Ok(Seat { name: format!("m{number}"), client: port()?, peer: port()?, all: String::new() })
+        let addresses = |number| {
+            Ok(MemberAddresses {
+                name: format!("m{number}"),
+                client: port()?,
+                peer: port()?,
+                all: String::new(),
+            })
         };
-        let seats = (1..=members).map(seat).collect::<Result<Vec<_>>>()?;
-        let all: Vec<_> = seats.iter().map(|seat| format!("{}={}", seat.name, url(seat.peer))).collect();
-        Ok(seats.into_iter().map(|seat| Seat { all: all.join(","), ..seat }).collect())
+        let members_addresses = (1..=members).map(addresses).collect::<Result<Vec<_>>>()?;
+        let all: Vec<_> = members_addresses
+            .iter()
+            .map(|addresses| format!("{}={}", addresses.name, url(addresses.peer)))
+            .collect();
+        Ok(members_addresses
+            .into_iter()
+            .map(|addresses| MemberAddresses { all: all.join(","), ..addresses })
+            .collect())
     }
 
-    /// All of etcd's flags that a member without TLS needs, with its data below `dir`.
+    /// All etcd flags that a member without TLS needs, with its data below `dir`.
     pub(crate) fn flags(&self, dir: &Path) -> [String; 7] {
         let (client, peer) = (url(self.client), url(self.peer));
         [
@@ -58,79 +69,80 @@ fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// Which members are spoken to.
+/// Selects the members to send a load to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Leader,
     Followers,
 }
 
-/// At least one member. All are ended when it is dropped.
+/// One or more members, which are stopped when the cluster is dropped.
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Server>,
 }
 
 impl Cluster {
-    /// Waits until all answer. None does without a majority, so whichever has ended is the one to complain of.
+    /// Waits until all members are ready. None is ready without a quorum, so a member that has exited is reported
+    /// first.
     pub(crate) fn form(mut members: Vec<Server>, stop: &Stop) -> Result<Cluster> {
         let begun = Instant::now();
         for number in 0..members.len() {
             loop {
                 stop.check()?;
                 members.iter_mut().try_for_each(Server::check_started)?;
-                if members[number].answers(begun)? {
+                if members[number].is_ready(begun)? {
                     break;
                 }
-                stop.sleep(ASK)?;
+                stop.sleep(POLL_INTERVAL)?;
             }
         }
         Ok(Cluster { members })
     }
 
-    /// The one that stands for all in the results.
+    /// The member that represents the cluster in the results.
     pub(crate) fn first(&self) -> &Server {
         &self.members[0]
     }
 
-    /// The members that have this role now.
+    /// The members that currently have this role. Waits until there is exactly one leader.
     pub(crate) fn target(&mut self, role: Role, stop: &Stop) -> Result<Target> {
         let begun = Instant::now();
         loop {
             let (leaders, followers): (Vec<_>, Vec<_>) =
-                self.members.iter().partition(|member| self.members.len() == 1 || leads(&member.target));
+                self.members.iter().partition(|member| self.members.len() == 1 || is_leader(&member.target));
             if leaders.len() == 1 {
                 let chosen = if role == Role::Leader { leaders } else { followers };
                 let endpoints = chosen.iter().flat_map(|member| member.target.endpoints.clone()).collect();
                 return Ok(Target { endpoints, ..self.first().target.clone() });
             }
-            if begun.elapsed() > START {
-                return Err(Error::Wrong(format!(
+            if begun.elapsed() > START_TIMEOUT {
+                return Err(Error::Runtime(format!(
                     "{}: {} of its members lead",
                     self.first().name,
                     leaders.len()
                 )));
             }
             self.check()?;
-            stop.sleep(ASK)?;
+            stop.sleep(POLL_INTERVAL)?;
         }
     }
 
-    /// The processes of all members that live now.
+    /// The running processes of all members.
     pub(crate) fn processes(&self) -> Vec<u32> {
         self.members.iter().flat_map(Server::processes).collect()
     }
 
-    /// An error with the last words of a member that runs no more.
+    /// Fails with the last log lines of a member that has exited.
     pub(crate) fn check(&mut self) -> Result<()> {
         self.members.iter_mut().try_for_each(Server::check)
     }
 
-    /// The same when something has failed: a process closes its sockets a moment before it has ended.
-    pub(crate) fn check_gone(&mut self) -> Result<()> {
-        let by = Instant::now() + CLOSING;
-        while Instant::now() < by {
+    /// Like [`Cluster::check`], but waits briefly, because a dying process closes its sockets before it exits.
+    pub(crate) fn check_after_failure(&mut self) -> Result<()> {
+        let deadline = Instant::now() + EXIT_GRACE;
+        while Instant::now() < deadline {
             self.check()?;
-            std::thread::sleep(ASK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -138,15 +150,15 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // Their data goes anyway, and a leader would wait for a successor that has no majority any more.
+        // Kill them: the data is discarded anyway, and a leader would wait for a leader transfer that has no quorum.
         if self.members.len() > 1 {
             self.members.iter().for_each(|member| super::kill(member.group));
         }
     }
 }
 
-fn leads(member: &Target) -> bool {
+fn is_leader(member: &Target) -> bool {
     let Ok(mut client) = Client::connect(member, 1) else { return false };
-    ask::<StatusResponse>(&mut client, 0, Method::Status, &StatusRequest {})
+    call_unary::<StatusResponse>(&mut client, 0, Method::Status, &StatusRequest {})
         .is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
 }

@@ -1,8 +1,8 @@
-//! Servers that a measurement starts: each in a process group of its own, which is ended as a whole when the measurement ends,
-//! however it ends ([`heir`]).
+//! Server processes started by a measurement. Each has its own process group, which is stopped however the measurement
+//! ends ([`reaper`]).
 
 mod cluster;
-mod heir;
+mod reaper;
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
@@ -12,73 +12,73 @@ use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use measure::{Scratch, Undo};
+use measure::{PanicCleanup, ScratchDir};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_process_group, waitpgid};
 
-pub(crate) use self::cluster::{Cluster, Role, Seat};
-pub(crate) use self::heir::{HEIR, Heir, run_heir};
+pub(crate) use self::cluster::{Cluster, MemberAddresses, Role};
+pub(crate) use self::reaper::{REAPER_COMMAND, Reaper, run_reaper};
 use crate::client::{Target, log_in};
 use crate::error::{Error, Result};
 use crate::process;
 
-/// How long it may take until it answers.
-const START: Duration = Duration::from_secs(60);
-/// How often it is asked whether it does.
-const ASK: Duration = Duration::from_millis(20);
-/// How long it may take to end when it is asked to, before it is killed.
-const END: Duration = Duration::from_secs(10);
-/// How long a process may take from its last word to its end.
-const CLOSING: Duration = Duration::from_millis(500);
-/// Of what it said last.
-const LINES: usize = 3;
-const LINE_CHARS: usize = 300;
+/// How long a server may take to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often its readiness is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a server may take to exit after SIGTERM before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a dying process may take from its last output to its exit.
+const EXIT_GRACE: Duration = Duration::from_millis(500);
+/// Limits on the log tail that is kept for error messages.
+const MAX_LOG_LINES: usize = 3;
+const MAX_LINE_CHARS: usize = 300;
 
-/// A process group that answers as an etcd does. Ended when dropped.
+/// A process group that serves etcd's API. It is stopped when dropped.
 pub(crate) struct Server {
     child: Child,
     group: Pid,
-    /// What asked for it.
+    /// The flag that specified this server, for messages.
     flag: String,
-    /// In the results.
+    /// The name in the results.
     pub(crate) name: String,
     pub(crate) target: Target,
-    /// As it says itself.
+    /// The version that the server reports.
     pub(crate) version: String,
-    said: Said,
-    heir: Rc<Heir>,
-    /// A panic ends it as well.
-    _undo: Undo,
-    /// Its folder; last, so that it is removed when nothing runs any more.
-    _dir: Scratch,
+    log_tail: LogTail,
+    reaper: Rc<Reaper>,
+    /// Kills the group after a panic.
+    _cleanup: PanicCleanup,
+    /// Declared last, so that the directory is removed after the processes have stopped.
+    _dir: ScratchDir,
 }
 
 impl Server {
-    /// Starts `command`, which is to serve clients at `target`. `flag` is what asked for it.
+    /// Starts `command`, which must serve clients at `target`. `flag` identifies it in messages.
     pub(crate) fn spawn(
         mut command: Command,
         flag: &str,
         name: &str,
         target: Target,
-        dir: Scratch,
-        heir: &Rc<Heir>,
+        dir: ScratchDir,
+        reaper: &Rc<Reaper>,
     ) -> Result<Server> {
-        let refused = |what: String| Error::Usage(format!("{flag}: {what}"));
-        // A group of its own: Ctrl-C in the terminal reaches us and not it, and all it starts ends with it.
+        let rejected = |what: String| Error::Usage(format!("{flag}: {what}"));
+        // With its own group, the server does not get the terminal's Ctrl-C, and its children can be stopped with it.
         let mut child = command
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| refused(format!("cannot be started: {error}")))?;
-        let said = Said::default();
-        said.listen(child.stdout.take());
-        said.listen(child.stderr.take());
+            .map_err(|error| rejected(format!("cannot be started: {error}")))?;
+        let log_tail = LogTail::default();
+        log_tail.capture(child.stdout.take());
+        log_tail.capture(child.stderr.take());
         let group = Pid::from_child(&child);
-        heir.add(group);
+        reaper.add(group);
         let name = name.to_owned();
         let version = String::new();
-        let (heir, _undo) = (heir.clone(), Undo::new(move || kill(group)));
+        let (reaper, _cleanup) = (reaper.clone(), PanicCleanup::new(move || kill(group)));
         Ok(Server {
             child,
             group,
@@ -86,32 +86,32 @@ impl Server {
             name,
             target,
             version,
-            said,
-            heir,
-            _undo,
+            log_tail,
+            reaper,
+            _cleanup,
             _dir: dir,
         })
     }
 
-    /// [`Error::Usage`] with its last words if it has ended before anything was asked of it.
+    /// Fails with [`Error::Usage`] and the last log lines if the server exited during its start.
     fn check_started(&mut self) -> Result<()> {
         match self.ended() {
             None => Ok(()),
-            Some(how) => Err(Error::Usage(format!("{}: does not start: it ended with {how}", self.flag))),
+            Some(exit) => Err(Error::Usage(format!("{}: does not start: it ended with {exit}", self.flag))),
         }
     }
 
-    /// Whether it does by now; [`Error::Usage`] when it has had its time.
-    fn answers(&mut self, begun: Instant) -> Result<bool> {
+    /// Whether the server responds. Fails with [`Error::Usage`] after [`START_TIMEOUT`].
+    fn is_ready(&mut self, begun: Instant) -> Result<bool> {
         match log_in(&mut self.target, None) {
             Ok(version) => {
                 self.version = version;
                 Ok(true)
             }
-            Err(why) if begun.elapsed() > START => {
-                let (flag, seconds, heard) = (&self.flag, START.as_secs(), self.said.last());
+            Err(why) if begun.elapsed() > START_TIMEOUT => {
+                let (flag, seconds, log) = (&self.flag, START_TIMEOUT.as_secs(), self.log_tail.last());
                 Err(Error::Usage(format!(
-                    "{flag}: does not answer {seconds} s after its start: {why}; {heard}"
+                    "{flag}: does not answer {seconds} s after its start: {why}; {log}"
                 )))
             }
             Err(_) => Ok(false),
@@ -122,38 +122,39 @@ impl Server {
         self.child.id()
     }
 
-    /// Its processes that live now.
+    /// The running processes of its group.
     pub(crate) fn processes(&self) -> Vec<u32> {
         process::members(self.group)
     }
 
-    /// An error with its last words if it runs no more.
+    /// Fails with the last log lines if the server has exited.
     pub(crate) fn check(&mut self) -> Result<()> {
         match self.ended() {
             None => Ok(()),
-            Some(words) => {
-                Err(Error::Died(format!("{}: the server ended in the middle of a round: {words}", self.name)))
-            }
+            Some(status) => Err(Error::ServerLost(format!(
+                "{}: the server ended in the middle of a round: {status}",
+                self.name
+            ))),
         }
     }
 
-    /// How, with its last words, if it has.
+    /// The exit status and the last log lines, if the server has exited.
     pub(crate) fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok()??;
-        let how = match (status.code(), status.signal()) {
+        let exit = match (status.code(), status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),
             (None, None) => "no status".to_owned(),
         };
-        Some(format!("{how}; {}", self.said.last()))
+        Some(format!("{exit}; {}", self.log_tail.last()))
     }
 
-    /// Asks all its processes to end, and kills those that do not.
-    fn end(&mut self) {
+    /// Sends SIGTERM to the group, and SIGKILL after [`STOP_TIMEOUT`].
+    fn stop(&mut self) {
         let _ = kill_process_group(self.group, Signal::TERM);
-        let by = Instant::now() + END;
-        while Instant::now() < by {
-            // The leader has to be waited for, or it stays in the group.
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while Instant::now() < deadline {
+            // The group leader stays in the group until it is reaped.
             let _ = self.child.try_wait();
             if test_kill_process_group(self.group).is_err() {
                 return;
@@ -167,64 +168,65 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.end();
-        self.heir.remove(self.group);
+        self.stop();
+        self.reaper.remove(self.group);
     }
 }
 
-/// Kills a group without asking, and takes leave of those that are our children.
+/// Sends SIGKILL to a group and reaps those of its processes that are our children.
 fn kill(group: Pid) {
     let _ = kill_process_group(group, Signal::KILL);
     while let Ok(Some(_)) = waitpgid(group, WaitOptions::empty()) {}
 }
 
-/// The last lines that a server has written.
+/// The last lines of a server's output.
 #[derive(Clone, Default)]
-struct Said {
-    heard: Arc<(Mutex<Heard>, Condvar)>,
+struct LogTail {
+    shared: Arc<(Mutex<LogLines>, Condvar)>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct LogLines {
     lines: VecDeque<String>,
-    /// Streams that have not ended.
+    /// The number of pipes that are still open.
     open: usize,
 }
 
-impl Said {
-    /// Reads on to the end, so that the server never waits for somebody to take its log.
-    fn listen(&self, from: Option<impl Read + Send + 'static>) {
-        let said = self.clone();
-        let from = BufReader::new(from.expect("it is piped"));
-        said.lock().open += 1;
+impl LogTail {
+    /// Reads a pipe to its end on a new thread, so that the server never blocks on its log.
+    fn capture(&self, from: Option<impl Read + Send + 'static>) {
+        let log_tail = self.clone();
+        let from = BufReader::new(from.expect("the output is piped"));
+        log_tail.lock().open += 1;
         std::thread::spawn(move || {
             for line in from.split(b'\n').map_while(std::result::Result::ok) {
-                let line: String = String::from_utf8_lossy(&line).trim().chars().take(LINE_CHARS).collect();
-                let lines = &mut said.lock().lines;
+                let line: String =
+                    String::from_utf8_lossy(&line).trim().chars().take(MAX_LINE_CHARS).collect();
+                let lines = &mut log_tail.lock().lines;
                 if !line.is_empty() {
                     lines.push_back(line);
                 }
-                if lines.len() > LINES {
+                if lines.len() > MAX_LOG_LINES {
                     lines.pop_front();
                 }
             }
-            said.lock().open -= 1;
-            said.heard.1.notify_all();
+            log_tail.lock().open -= 1;
+            log_tail.shared.1.notify_all();
         });
     }
 
-    /// In one line. What a process wrote just before its end may still be on its way through the pipe.
+    /// The lines, joined into one. Waits briefly, because the last output of a process may still be in the pipe.
     fn last(&self) -> String {
-        let waited = self.heard.1.wait_timeout_while(self.lock(), CLOSING, |heard| heard.open > 0);
-        let (heard, _) = waited.expect("nothing panics while it is held");
-        if heard.lines.is_empty() {
+        let waited = self.shared.1.wait_timeout_while(self.lock(), EXIT_GRACE, |log| log.open > 0);
+        let (log, _) = waited.expect("the lock is not poisoned");
+        if log.lines.is_empty() {
             return "it said nothing".to_owned();
         }
-        let lines: Vec<&str> = heard.lines.iter().map(String::as_str).collect();
+        let lines: Vec<&str> = log.lines.iter().map(String::as_str).collect();
         format!("it said: {}", lines.join(" | "))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Heard> {
-        self.heard.0.lock().expect("nothing panics while it is held")
+    fn lock(&self) -> MutexGuard<'_, LogLines> {
+        self.shared.0.lock().expect("the lock is not poisoned")
     }
 }

@@ -1,4 +1,4 @@
-//! What can be asked for, and the sizes that follow from it.
+//! The flags of `storage`, and the sizes derived from them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use super::member::MemberOptions;
 /// Options of `graven-bench storage`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// Directory on the disk to measure. Only a directory made in it is written to, and removed at the end.
+    /// A directory on the disk to measure. Only a new subdirectory is written to, and it is removed at the end.
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) dir: PathBuf,
     /// Measure only this row; may be given several times. See the list of rows below.
     #[arg(long, value_name = "ROW")]
     pub(crate) only: Vec<String>,
-    /// Small sizes and short rounds: shows that everything works, the figures mean nothing.
+    /// Use small sizes and short rounds, as a smoke test. The results are meaningless.
     #[arg(long)]
     pub(crate) quick: bool,
-    /// Rounds of each row that has rounds (default: 5; with --quick 1).
+    /// The number of rounds for rows that repeat (default: 5; with --quick 1).
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=99))]
     pub(crate) rounds: Option<u16>,
-    /// Also write everything to FILE, after each row.
+    /// Also write the results to FILE after each row.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Keep the rows that FILE (of --json) holds already, and measure the others.
+    /// Keep the rows that the --json file already has, and measure the others.
     #[arg(long, requires = "json")]
     pub(crate) resume: bool,
-    /// How appends to the log are made durable.
+    /// How WAL appends are made durable.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wal_method: WalMethod,
-    /// The graven program whose memory is measured; without it that row is skipped.
+    /// The graven binary whose memory is measured. Without it that row is skipped.
     #[arg(long, value_name = "PATH")]
     pub(crate) server: Option<PathBuf>,
     /// Size of the large data set in GB (10^9 bytes of values).
@@ -47,29 +47,29 @@ pub(crate) struct Arguments {
     pub(crate) before: Option<u64>,
 }
 
-/// How much of everything.
+/// The data sizes and durations of all rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Sizes {
     pub(crate) rounds: usize,
-    /// Rounds of rows that open, of which each takes long.
+    /// The number of rounds for rows whose rounds are slow.
     pub(crate) long_rounds: usize,
-    /// One round of a rate.
+    /// The duration of one round of a throughput measurement.
     pub(crate) round: Duration,
-    /// One probe of the device.
+    /// The duration of one baseline probe.
     pub(crate) probe: Duration,
-    pub(crate) floor_bytes: u64,
+    pub(crate) baseline_bytes: u64,
     pub(crate) segment_bytes: u64,
-    /// Bytes of changes that begin a checkpoint.
+    /// The amount of changes that triggers a checkpoint.
     pub(crate) dirty_bytes: usize,
-    /// Keys where the goals say a million.
+    /// The key count for goals that say one million.
     pub(crate) million: u64,
-    /// Keys where the goals say ten million.
+    /// The key count for goals that say ten million.
     pub(crate) ten_million: u64,
-    /// The minute before something is done under load.
+    /// How long the load runs before a compaction or defragmentation.
     pub(crate) minute: Duration,
-    /// Without requests, until the server's memory is looked at: longer than its checkpoint interval.
+    /// The idle time before the server's memory is read. It is longer than the checkpoint interval.
     pub(crate) idle: Duration,
-    /// Overwrites, and of how many keys, of the row about the file's size.
+    /// The number of overwrites and of keys in the `file-size` row.
     pub(crate) overwrites: u64,
     pub(crate) overwritten_keys: u64,
     /// Bytes of values in the file that is defragmented.
@@ -97,7 +97,7 @@ impl Sizes {
         sizes
     }
 
-    /// The sizes that a child needs of its parent's.
+    /// The sizes without overrides, for a child process.
     pub(crate) fn plain(quick: bool) -> Sizes {
         if quick { Sizes::quick() } else { Sizes::full(1) }
     }
@@ -108,7 +108,7 @@ impl Sizes {
             long_rounds: 3,
             round: Duration::from_secs(3),
             probe: Duration::from_millis(500),
-            floor_bytes: 64 << 20,
+            baseline_bytes: 64 << 20,
             segment_bytes: 64 << 20,
             dirty_bytes: CheckpointPolicy::dirty_bytes_for(measure::machine::memory_bytes()),
             million: 1_000_000,
@@ -129,7 +129,7 @@ impl Sizes {
             long_rounds: 1,
             round: Duration::from_millis(50),
             probe: Duration::from_millis(10),
-            floor_bytes: 1 << 20,
+            baseline_bytes: 1 << 20,
             segment_bytes: 4 << 20,
             dirty_bytes: 1 << 20,
             million: 12_000,
@@ -144,7 +144,7 @@ impl Sizes {
         }
     }
 
-    /// A member of these sizes.
+    /// The options of a member with these sizes.
     pub(crate) fn member(&self, method: wal::Method) -> MemberOptions {
         MemberOptions {
             wal: self.wal(method),
@@ -152,13 +152,12 @@ impl Sizes {
         }
     }
 
-    /// A log of these sizes.
+    /// The options of a WAL with these sizes.
     pub(crate) fn wal(&self, method: wal::Method) -> wal::Options {
         wal::Options { segment_bytes: self.segment_bytes, method, ..wal::Options::default() }
     }
 
-    /// What a log takes on disk beside the data: the tail, prepared and spare segments, and those before the last
-    /// checkpoint.
+    /// The disk space of the WAL: the tail, the preallocated and spare segments, and those before the last checkpoint.
     pub(crate) fn log_bytes(&self) -> u64 {
         8 * self.segment_bytes + 4 * self.dirty_bytes as u64
     }

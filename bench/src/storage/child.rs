@@ -1,7 +1,7 @@
-//! A member in a process of its own: one that works until it is killed, and one that looks at what was left.
+//! Runs a member in a child process: one task writes until it is killed, and another recovers its files.
 //!
-//! Parent and child talk in lines: `loaded`, then the newest acknowledged revision now and then; the looker answers with
-//! one line of JSON.
+//! The child reports on stdout. The writer prints `loaded` and then, periodically, its latest acknowledged revision.
+//! The recovery task prints one line of JSON.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use super::arguments::Sizes;
 use super::drive::{Pace, drive};
 use super::fill::{fill, random_puts};
 use super::load;
-use super::member::{Member, Opened};
+use super::member::{Member, OpenStats};
 use crate::error::{Error, Result};
-use crate::terminal::say;
+use crate::terminal::print_line;
 use measure::Stop;
 
 /// Options of the hidden `storage-child`.
@@ -42,33 +42,33 @@ pub(crate) struct ChildArguments {
 enum Task {
     /// Fills a new store, then puts until it is killed.
     Work,
-    /// Opens it again and says how that went.
+    /// Recovers the store and prints the statistics.
     Look,
 }
 
-/// Values that the working child puts.
+/// The size of the values that the writer puts.
 const VALUE: usize = 256;
-/// Requests between two lines about how far it is.
+/// The number of requests between two progress lines.
 const REPORT_EVERY: u64 = 6_400;
 
-/// What opening again found, and how long it took.
+/// The results and timings of a recovery.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Look {
-    /// The engine's file, up to a first count of all keys.
+pub(crate) struct RecoveryStats {
+    /// Opening the engine's file and counting all keys once.
     pub(crate) engine_seconds: f64,
-    /// Reading the log, and applying what the last checkpoint did not have.
+    /// Reading the WAL and applying the entries after the last checkpoint.
     pub(crate) tail_seconds: f64,
-    /// What of it went into applying.
+    /// The part of `tail_seconds` spent applying.
     pub(crate) applying_seconds: f64,
-    /// Changes applied.
+    /// The number of changes applied.
     pub(crate) changes: u64,
     pub(crate) keys: u64,
     pub(crate) revision: i64,
 }
 
-/// Runs in the child.
+/// The main function of the child process.
 pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
-    // Where the parent is killed nobody is left to kill this.
+    // Exit with the parent, because no other process would kill this one.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let sizes = Sizes::plain(arguments.quick);
     let options = sizes.member(arguments.wal_method.method());
@@ -77,13 +77,13 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
             let stop = Stop::default();
             let mut member = Member::create(&arguments.dir, options)?;
             fill(&stop, &mut member, 0, arguments.keys, VALUE)?;
-            say("loaded");
+            print_line("loaded");
             let next = random_puts(arguments.keys, VALUE, 31);
-            let mut said = 0;
+            let mut reported = 0;
             drive(&mut member, Pace::Callers(64), &stop, next, |progress| {
-                if progress.requests >= said + REPORT_EVERY {
-                    said = progress.requests;
-                    say(progress.member.revision());
+                if progress.requests >= reported + REPORT_EVERY {
+                    reported = progress.requests;
+                    print_line(progress.member.revision());
                 }
                 false
             })?;
@@ -91,12 +91,13 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
         }
         Task::Look => {
             let begun = Instant::now();
-            let (member, Opened { engine, tail, applying, changes }) = Member::open(&arguments.dir, options)?;
+            let (member, OpenStats { engine, tail, applying, changes }) =
+                Member::open(&arguments.dir, options)?;
             let opened = begun.elapsed();
             let view = member.reader().view();
             let keys = view.count(&KeyRange::prefix(load::PREFIX), 0)?;
             let count = begun.elapsed() - opened;
-            let look = Look {
+            let recovery = RecoveryStats {
                 engine_seconds: (engine + count).as_secs_f64(),
                 tail_seconds: tail.as_secs_f64(),
                 applying_seconds: applying.as_secs_f64(),
@@ -104,35 +105,35 @@ pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
                 keys,
                 revision: view.revision(),
             };
-            say(serde_json::to_string(&look).expect("plain numbers"));
+            print_line(serde_json::to_string(&recovery).expect("numbers always serialize"));
             Ok(())
         }
     }
 }
 
-/// A working child. It is killed when dropped.
+/// A child process that writes. It is killed when dropped.
 pub(crate) struct Worker {
     child: Child,
     lines: BufReader<ChildStdout>,
 }
 
 impl Worker {
-    /// Starts it and waits until it has filled its store.
+    /// Starts the child and waits until it has filled its store.
     pub(crate) fn start(bench: &Bench, dir: &Path, keys: u64) -> Result<Worker> {
         let mut child = spawn(bench, "work", dir, keys)?;
-        let lines = BufReader::new(child.stdout.take().expect("it is piped"));
+        let lines = BufReader::new(child.stdout.take().expect("the output is piped"));
         let mut worker = Worker { child, lines };
         match worker.line()?.as_str() {
             "loaded" => Ok(worker),
-            // It has said why on standard error.
+            // The child has printed the reason to stderr.
             _ => {
                 bench.stop.check()?;
-                Err(Error::Wrong("the member in a process of its own did not get to work".to_owned()))
+                Err(Error::Runtime("the member's child process failed to start".to_owned()))
             }
         }
     }
 
-    /// Lets it work for so long, kills it, and returns the newest revision that it had acknowledged for sure.
+    /// Kills the child after `time`, and returns the latest revision that it reported as acknowledged.
     pub(crate) fn kill_after(mut self, bench: &Bench, time: Duration) -> Result<i64> {
         let begun = Instant::now();
         let mut newest = 0;
@@ -141,7 +142,7 @@ impl Worker {
             let line = self.line()?;
             newest = line
                 .parse()
-                .map_err(|_| Error::Wrong("the member that was to be killed ended".to_owned()))?;
+                .map_err(|_| Error::Runtime("the member that was to be killed ended".to_owned()))?;
         }
         self.child.kill().map_err(Error::io("kill the member in", Path::new("")))?;
         Ok(newest)
@@ -151,32 +152,32 @@ impl Worker {
         let mut line = String::new();
         self.lines
             .read_line(&mut line)
-            .map_err(|error| Error::Wrong(format!("the member's pipe: {error}")))?;
+            .map_err(|error| Error::Runtime(format!("the member's pipe: {error}")))?;
         Ok(line.trim_end().to_owned())
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The child may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Opens a killed member's files in a new process.
-pub(crate) fn look(bench: &Bench, dir: &Path, keys: u64) -> Result<Look> {
+/// Recovers a killed member's files in a new process.
+pub(crate) fn recover(bench: &Bench, dir: &Path, keys: u64) -> Result<RecoveryStats> {
     let output = spawn(bench, "look", dir, keys)?
         .wait_with_output()
-        .map_err(|error| Error::Wrong(format!("a process of our own: {error}")))?;
+        .map_err(|error| Error::Runtime(format!("the child process: {error}")))?;
     bench.stop.check()?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| Error::Wrong("the killed member's files did not open".to_owned()))
+        .map_err(|_| Error::Runtime("the killed member's files did not open".to_owned()))
 }
 
 fn spawn(bench: &Bench, task: &str, dir: &Path, keys: u64) -> Result<Child> {
     let program = std::env::current_exe()
-        .map_err(|error| Error::Wrong(format!("cannot find this program's file: {error}")))?;
+        .map_err(|error| Error::Runtime(format!("cannot find this program's file: {error}")))?;
     let mut command = Command::new(&program);
     command.arg("storage-child").arg(task).arg("--dir").arg(dir).args(["--keys", &keys.to_string()]);
     command.args(["--wal-method", &bench.arguments.wal_method.name()]);

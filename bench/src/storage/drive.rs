@@ -1,4 +1,4 @@
-//! Load on a member: so many callers that wait for their answer, or requests that come by themselves.
+//! Drives a load on an in-process member, in a closed or an open loop.
 
 use std::time::{Duration, Instant};
 
@@ -11,27 +11,26 @@ use crate::error::Result;
 use measure::Stop;
 use measure::cpu;
 
-/// How requests come.
+/// How requests arrive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
-    /// So many callers, each with its next request as soon as the last is answered: every batch has one of each.
+    /// Closed loop with this many callers. Each batch has one request from each.
     Callers(usize),
-    /// So many a second at random moments, whatever is unanswered. Latency counts from the moment a request came.
+    /// Open loop with Poisson arrivals at this rate. Latency is measured from the arrival.
     PerSecond(f64),
 }
 
-/// What the load saw.
-pub(crate) struct Driven {
+pub(crate) struct LoadResult {
     pub(crate) requests: u64,
     pub(crate) took: Duration,
     pub(crate) latencies: Latencies,
-    /// Of the committing thread.
+    /// CPU time of the committing thread.
     pub(crate) cpu: Duration,
-    /// Of all threads of the process, checkpoints and segments included.
+    /// CPU time of the whole process, including checkpoints and segment preallocation.
     pub(crate) cpu_of_all: Duration,
 }
 
-impl Driven {
+impl LoadResult {
     pub(crate) fn per_second(&self) -> f64 {
         self.requests as f64 / self.took.as_secs_f64()
     }
@@ -45,25 +44,25 @@ impl Driven {
     }
 }
 
-/// A batch takes no more than this, as in the server.
+/// The size limit of a batch, as in the server.
 const BATCH_BYTES: usize = 1 << 20;
-/// Longest sleep between two requests, so that upkeep and Ctrl-C get their turn.
-const NAP: Duration = Duration::from_millis(10);
+/// The longest sleep between two requests, so that maintenance runs and Ctrl-C is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Between two looks at whether memory is free again.
-const HELD: Duration = Duration::from_millis(1);
+/// How often a blocked load checks whether the backpressure has ended.
+const BACKPRESSURE_POLL: Duration = Duration::from_millis(1);
 
-/// Drives the member until `enough` says so. `next` adds one request to a batch.
+/// Drives the member until `is_done` returns true. `next` adds one request to a batch.
 pub(crate) fn drive(
     member: &mut Member,
     pace: Pace,
     stop: &Stop,
     mut next: impl FnMut(&mut Batch),
-    mut enough: impl FnMut(&Progress<'_>) -> bool,
-) -> Result<Driven> {
+    mut is_done: impl FnMut(&Progress<'_>) -> bool,
+) -> Result<LoadResult> {
     let mut batch = Batch::default();
     let mut latencies = Latencies::new();
-    let mut came = Vec::new();
+    let mut arrived = Vec::new();
     let mut requests = 0;
     let (cpu, cpu_of_all) = (cpu::of_thread(), cpu::of_process());
     let begun = Instant::now();
@@ -71,25 +70,25 @@ pub(crate) fn drive(
         Pace::PerSecond(rate) => Some(Arrivals::new(rate, begun, 11)),
         Pace::Callers(_) => None,
     };
-    // When the callers of the batch asked.
-    let mut asked = begun;
-    let mut upkeep_waits = false;
-    while !enough(&Progress { member, elapsed: begun.elapsed(), requests }) {
+    // When the callers of the current batch sent their requests.
+    let mut sent_at = begun;
+    let mut has_maintenance = false;
+    while !is_done(&Progress { member, elapsed: begun.elapsed(), requests }) {
         stop.check()?;
-        wait_for_room(member, stop)?;
+        wait_for_capacity(member, stop)?;
         match (&mut arrivals, pace) {
             (Some(arrivals), _) => {
                 let now = Instant::now();
-                came.clear();
+                arrived.clear();
                 while batch.bytes() < BATCH_BYTES
                     && let Some(moment) = arrivals.take(now)
                 {
-                    came.push(moment);
+                    arrived.push(moment);
                     next(&mut batch);
                 }
-                if came.is_empty() && !upkeep_waits {
-                    std::thread::sleep(arrivals.next().saturating_duration_since(now).min(NAP));
-                    upkeep_waits = member.upkeep()?;
+                if arrived.is_empty() && !has_maintenance {
+                    std::thread::sleep(arrivals.next().saturating_duration_since(now).min(POLL_INTERVAL));
+                    has_maintenance = member.maintenance()?;
                     continue;
                 }
             }
@@ -104,15 +103,15 @@ pub(crate) fn drive(
         member.commit(&mut batch)?;
         let now = Instant::now();
         if arrivals.is_some() {
-            came.iter().for_each(|&moment| latencies.record(now - moment));
+            arrived.iter().for_each(|&moment| latencies.record(now - moment));
         } else {
-            latencies.record_many(now - asked, count);
-            asked = now;
+            latencies.record_many(now - sent_at, count);
+            sent_at = now;
         }
         requests += count;
-        upkeep_waits = member.upkeep()?;
+        has_maintenance = member.maintenance()?;
     }
-    Ok(Driven {
+    Ok(LoadResult {
         requests,
         took: begun.elapsed(),
         latencies,
@@ -121,31 +120,31 @@ pub(crate) fn drive(
     })
 }
 
-/// Where the server would refuse requests because too many changes are in memory, whoever comes has to wait.
-pub(crate) fn wait_for_room(member: &mut Member, stop: &Stop) -> Result<()> {
-    while member.is_full() {
+/// Waits while the member is backpressured. The server would reject requests in that state.
+pub(crate) fn wait_for_capacity(member: &mut Member, stop: &Stop) -> Result<()> {
+    while member.is_backpressured() {
         stop.check()?;
-        if !member.upkeep()? {
-            std::thread::sleep(HELD);
+        if !member.maintenance()? {
+            std::thread::sleep(BACKPRESSURE_POLL);
         }
     }
     Ok(())
 }
 
-/// How far a load has come.
+/// The progress of a load.
 pub(crate) struct Progress<'m> {
     pub(crate) member: &'m Member,
     pub(crate) elapsed: Duration,
-    /// Answered.
+    /// The number of completed requests.
     pub(crate) requests: u64,
 }
 
-/// For [`drive`]: so long.
+/// For [`drive`]: stops after `duration`.
 pub(crate) fn for_duration(duration: Duration) -> impl FnMut(&Progress<'_>) -> bool {
     move |progress| progress.elapsed >= duration
 }
 
-/// For [`drive`]: so many requests, and what is left of the last batch.
+/// For [`drive`]: stops after the batch that reaches `count` requests.
 pub(crate) fn for_requests(count: u64) -> impl FnMut(&Progress<'_>) -> bool {
     move |progress| progress.requests >= count
 }

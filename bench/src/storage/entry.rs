@@ -1,8 +1,8 @@
-//! What one log entry of the benchmark's member holds: a batch of changes, framed as the server frames its proposals, so
-//! that the log gets as many bytes and applying has as much to decode.
+//! The WAL entry format of the benchmark's member. It frames a batch of changes as the server frames its proposals, so
+//! the WAL writes as many bytes and applying decodes as much.
 //!
 //! ```text
-//! 25 bytes (the server names the batch here) | count u32 | count x (length u32 | kind u8 | key length u16 | key | value)
+//! 25 bytes (the server's batch id) | count u32 | count x (length u32 | kind u8 | key length u16 | key | value)
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,7 +13,7 @@ const NAME_BYTES: usize = 25;
 const PUT: u8 = 0;
 const DELETE: u8 = 1;
 
-/// Changes on their way into the log.
+/// Encodes changes into one WAL entry.
 pub(crate) struct Batch {
     data: BytesMut,
     count: u32,
@@ -36,7 +36,7 @@ impl Batch {
         self.push(DELETE, key, b"");
     }
 
-    /// Changes in it.
+    /// The number of changes.
     pub(crate) fn len(&self) -> usize {
         self.count as usize
     }
@@ -45,7 +45,7 @@ impl Batch {
         self.data.len()
     }
 
-    /// The entry's data; the batch is empty afterwards.
+    /// Returns the entry's data and resets the batch.
     pub(crate) fn finish(&mut self) -> Bytes {
         self.data[NAME_BYTES..NAME_BYTES + 4].copy_from_slice(&self.count.to_le_bytes());
         let data = self.data.split().freeze();
@@ -70,15 +70,15 @@ impl Batch {
     }
 }
 
-/// A change that came out of the log.
+/// A change decoded from a WAL entry.
 pub(crate) enum Change {
     Put { key: Bytes, value: Bytes },
     Delete { key: Bytes },
 }
 
-/// Takes an entry apart; how many changes it held.
+/// Calls `change` for each change in an entry, and returns their number.
 pub(crate) fn for_each(mut data: Bytes, mut change: impl FnMut(Change) -> Result<()>) -> Result<usize> {
-    let torn = || Error::Wrong("a log entry is not as it was written".to_owned());
+    let torn = || Error::Runtime("a log entry is corrupt".to_owned());
     if data.len() < NAME_BYTES + 4 {
         return Err(torn());
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comes_back_as_it_went_in() {
+    fn round_trips_and_rejects_truncation() {
         let mut batch = Batch::default();
         batch.put(b"a", b"1");
         batch.delete(b"b");

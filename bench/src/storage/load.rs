@@ -1,4 +1,4 @@
-//! Keys and values that look like a control plane's, and when they come.
+//! Kubernetes-like keys and values, and their arrival times.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -6,24 +6,24 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// What every key begins with.
+/// The prefix of every key.
 pub(crate) const PREFIX: &[u8] = b"/registry/pods/";
 
-/// Writes key number `number` in place of what `into` held: 48 bytes, spread over namespaces.
+/// Replaces the contents of `into` with key `number`. Keys have 48 bytes and are spread over namespaces.
 pub(crate) fn key(number: u64, into: &mut Vec<u8>) {
     into.clear();
     let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     write!(into, "/registry/pods/namespace-{:02}/pod-{scattered:016x}", number % 97)
-        .expect("memory takes everything");
+        .expect("writing to a Vec cannot fail");
 }
 
-/// Values that do not compress, without making each anew.
+/// Incompressible values, sliced from one random buffer.
 pub(crate) struct Values {
     noise: Vec<u8>,
     next: usize,
 }
 
-/// More than any value has, and not a multiple of a usual length, so that values differ.
+/// Larger than any value, and not a multiple of a common size, so that values differ.
 const NOISE_BYTES: usize = (1 << 20) + 61;
 
 impl Values {
@@ -43,9 +43,8 @@ impl Values {
     }
 }
 
-/// Requests that come by themselves, at random moments, whether the ones before are answered or not. What has come is a
-/// function of the time, so that nobody who is late can hold it up: a stall shows in the latency of everything that came
-/// meanwhile.
+/// Poisson arrivals for an open loop. They depend only on the time, so a slow consumer cannot delay them, and a stall
+/// shows in the latency of every request that arrived during it.
 pub(crate) struct Arrivals {
     mean: f64,
     next: Instant,
@@ -57,18 +56,18 @@ impl Arrivals {
         Arrivals { mean: 1.0 / per_second, next: from, rng: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// The moment of the oldest that has come by `now` and was not taken yet.
+    /// Removes the oldest arrival up to `now` and returns its time.
     pub(crate) fn take(&mut self, now: Instant) -> Option<Instant> {
-        let came = self.next;
-        if came > now {
+        let arrived = self.next;
+        if arrived > now {
             return None;
         }
         let uniform: f64 = self.rng.random();
         self.next += Duration::from_secs_f64(-self.mean * (1.0 - uniform).ln());
-        Some(came)
+        Some(arrived)
     }
 
-    /// When the next one comes.
+    /// The time of the next arrival.
     pub(crate) fn next(&self) -> Instant {
         self.next
     }
@@ -91,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn values_differ_and_have_the_length_asked_for() {
+    fn values_are_unique_and_of_the_requested_length() {
         let mut values = Values::new(1);
         let seen: std::collections::BTreeSet<Vec<u8>> =
             (0..20_000).map(|_| values.next(256).to_vec()).collect();
@@ -100,16 +99,16 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_not_forgotten() {
+    fn arrivals_accumulate_during_a_stall() {
         let begun = Instant::now();
         let mut arrivals = Arrivals::new(10_000.0, begun, 7);
-        // Nobody looks for a second: all of that second's requests are there, with their own moments.
+        // After a one-second stall, all requests of that second are there with their original times.
         let now = begun + Duration::from_secs(1);
-        let came: Vec<Instant> = std::iter::from_fn(|| arrivals.take(now)).collect();
-        assert!((9_500..10_500).contains(&came.len()), "{}", came.len());
-        let waited = |share: f64| now - came[(came.len() as f64 * share) as usize];
+        let arrived: Vec<Instant> = std::iter::from_fn(|| arrivals.take(now)).collect();
+        assert!((9_500..10_500).contains(&arrived.len()), "{}", arrived.len());
+        let waited = |share: f64| now - arrived[(arrived.len() as f64 * share) as usize];
         assert!(waited(0.01) > Duration::from_millis(950), "the p99 is the stall itself: {:?}", waited(0.01));
-        assert!(came.is_sorted());
+        assert!(arrived.is_sorted());
         assert!(arrivals.next() > now);
     }
 }

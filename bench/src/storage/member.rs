@@ -1,9 +1,8 @@
-//! A member without network and raft: the log and the engine, driven as the server drives them, but for one thing: the server
-//! applies a batch after it was written, because it gains nothing by more (docs/PERFORMANCE.md).
+//! A member without network and raft. It drives the WAL and the engine as the server does, with one difference: the
+//! server applies a batch only after it is written, because overlapping gains it nothing (docs/PERFORMANCE.md).
 //!
-//! One thread commits: it begins to append a batch to the log with one durable write, applies it meanwhile, publishes a view once
-//! the write has ended, and does a slice of upkeep before the next batch (`upkeep.rs`). A second thread writes checkpoints
-//! (`engine::Writer`).
+//! One thread commits. It starts a durable append of a batch, applies the batch meanwhile, publishes a view when the
+//! write completes, and runs one slice of maintenance (`maintenance.rs`). A second thread writes checkpoints.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,63 +12,62 @@ use engine::{CheckpointPolicy, OsFile, Reader, Sizes, Store};
 use wal::{Entry, HardState, Metadata, OsIo, Passage, Start, Wal};
 
 use super::entry::Batch;
+use super::maintenance::{Counters, Maintenance};
 use super::replay::{self, Replay};
-use super::upkeep::{Counters, Upkeep};
 use crate::error::{Error, Result};
 
-/// How a member is made.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberOptions {
     pub(crate) wal: wal::Options,
     pub(crate) policy: CheckpointPolicy,
 }
 
-/// Of everything in the log.
+/// The term of all entries.
 pub(crate) const TERM: u64 = 1;
 
 pub(crate) struct Member {
     store: Store,
     wal: Wal,
     index: u64,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     apply: Apply,
-    longest: Longest,
+    longest: MaxTimes,
 }
 
-/// When a batch is applied. Nobody sees it before it is durable.
+/// When a batch is applied. In both modes it becomes visible only after it is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Apply {
     WhileWritten,
-    /// As the server does it; here to know what the other is worth.
+    /// The server's mode. It is here to measure the gain of the other.
     AfterWritten,
 }
 
-/// The longest parts of a turn of the committing thread, by the clock; not of the same turn.
+/// The maximum wall time of each phase of the commit loop. The maxima may come from different iterations.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Longest {
-    /// Waiting for the durable write, as far as nothing else was done meanwhile.
+pub(crate) struct MaxTimes {
+    /// Waiting for the durable write, excluding the time that overlaps with applying.
     pub(crate) append: Duration,
-    /// Applying the batch, and the view of it.
+    /// Applying the batch and publishing its view.
     pub(crate) apply: Duration,
-    /// Upkeep behind it.
-    pub(crate) upkeep: Duration,
+    /// The maintenance after the batch.
+    pub(crate) maintenance: Duration,
 }
 
-/// What opening took.
+/// The timings of a recovery.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Opened {
-    /// The engine's file, up to the first view.
+pub(crate) struct OpenStats {
+    /// Opening the engine's file, up to the first view.
     pub(crate) engine: Duration,
-    /// Reading the log, and applying what the last checkpoint did not have.
+    /// Reading the WAL and applying the entries after the last checkpoint.
     pub(crate) tail: Duration,
-    /// What of it went into applying; the rest was spent waiting for the log.
+    /// The part of `tail` spent applying. The rest was spent waiting for the WAL.
     pub(crate) applying: Duration,
-    /// Changes applied.
+    /// The number of changes applied.
     pub(crate) changes: u64,
 }
 
 impl Member {
-    /// A new one in an empty directory.
+    /// Creates a member in an empty directory.
     pub(crate) fn create(dir: &Path, options: MemberOptions) -> Result<Member> {
         let log_dir = dir.join("wal");
         std::fs::create_dir(&log_dir).map_err(Error::io("create", &log_dir))?;
@@ -79,8 +77,8 @@ impl Member {
         Member::with(open_store(dir)?, wal, 0, options.policy)
     }
 
-    /// One that was there before, closed or killed.
-    pub(crate) fn open(dir: &Path, options: MemberOptions) -> Result<(Member, Opened)> {
+    /// Recovers a member that was closed or killed.
+    pub(crate) fn open(dir: &Path, options: MemberOptions) -> Result<(Member, OpenStats)> {
         let begun = Instant::now();
         let mut store = open_store(dir)?;
         let engine = begun.elapsed();
@@ -92,7 +90,7 @@ impl Member {
         let (changes, applying) = replay.finish(&recovered.entries)?;
         let tail = begun.elapsed() - engine;
         let index = wal.last_index();
-        Ok((Member::with(store, wal, index, options.policy)?, Opened { engine, tail, applying, changes }))
+        Ok((Member::with(store, wal, index, options.policy)?, OpenStats { engine, tail, applying, changes }))
     }
 
     fn with(store: Store, wal: Wal, index: u64, policy: CheckpointPolicy) -> Result<Member> {
@@ -100,13 +98,13 @@ impl Member {
             store,
             wal,
             index,
-            upkeep: Upkeep::start(policy)?,
+            maintenance: Maintenance::start(policy)?,
             apply: Apply::WhileWritten,
-            longest: Longest::default(),
+            longest: MaxTimes::default(),
         })
     }
 
-    /// Makes a batch durable, applies it and shows it to readers; the batch is empty afterwards.
+    /// Makes a batch durable, applies it and publishes it to readers. The batch is empty afterwards.
     pub(crate) fn commit(&mut self, batch: &mut Batch) -> Result<()> {
         if batch.len() == 0 {
             return Ok(());
@@ -131,111 +129,109 @@ impl Member {
         Ok(())
     }
 
-    /// From the next batch on.
+    /// Takes effect from the next batch.
     pub(crate) fn set_apply(&mut self, apply: Apply) {
         self.apply = apply;
     }
 
-    /// One turn of upkeep, at most about a millisecond; whether there is more to do at once.
-    pub(crate) fn upkeep(&mut self) -> Result<bool> {
+    /// Runs about one millisecond of maintenance at most. Returns whether more is ready to run.
+    pub(crate) fn maintenance(&mut self) -> Result<bool> {
         let begun = Instant::now();
-        let turn = self.upkeep.turn(&mut self.store)?;
-        if let Some(index) = turn.release_before {
+        let iteration = self.maintenance.run_once(&mut self.store)?;
+        if let Some(index) = iteration.release_before {
             self.wal.release_before(index)?;
         }
-        self.longest.upkeep = self.longest.upkeep.max(begun.elapsed());
-        Ok(turn.again)
+        self.longest.maintenance = self.longest.maintenance.max(begun.elapsed());
+        Ok(iteration.again)
     }
 
-    /// So many changes are in memory that the server would refuse requests.
-    pub(crate) fn is_full(&self) -> bool {
-        self.upkeep.is_full(&self.store)
+    /// So many changes are in memory that the server would reject requests.
+    pub(crate) fn is_backpressured(&self) -> bool {
+        self.maintenance.is_backpressured(&self.store)
     }
 
-    /// Makes `revision` the oldest that can be read; the rest follows in slices of upkeep.
+    /// Makes `revision` the oldest readable one. Maintenance then removes the history in slices.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<()> {
-        self.store.compact(revision).map_err(|error| Error::Wrong(format!("compaction: {error}")))
+        self.store.compact(revision).map_err(|error| Error::Runtime(format!("compaction: {error}")))
     }
 
-    /// Whether compaction has slices left to do.
+    /// Whether compaction has slices left.
     pub(crate) fn is_compacting(&self) -> bool {
         self.store.compaction_pending()
     }
 
-    /// Begins to make the file as short as it gets, in slices of upkeep.
+    /// Starts a defragmentation, which maintenance runs in slices.
     pub(crate) fn defragment(&mut self) {
-        self.upkeep.defragment();
+        self.maintenance.defragment();
     }
 
-    /// Whether that has not ended.
     pub(crate) fn is_defragmenting(&self) -> bool {
-        self.upkeep.is_defragmenting()
+        self.maintenance.is_defragmenting()
     }
 
-    /// Brings everything to disk and finishes all upkeep, without regard for anybody who waits.
-    pub(crate) fn settle(&mut self) -> Result<()> {
-        self.upkeep.compact(&mut self.store)?;
-        // The first writes the state, the second what ending the first has freed.
+    /// Finishes the compaction and writes everything to disk, without regard for latency.
+    pub(crate) fn flush_all(&mut self) -> Result<()> {
+        self.maintenance.compact(&mut self.store)?;
+        // The first checkpoint writes the state, and the second records the space that the first one freed.
         self.checkpoint()?;
         self.checkpoint()?;
         Ok(self.wal.seal()?)
     }
 
-    /// A checkpoint of all there is, now.
+    /// Writes a full checkpoint now.
     pub(crate) fn checkpoint(&mut self) -> Result<()> {
         self.store.publish();
-        let index = self.upkeep.checkpoint(&mut self.store)?;
+        let index = self.maintenance.checkpoint(&mut self.store)?;
         Ok(self.wal.release_before(index)?)
     }
 
-    /// Ends the log; the engine's file keeps what the last checkpoint gave it.
+    /// Closes the WAL. The engine's file stays at its last checkpoint.
     pub(crate) fn close(self) -> Result<()> {
         Ok(self.wal.close()?)
     }
 
-    /// Where readers find the newest view.
+    /// A handle to the latest view.
     pub(crate) fn reader(&self) -> Reader {
         self.store.reader()
     }
 
-    /// The newest revision.
+    /// The latest revision.
     pub(crate) fn revision(&self) -> i64 {
         self.store.revision()
     }
 
-    /// Of the engine's file.
+    /// The sizes of the engine's file.
     pub(crate) fn sizes(&self) -> Sizes {
         self.store.sizes()
     }
 
-    /// Has the longest slices counted from now on.
-    pub(crate) fn forget_longest(&mut self) {
-        self.longest = Longest::default();
-        self.upkeep.forget_longest();
+    pub(crate) fn reset_max_times(&mut self) {
+        self.longest = MaxTimes::default();
+        self.maintenance.reset_max_times();
     }
 
-    /// Since the start, or since that.
-    pub(crate) fn longest(&self) -> Longest {
+    /// The maxima since the start or since [`Member::reset_max_times`].
+    pub(crate) fn longest(&self) -> MaxTimes {
         self.longest
     }
 
-    /// Durable writes of batches since the log was opened.
+    /// The number of durable appends since the WAL was opened.
     pub(crate) fn appends(&self) -> u64 {
         self.wal.stats().batches
     }
 
-    /// Appended to the log since it was opened.
+    /// The bytes appended since the WAL was opened.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.wal.stats().bytes
     }
 
-    /// Of upkeep.
+    /// The maintenance counters.
     pub(crate) fn counters(&self) -> Counters {
-        self.upkeep.counters()
+        self.maintenance.counters()
     }
 }
 
-/// The engine's file of a member.
+/// The path of a member's engine file.
 pub(crate) fn engine_file(dir: &Path) -> PathBuf {
     dir.join("db")
 }

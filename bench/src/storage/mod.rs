@@ -1,11 +1,12 @@
-//! `graven-bench storage`: what the log and the engine reach, against their goals.
+//! `graven-bench storage`: measures the WAL and the engine against their goals.
 //!
-//! Every row of the goals is one file in `rows/`. A row is measured in rounds; what is compared is interleaved within a round; the device
-//! is probed between the rounds (`measure::Floor`), and a round that saw it change by more than 30 % is measured again or,
-//! where that takes too long, marked. Printed are medians with their extremes.
+//! Each row of the goals is one file in `rows/`. A row is measured in rounds, and the variants that it compares are
+//! interleaved within a round. The disk is probed between rounds (`measure::DiskBaseline`). If its speed changes by
+//! more than 30 %, the round is repeated or, if that would take too long, marked. The results are medians with their
+//! minimum and maximum.
 //!
-//! It writes only to a directory that it made itself (`measure::WorkDir`), says beforehand how much, and leaves nothing behind, also
-//! after Ctrl-C (`measure::Stop`).
+//! The command writes only to its own directory (`measure::WorkDir`), announces how much it will write, and cleans up
+//! even after Ctrl-C (`measure::Stop`).
 
 mod arguments;
 mod child;
@@ -13,13 +14,13 @@ mod drive;
 mod entry;
 mod fill;
 mod load;
+mod maintenance;
 mod member;
+mod prefetcher;
 mod replay;
 mod report;
 mod rounds;
 mod rows;
-mod upkeep;
-mod warmer;
 mod writers;
 
 use std::path::Path;
@@ -28,41 +29,40 @@ pub(crate) use arguments::Arguments;
 use arguments::Sizes;
 pub(crate) use child::{ChildArguments, run_child};
 use measure::machine::{Device, Machine};
-use measure::{Floor, Maker, Probe, Stop, WorkDir, check_outputs, free_bytes};
+use measure::{DirOwner, DiskBaseline, Probe, Stop, WorkDir, check_outputs, free_bytes};
 use report::FORMAT;
 pub(crate) use report::Report;
-use rows::Kind;
+use rows::RowKind;
 
 use crate::error::{Error, Result};
-use crate::terminal::{note, say};
+use crate::terminal::{note, print_line};
 
-/// What the rows are measured with.
+/// The state shared by all rows.
 pub(crate) struct Bench {
     arguments: Arguments,
     sizes: Sizes,
     method: wal::Method,
-    floor: Floor,
+    baseline: DiskBaseline,
     device: Option<Device>,
     stop: Stop,
-    /// Last, so that it is removed when all else is closed.
+    /// Declared last, so that it is removed after all files are closed.
     dir: WorkDir,
 }
 
 impl Bench {
-    /// One probe of the device.
+    /// Probes the disk baseline once.
     fn probe(&mut self) -> Result<Probe> {
-        Ok(self.floor.probe(self.sizes.probe, &self.stop)?)
+        Ok(self.baseline.probe(self.sizes.probe, &self.stop)?)
     }
 }
 
-/// A row that reports of earlier versions have: other embedded stores on the same load.
+/// A removed row that compared other embedded stores. `--only` still accepts it.
 const OTHER_STORES: &str = "peers";
-/// For the name of the directory.
-const MAKER: Maker = Maker { program: "graven-bench", option: "another --dir" };
-/// Left free on the disk beside what is needed.
+const DIR_OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another --dir" };
+/// Space to leave free on the disk.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// Measures what was asked for and prints it.
+/// Measures the selected rows and prints them.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let kinds = selected(&arguments.only)?;
     if arguments.only.iter().any(|name| name == OTHER_STORES) {
@@ -79,21 +79,21 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if earlier.as_ref().is_some_and(|report| report.quick != arguments.quick) {
         return Err(Error::Usage("--resume: the file was made with other sizes (--quick)".to_owned()));
     }
-    let known = |kind: &&Kind| {
+    let known = |kind: &&RowKind| {
         earlier.as_ref().is_some_and(|report| report.rows.iter().any(|row| row.name == kind.name))
     };
-    let (kept, wanted): (Vec<&Kind>, Vec<&Kind>) = kinds.iter().copied().partition(known);
+    let (kept, wanted): (Vec<&RowKind>, Vec<&RowKind>) = kinds.iter().copied().partition(known);
     for kind in kept {
         note(format_args!("{}: kept from before", kind.name));
     }
     let stop = Stop::listen()?;
-    let dir = WorkDir::create(&arguments.dir, MAKER)?;
+    let dir = WorkDir::create(&arguments.dir, DIR_OWNER)?;
     announce(&wanted, &sizes, arguments.quick, dir.path())?;
     check_outputs([("--json", arguments.json.as_deref())])?;
 
     let method = arguments.wal_method.method();
-    let floor = Floor::create(dir.path(), sizes.floor_bytes, method)?;
-    let machine = Machine::of(dir.path(), floor.method());
+    let baseline = DiskBaseline::create(dir.path(), sizes.baseline_bytes, method)?;
+    let machine = Machine::of(dir.path(), baseline.method());
     note(machine.line());
     let mut report = earlier.take().unwrap_or_else(|| Report {
         format: FORMAT,
@@ -103,10 +103,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         rows: Vec::new(),
     });
     let device = Device::of(dir.path());
-    let mut bench = Bench { arguments: arguments.clone(), sizes, method, floor, device, stop, dir };
+    let mut bench = Bench { arguments: arguments.clone(), sizes, method, baseline, device, stop, dir };
     for kind in wanted {
         note(format_args!("{}: {}", kind.name, kind.title));
-        // Ctrl-C reaches the processes that a row started, too: their end is not the reason.
+        // Ctrl-C also stops a row's child processes. Report the interruption instead of their exit.
         let row = (kind.run)(kind, &mut bench)
             .or_else(|error| bench.stop.check().map_err(Error::from).and(Err(error)))?;
         if let Some(why) = &row.skipped {
@@ -114,37 +114,37 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
         report.rows.retain(|other| other.name != row.name);
         report.rows.push(row);
-        let place = |name: &str| rows::ALL.iter().position(|kind| kind.name == name);
-        report.rows.sort_by_key(|row| place(&row.name));
+        let position = |name: &str| rows::ALL.iter().position(|kind| kind.name == name);
+        report.rows.sort_by_key(|row| position(&row.name));
         if let Some(path) = &arguments.json {
             report.write(path)?;
         }
     }
-    say(report.machine.line());
+    print_line(report.machine.line());
     if report.quick {
-        say("quick sizes: the figures only show that everything works");
+        print_line("quick sizes: the figures only show that everything works");
     }
-    say(report.table());
+    print_line(report.table());
     Ok(())
 }
 
-/// The rows asked for, in the order of the goals.
-fn selected(only: &[String]) -> Result<Vec<&'static Kind>> {
+/// The selected rows, in report order.
+fn selected(only: &[String]) -> Result<Vec<&'static RowKind>> {
     for name in only {
         if name != OTHER_STORES && !rows::ALL.iter().any(|kind| kind.name == name) {
             let names: Vec<_> = rows::ALL.iter().map(|kind| kind.name).collect();
             return Err(Error::Usage(format!("there is no row '{name}'; the rows are {}", names.join(", "))));
         }
     }
-    let wanted = |kind: &&Kind| only.is_empty() || only.iter().any(|name| name == kind.name);
+    let wanted = |kind: &&RowKind| only.is_empty() || only.iter().any(|name| name == kind.name);
     Ok(rows::ALL.iter().filter(wanted).collect())
 }
 
-/// Says what will be written, and refuses what does not fit.
-fn announce(kinds: &[&Kind], sizes: &Sizes, quick: bool, dir: &Path) -> Result<()> {
+/// Announces how much will be written, and fails if it does not fit.
+fn announce(kinds: &[&RowKind], sizes: &Sizes, quick: bool, dir: &Path) -> Result<()> {
     let space = kinds.iter().map(|kind| (kind.space)(sizes));
-    let written: u64 = space.clone().map(|space| space.written).sum::<u64>() + sizes.floor_bytes;
-    let at_once = space.map(|space| space.at_once).max().unwrap_or(0) + sizes.floor_bytes;
+    let written: u64 = space.clone().map(|space| space.written).sum::<u64>() + sizes.baseline_bytes;
+    let at_once = space.map(|space| space.at_once).max().unwrap_or(0) + sizes.baseline_bytes;
     let free = free_bytes(dir)?;
     let minutes: f64 = kinds.iter().map(|kind| kind.minutes).sum();
     let time = if quick { "a minute".to_owned() } else { format!("{minutes:.0} minutes") };
@@ -176,7 +176,7 @@ fn size_text(bytes: u64) -> String {
     }
 }
 
-/// The end of the help text.
+/// The list of rows for the help text.
 pub(crate) fn rows_help() -> String {
     let mut text = "Rows, and the minutes each takes at full size:\n".to_owned();
     for kind in rows::ALL {

@@ -1,4 +1,4 @@
-//! What the log has beyond the last checkpoint, applied while the log is still being read.
+//! Replays the WAL entries after the last checkpoint while the WAL is still being read.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use wal::{Entry, Passage};
 use super::entry::{self, Change};
 use crate::error::Result;
 
-/// Applies one entry; how many changes it held.
+/// Applies one entry and returns its number of changes.
 pub(super) fn apply(store: &mut Store, entry: &Entry) -> Result<usize> {
     let count = entry::for_each(entry.data.clone(), |change| {
         let mut write = store.begin();
@@ -23,7 +23,7 @@ pub(super) fn apply(store: &mut Store, entry: &Entry) -> Result<usize> {
     Ok(count)
 }
 
-/// A replay under way. Changes nothing but memory, so that a log that is refused in the end has changed nothing.
+/// A replay in progress. It changes only memory, so a WAL that is finally rejected leaves the files unchanged.
 pub(super) struct Replay<'a> {
     store: &'a mut Store,
     changes: u64,
@@ -36,14 +36,14 @@ impl<'a> Replay<'a> {
         Self { store, changes: 0, busy: Duration::ZERO, failed: Ok(()) }
     }
 
-    /// Takes in what is certain so far. There is one member, so that nothing of it is ever replaced.
+    /// Applies the entries validated so far. In a single-member cluster they are never overwritten.
     pub(super) fn follow(&mut self, passage: &Passage) {
         if self.failed.is_ok() {
             self.failed = self.entries(&passage.entries);
         }
     }
 
-    /// Takes in all that the opened log holds. How many changes that made, and how long applying took.
+    /// Applies the remaining entries. Returns the total number of changes and the time spent applying.
     pub(super) fn finish(mut self, entries: &[Entry]) -> Result<(u64, Duration)> {
         std::mem::replace(&mut self.failed, Ok(()))?;
         self.entries(entries)?;

@@ -1,4 +1,4 @@
-//! What was measured, as values, as JSON and as a table.
+//! The results of `storage`, as JSON and as a table.
 
 use std::fs;
 use std::path::Path;
@@ -11,55 +11,52 @@ use measure::machine::Machine;
 use measure::units::number;
 use measure::{Probe, median};
 
-/// Of the JSON file. A reader refuses what is newer.
+/// The version of the JSON format. Readers reject newer versions.
 pub(crate) const FORMAT: u32 = 1;
 
-/// Everything one run has measured.
+/// All results of one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// [`FORMAT`].
     pub(crate) format: u32,
-    /// Of graven-bench.
+    /// The version of `graven-bench`.
     pub(crate) version: String,
-    /// Sizes for a smoke test: the figures say nothing.
+    /// The run used smoke-test sizes, so its results are meaningless.
     pub(crate) quick: bool,
-    /// Where it was measured.
     pub(crate) machine: Machine,
-    /// In the order of the goals.
+    /// In the order of `rows::ALL`.
     pub(crate) rows: Vec<Row>,
 }
 
-/// One row of the goals: measures that were taken together.
+/// One row of the goals: a group of measures from the same rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Row {
-    /// As `--only` knows it.
+    /// The name for `--only`.
     pub(crate) name: String,
-    /// In words.
     pub(crate) title: String,
-    /// Sizes and counts.
+    /// A description of the sizes and counts.
     pub(crate) conditions: String,
-    /// The device before and after.
-    pub(crate) floor: FloorAround,
-    /// Rounds that count, rounds that were repeated because the floor had moved, and rounds that count although it had.
+    /// The disk baseline before and after the row.
+    pub(crate) floor: BaselineProbes,
+    /// The rounds that were kept, repeated because the baseline changed, or kept although it changed.
     pub(crate) rounds: Rounds,
-    /// Seconds it took, preparations included.
+    /// The total duration, including the setup.
     pub(crate) seconds: f64,
-    /// Why it was not measured.
+    /// Why the row was not measured.
     pub(crate) skipped: Option<String>,
-    /// What was measured.
     pub(crate) measures: Vec<Measure>,
 }
 
-/// The device's floor around a row.
+/// The disk baseline before and after a row.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FloorAround {
+pub(crate) struct BaselineProbes {
     pub(crate) before: Probe,
     pub(crate) after: Probe,
-    /// They differ by more than 30 %.
+    /// The two probes differ by more than 30 %.
     pub(crate) moved: bool,
 }
 
-/// How often a row was measured.
+/// The round counts of a row.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rounds {
     pub(crate) kept: usize,
@@ -67,24 +64,23 @@ pub(crate) struct Rounds {
     pub(crate) unsteady: usize,
 }
 
-/// One figure of a row.
+/// One measured quantity of a row.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Measure {
-    /// The store that was measured, in rows of earlier versions that compared several; else empty.
+    /// The measured store, in old reports that compared several. Otherwise empty.
     pub(crate) of: String,
     pub(crate) what: String,
     pub(crate) unit: String,
     pub(crate) goal: Option<Goal>,
-    /// One for each round that has it.
+    /// One value for each round that measured it.
     pub(crate) values: Vec<f64>,
-    /// Of the values; nothing when there are none.
+    /// `None` if there are no values.
     pub(crate) median: Option<f64>,
     pub(crate) min: Option<f64>,
     pub(crate) max: Option<f64>,
     pub(crate) verdict: Verdict,
 }
 
-/// A bound to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Goal {
@@ -92,19 +88,19 @@ pub(crate) enum Goal {
     AtMost(f64),
 }
 
-/// What came of a goal.
+/// Whether a goal was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Verdict {
     Reached,
     Missed,
-    /// No goal: shown beside.
+    /// The measure has no goal.
     Shown,
     /// There is no value.
     NotMeasured,
 }
 
-/// What a row will measure.
+/// The name, unit and goal of a measure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spec {
     pub(crate) what: &'static str,
@@ -113,7 +109,7 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    /// A figure without a goal.
+    /// A measure without a goal.
     pub(crate) const fn shown(what: &'static str, unit: &'static str) -> Spec {
         Spec { what, unit, goal: None }
     }
@@ -128,7 +124,7 @@ impl Spec {
 }
 
 impl Measure {
-    /// Judges the median. Values that are not numbers were not measured.
+    /// Compares the median with the goal. Values that are not finite count as not measured.
     pub(crate) fn new(spec: Spec, values: Vec<f64>) -> Measure {
         let Spec { what, unit, goal } = spec;
         let values: Vec<f64> = values.into_iter().filter(|value| value.is_finite()).collect();
@@ -155,22 +151,22 @@ impl Measure {
 }
 
 impl Report {
-    /// Reads what an earlier run has written.
+    /// Reads the report of an earlier run.
     pub(crate) fn read(path: &Path) -> Result<Report> {
-        let refused = |why: String| Error::Usage(format!("{}: {why}", path.display()));
+        let rejected = |why: String| Error::Usage(format!("{}: {why}", path.display()));
         let text = measure::read_text(path)?;
         let report: Report = serde_json::from_str(&text)
-            .map_err(|error| refused(format!("is not a report of this graven-bench: {error}")))?;
+            .map_err(|error| rejected(format!("is not a report of this graven-bench: {error}")))?;
         if report.format > FORMAT {
-            return Err(refused(format!("has format {}, this graven-bench reads {FORMAT}", report.format)));
+            return Err(rejected(format!("has format {}, this graven-bench reads {FORMAT}", report.format)));
         }
         Ok(report)
     }
 
-    /// Replaces the file in one step, so that a run that ends early leaves the rows before.
+    /// Replaces the file by a rename, so that an interrupted run keeps the earlier rows.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let mut text = serde_json::to_string_pretty(self)
-            .map_err(|error| Error::Wrong(format!("the report is no JSON: {error}")))?;
+            .map_err(|error| Error::Runtime(format!("the report is no JSON: {error}")))?;
         text.push('\n');
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".part");
@@ -179,7 +175,7 @@ impl Report {
         fs::rename(temporary, path).map_err(Error::io("rename", temporary))
     }
 
-    /// For a terminal; legible as Markdown too.
+    /// A table for the terminal, which is also valid Markdown.
     pub(crate) fn table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
@@ -188,7 +184,7 @@ impl Report {
             if let Some(why) = &row.skipped {
                 table.add_row([&*row.name, &*row.title, "", "", "", &*format!("SKIPPED: {why}")]);
             }
-            let floor = row.floor_text();
+            let floor = row.baseline_text();
             for (number, measure) in row.measures.iter().enumerate() {
                 let (name, floor) = if number == 0 { (&*row.name, &*floor) } else { ("", "") };
                 let goal = measure.goal.map_or_else(String::new, |goal| goal.to_string());
@@ -212,8 +208,8 @@ impl Report {
 }
 
 impl Row {
-    /// The floor around it, and in how many of its rounds it changed all the same.
-    fn floor_text(&self) -> String {
+    /// The baseline before and after, and the number of kept rounds in which it changed.
+    fn baseline_text(&self) -> String {
         match self.rounds.unsteady {
             0 => self.floor.to_string(),
             unsteady => format!("{}, {unsteady} of {} rounds unsteady", self.floor, self.rounds.kept),
@@ -261,7 +257,7 @@ impl std::fmt::Display for Goal {
     }
 }
 
-impl std::fmt::Display for FloorAround {
+impl std::fmt::Display for BaselineProbes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mark = if self.moved { ", MOVED" } else { "" };
         write!(f, "{:.0}/{:.0} us{mark}", self.before.p50_us, self.after.p50_us)
@@ -273,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_judged() {
+    fn the_verdict_uses_the_median() {
         let judged = |goal, values: &[f64]| {
             let spec = Spec { goal: Some(goal), ..Spec::shown("x", "") };
             Measure::new(spec, values.to_vec()).verdict

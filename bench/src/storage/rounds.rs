@@ -1,14 +1,14 @@
-//! Rounds of a row: the device is probed between them, and a round that saw the device change is measured again.
+//! Runs the rounds of a row. The disk is probed between rounds, and a round is repeated if the baseline changed.
 
 use std::time::Instant;
 
 use super::Bench;
-use super::report::{FloorAround, Measure, Rounds, Row, Spec};
+use super::report::{BaselineProbes, Measure, Rounds, Row, Spec};
 use crate::error::Result;
 use measure::Probe;
 
-/// What a row has measured so far.
-pub(crate) struct Rows<'b, const N: usize> {
+/// Collects the values of one row.
+pub(crate) struct RowBuilder<'b, const N: usize> {
     bench: &'b mut Bench,
     specs: [Spec; N],
     values: [Vec<f64>; N],
@@ -18,24 +18,24 @@ pub(crate) struct Rows<'b, const N: usize> {
     begun: Instant,
 }
 
-/// Whether a round that saw the device change is measured again, at most once for each that counts.
+/// Whether a round is repeated if the baseline changed. There are at most as many repeats as kept rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeat {
     Yes,
-    /// It takes too long; it counts, and is marked.
+    /// The round takes too long to repeat, so it is kept and marked.
     No,
 }
 
-impl<'b, const N: usize> Rows<'b, N> {
-    /// Probes the device, and begins.
+impl<'b, const N: usize> RowBuilder<'b, N> {
+    /// Takes the first baseline probe.
     pub(crate) fn begin(bench: &'b mut Bench, specs: [Spec; N]) -> Result<Self> {
         let begun = Instant::now();
         let before = bench.probe()?;
         let values = std::array::from_fn(|_| Vec::new());
-        Ok(Rows { bench, specs, values, rounds: Rounds::default(), before, last: before, begun })
+        Ok(RowBuilder { bench, specs, values, rounds: Rounds::default(), before, last: before, begun })
     }
 
-    /// Measures so many rounds; each gives a value for each spec, or NaN for what it could not measure.
+    /// Measures `count` rounds. Each returns one value per spec, or NaN for a value that it could not measure.
     pub(crate) fn measure(
         &mut self,
         count: usize,
@@ -47,7 +47,7 @@ impl<'b, const N: usize> Rows<'b, N> {
             self.bench.stop.check()?;
             let values = round(self.bench)?;
             let after = self.bench.probe()?;
-            let moved = after.moved(&self.last);
+            let moved = after.differs_from(&self.last);
             self.last = after;
             if moved && self.rounds.repeated < repeats {
                 self.rounds.repeated += 1;
@@ -62,17 +62,17 @@ impl<'b, const N: usize> Rows<'b, N> {
         Ok(())
     }
 
-    /// The row, judged.
+    /// Builds the row and compares its measures with their goals.
     pub(crate) fn end(self, name: &str, title: &str, conditions: String) -> Row {
         let measures = self.specs.into_iter().zip(self.values);
         Row {
             name: name.to_owned(),
             title: title.to_owned(),
             conditions,
-            floor: FloorAround {
+            floor: BaselineProbes {
                 before: self.before,
                 after: self.last,
-                moved: self.last.moved(&self.before),
+                moved: self.last.differs_from(&self.before),
             },
             rounds: self.rounds,
             seconds: self.begun.elapsed().as_secs_f64(),
@@ -82,13 +82,13 @@ impl<'b, const N: usize> Rows<'b, N> {
     }
 }
 
-/// A row that was not measured, and why.
+/// A row that was skipped, with the reason.
 pub(crate) fn skipped(name: &str, title: &str, why: &str) -> Row {
     Row {
         name: name.to_owned(),
         title: title.to_owned(),
         conditions: String::new(),
-        floor: FloorAround::default(),
+        floor: BaselineProbes::default(),
         rounds: Rounds::default(),
         seconds: 0.0,
         skipped: Some(why.to_owned()),

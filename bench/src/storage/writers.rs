@@ -1,8 +1,9 @@
-//! Many writers on one committing thread: each asks again as soon as it is answered.
+//! Many closed-loop writers that share one committing thread.
 //!
-//! Two ways. *Gathered*: the writers are tasks of the committing thread itself, so every batch has a request of each; that
-//! is what a batch costs. *Handed over*: the writers are tasks of another thread, as in the server the connections of a
-//! network loop are, and requests and answers go through a lock and a wake-up each way; that is what writers feel.
+//! There are two modes. *Inline*: the writers run on the committing thread, so each batch has one request from each.
+//! This shows the cost of a batch. *With handoff*: the writers run on another thread, like the connections of the
+//! server's network loop, and each request and response passes a lock and a wakeup. This shows the latency that writers
+//! see.
 
 use std::mem;
 use std::sync::Mutex;
@@ -15,7 +16,7 @@ use measure::Latencies;
 use crate::error::{Error, Result};
 use measure::Stop;
 
-/// What the writers saw.
+/// The writers' results.
 pub(crate) struct Written {
     pub(crate) latencies: Latencies,
     pub(crate) took: Duration,
@@ -27,8 +28,8 @@ impl Written {
     }
 }
 
-/// Writers of the calling thread; `commit` makes a batch of so many requests durable.
-pub(crate) fn gathered(
+/// Runs the writers on the calling thread. `commit` makes a batch of that many requests durable.
+pub(crate) fn inline(
     writers: usize,
     duration: Duration,
     stop: &Stop,
@@ -47,56 +48,57 @@ pub(crate) fn gathered(
     Ok(Written { latencies, took: last - begun })
 }
 
-/// Writers of a thread of their own; `commit`, on the calling thread, makes a batch of so many requests durable.
-pub(crate) fn handed_over(
+/// Runs the writers on another thread. `commit` runs on the calling thread and makes a batch of that many requests
+/// durable.
+pub(crate) fn with_handoff(
     writers: usize,
     duration: Duration,
     stop: &Stop,
     mut commit: impl FnMut(usize) -> Result<()>,
 ) -> Result<Written> {
-    let (requests, answers) = (Mailbox::default(), Mailbox::default());
-    requests.belongs_to(thread::current());
+    let (requests, responses) = (Mailbox::default(), Mailbox::default());
+    requests.set_owner(thread::current());
     thread::scope(|scope| {
-        let (to, from) = (&requests, &answers);
-        let asking = scope.spawn(move || ask(writers, duration, to, from));
+        let (to, from) = (&requests, &responses);
+        let writer_thread = scope.spawn(move || run_writers(writers, duration, to, from));
         let mut batch = Vec::new();
         let mut result = Ok(());
         loop {
             requests.take(&mut batch);
             if batch.is_empty() {
-                // Only a closed mailbox gives nothing.
+                // An empty batch means that the mailbox is closed.
                 break;
             }
             result = stop.check().map_err(Error::from).and_then(|()| commit(batch.len()));
             if result.is_err() {
                 break;
             }
-            answers.put(&mut batch);
+            responses.put(&mut batch);
         }
-        answers.close();
-        let written = asking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        responses.close();
+        let written = writer_thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         result.map(|()| written)
     })
 }
 
-/// The writers' thread: puts a request for each answer that comes, until the time is over.
-fn ask(writers: usize, duration: Duration, requests: &Mailbox, answers: &Mailbox) -> Written {
-    answers.belongs_to(thread::current());
+/// The writers' thread: sends a new request for each response until `duration` has passed.
+fn run_writers(writers: usize, duration: Duration, requests: &Mailbox, responses: &Mailbox) -> Written {
+    responses.set_owner(thread::current());
     let mut latencies = Latencies::new();
     let begun = Instant::now();
-    let mut asked = vec![begun; writers];
+    let mut sent_at = vec![begun; writers];
     let mut waiting: Vec<usize> = (0..writers).collect();
     requests.put(&mut waiting);
     let mut last = begun;
     while last - begun < duration {
-        answers.take(&mut waiting);
+        responses.take(&mut waiting);
         if waiting.is_empty() {
             break;
         }
         last = Instant::now();
         for &writer in &waiting {
-            latencies.record(last - asked[writer]);
-            asked[writer] = last;
+            latencies.record(last - sent_at[writer]);
+            sent_at[writer] = last;
         }
         requests.put(&mut waiting);
     }
@@ -104,7 +106,7 @@ fn ask(writers: usize, duration: Duration, requests: &Mailbox, answers: &Mailbox
     Written { latencies, took: last - begun }
 }
 
-/// Where one thread leaves things for another; what has gathered is taken in one go.
+/// A queue between two threads. The receiver takes all queued items at once.
 #[derive(Default)]
 struct Mailbox {
     state: Mutex<State>,
@@ -123,11 +125,11 @@ impl Mailbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn belongs_to(&self, owner: Thread) {
+    fn set_owner(&self, owner: Thread) {
         self.lock().owner = Some(owner);
     }
 
-    /// Empties `items`.
+    /// Moves `items` into the mailbox.
     fn put(&self, items: &mut Vec<usize>) {
         self.change(|state| {
             if state.items.is_empty() {
@@ -153,7 +155,7 @@ impl Mailbox {
         }
     }
 
-    /// Waits for something; nothing comes out once it is closed.
+    /// Waits for items. `into` stays empty if the mailbox is closed.
     fn take(&self, into: &mut Vec<usize>) {
         into.clear();
         loop {
@@ -176,14 +178,14 @@ impl Mailbox {
 mod tests {
     use super::*;
 
-    fn assert_all_answered(written: &Written, committed: u64) {
-        let answered = written.latencies.count();
-        assert!(answered > 0 && answered <= committed, "{answered} of {committed}");
-        assert!(committed - answered <= 7, "{answered} of {committed}");
+    fn assert_all_completed(written: &Written, committed: u64) {
+        let completed = written.latencies.count();
+        assert!(completed > 0 && completed <= committed, "{completed} of {committed}");
+        assert!(committed - completed <= 7, "{completed} of {committed}");
     }
 
     #[test]
-    fn every_request_is_committed_once_and_answered() {
+    fn commits_and_completes_each_request_once() {
         let (stop, time) = (Stop::default(), Duration::from_millis(20));
         let mut committed = 0;
         let mut commit = |count| {
@@ -191,22 +193,22 @@ mod tests {
             committed += count as u64;
             Ok(())
         };
-        let written = gathered(7, time, &stop, &mut commit).unwrap();
-        assert_all_answered(&written, std::mem::take(&mut committed));
+        let written = inline(7, time, &stop, &mut commit).unwrap();
+        assert_all_completed(&written, std::mem::take(&mut committed));
         let mut commit = |count| {
             assert!((1..=7).contains(&count));
             committed += count as u64;
             Ok(())
         };
-        let written = handed_over(7, time, &stop, &mut commit).unwrap();
-        assert_all_answered(&written, committed);
+        let written = with_handoff(7, time, &stop, &mut commit).unwrap();
+        assert_all_completed(&written, committed);
     }
 
     #[test]
-    fn a_failed_commit_ends_both_threads() {
+    fn a_failed_commit_stops_both_threads() {
         let (stop, time) = (Stop::default(), Duration::from_secs(60));
-        let planted = |_| Err(Error::Wrong("planted".to_owned()));
-        assert!(gathered(3, time, &stop, planted).is_err());
-        assert!(handed_over(3, time, &stop, planted).is_err());
+        let planted = |_| Err(Error::Runtime("planted".to_owned()));
+        assert!(inline(3, time, &stop, planted).is_err());
+        assert!(with_handoff(3, time, &stop, planted).is_err());
     }
 }

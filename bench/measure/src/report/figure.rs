@@ -1,28 +1,28 @@
-//! What pictures show, as values, and the table behind each: who can't see the picture reads that.
+//! The data of each kind of chart, and its equivalent table for readers who cannot see the chart.
 
 use crate::latencies::{Latencies, Summary};
 use crate::table::{Align, Cell, Table, Tone};
 use crate::timeline::Timeline;
 use crate::units;
 
-/// A picture with its words.
+/// A chart with a title and a caption.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Figure {
     /// The finding: `p99 stays below 2 ms up to 64 writers`.
     pub title: String,
-    /// How to read it; may be empty.
+    /// How to read the chart. May be empty.
     pub caption: String,
-    /// What is drawn.
+    /// The chart.
     pub picture: Picture,
 }
 
 impl Figure {
-    /// Without a caption.
+    /// A figure without a caption.
     pub fn new(title: impl Into<String>, picture: impl Into<Picture>) -> Figure {
         Figure { title: title.into(), caption: String::new(), picture: picture.into() }
     }
 
-    /// How to read it.
+    /// Sets the caption.
     #[must_use]
     pub fn caption(mut self, caption: impl Into<String>) -> Figure {
         self.caption = caption.into();
@@ -30,125 +30,125 @@ impl Figure {
     }
 }
 
-/// A kind of picture.
+/// A chart of any kind.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Picture {
     /// Latency by percentile.
     Percentiles(Percentiles),
     /// Latency over time.
     HeatMap(HeatMap),
-    /// Throughput against latency.
+    /// Latency against throughput.
     Knee(Knee),
-    /// Rows by columns, colored by value.
+    /// A grid of values, colored by value.
     Matrix(Matrix),
-    /// One value a row.
+    /// One bar per value.
     Bars(Bars),
-    /// Values over time or over another measure.
+    /// Values over time or another variable.
     Lines(Lines),
 }
 
-/// A bound that the reader compares with, in the unit of the axis of values (microseconds for latencies).
+/// A reference line, in the unit of the value axis (microseconds for latencies).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Threshold {
-    /// Where.
+    /// The value.
     pub at: f64,
-    /// `10 ms: etcd's guidance`.
+    /// For example `10 ms: etcd's guidance`.
     pub label: String,
 }
 
-/// A stretch of time with a name.
+/// A labeled time span.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Span {
-    /// Seconds since the start.
+    /// The start, in seconds since the start of the run.
     pub from: f64,
-    /// Seconds since the start.
+    /// The end, in seconds since the start of the run.
     pub to: f64,
-    /// `stall`, `rate limit`.
+    /// For example `stall` or `rate limit`.
     pub label: String,
 }
 
-/// Latency (logarithmic) against 1 - percentile (logarithmic): each further nine takes the same room.
+/// Latency against 1 - percentile, both logarithmic, so each additional nine takes the same width.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Percentiles {
-    /// In the order of the colors.
+    /// The curves, in color order.
     pub curves: Vec<Curve>,
     /// In microseconds.
     pub thresholds: Vec<Threshold>,
 }
 
-/// Latencies with a name.
+/// A named latency distribution.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Curve {
-    /// At the end of the curve.
+    /// The label at the end of the curve.
     pub name: String,
-    /// What it shows.
+    /// The samples.
     pub latencies: Latencies,
 }
 
-/// Time by latency (logarithmic), colored by count, with lines of p50 and p99.
+/// Logarithmic latency against time, colored by count, with lines for p50 and p99.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HeatMap {
-    /// What it shows.
+    /// The samples.
     pub timeline: Timeline,
-    /// Stretches to point at.
+    /// The time spans to highlight.
     pub spans: Vec<Span>,
     /// In microseconds.
     pub thresholds: Vec<Threshold>,
 }
 
-/// Throughput against latency (logarithmic), with the knee marked.
+/// Logarithmic latency against throughput, with the knee marked.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Knee {
-    /// What is counted: `syncs/s`, `puts/s`.
+    /// The unit of throughput: `syncs/s`, `puts/s`.
     pub unit: String,
-    /// One is drawn with p50, p99 and p99.9; several with their p99.
+    /// A single series is drawn with p50, p99 and p99.9, several series with p99 only.
     pub series: Vec<KneeSeries>,
     /// In microseconds.
     pub thresholds: Vec<Threshold>,
 }
 
-/// Loads from light to heavy.
+/// A series of loads, from light to heavy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KneeSeries {
-    /// At the end of the curve.
+    /// The label at the end of the curve.
     pub name: String,
-    /// In the order in which they are joined.
+    /// The points, in drawing order.
     pub loads: Vec<Load>,
-    /// Which of them is the knee.
+    /// The index of the knee in `loads`.
     pub knee: Option<usize>,
 }
 
-/// One load.
+/// The result of one load level.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Load {
-    /// `64 writers`, `2,000/s offered`.
+    /// For example `64 writers` or `2,000/s offered`.
     pub label: String,
-    /// What was reached.
+    /// The achieved throughput.
     pub per_second: f64,
-    /// At that.
+    /// The latency at that throughput.
     pub latency: Summary,
 }
 
-/// Which end of a scale is the good one.
+/// Whether higher or lower values are better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Better {
-    /// Rates.
+    /// For rates.
     #[default]
     Higher,
-    /// Latencies.
+    /// For latencies.
     Lower,
 }
 
-/// Rows by columns, each cell colored by its value among those of its column.
+/// A grid in which each cell is colored by its value relative to its column.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Matrix {
-    /// Over the names of the rows: `method`.
+    /// The heading of the row names: `method`.
     pub corner: String,
-    /// Sizes.
+    /// The column headings.
     pub columns: Vec<String>,
-    /// Methods.
+    /// The rows, from top to bottom.
     pub rows: Vec<MatrixRow>,
-    /// What the figures are: `writes/s`.
+    /// The unit of the values: `writes/s`.
     pub unit: String,
     /// Which values get the strong color.
     pub better: Better,
@@ -157,73 +157,73 @@ pub struct Matrix {
 /// One row of a matrix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MatrixRow {
-    /// To the left.
+    /// The row heading.
     pub name: String,
-    /// Rows with the same group stand together under its name; empty for none.
+    /// Consecutive rows with the same group appear under its name. Empty for no group.
     pub group: String,
-    /// A cell for each column; none where nothing was measured.
+    /// One cell per column, `None` where nothing was measured.
     pub cells: Vec<Option<MatrixCell>>,
 }
 
-/// One figure of a matrix.
+/// One value of a matrix.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MatrixCell {
-    /// Decides the color.
+    /// The value, which also determines the color.
     pub value: f64,
-    /// Below the figure, small: `+-3 %`. May be empty.
+    /// Small text below the value: `+-3 %`. May be empty.
     pub note: String,
-    /// Marked as the best of its column, or as one that can't be told from the best.
+    /// Marks the best value of the column, or one that is indistinguishable from it.
     pub winner: bool,
 }
 
-/// A bar for each value.
+/// A bar chart.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bars {
-    /// Of the values; `us` values are written in the unit that fits.
+    /// The unit of the values. Values in `us` are scaled to a suitable unit.
     pub unit: String,
-    /// From top to bottom.
+    /// The bars, from top to bottom.
     pub bars: Vec<Bar>,
-    /// In the same unit.
+    /// In the unit of the values.
     pub thresholds: Vec<Threshold>,
-    /// Linear bars begin at zero; logarithmic ones somewhere below the smallest.
+    /// Linear bars start at zero, logarithmic bars below the smallest value.
     pub scale: Scale,
 }
 
 /// One bar.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bar {
-    /// To the left.
+    /// The label on the left.
     pub name: String,
-    /// How long.
+    /// The length of the bar.
     pub value: f64,
-    /// Lowest and highest seen, as a whisker.
+    /// The minimum and maximum, drawn as a whisker.
     pub range: Option<(f64, f64)>,
-    /// Its color.
+    /// The color.
     pub tone: Tone,
 }
 
-/// How values become places.
+/// The scale of an axis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scale {
-    /// Equal differences take equal room.
+    /// Equal differences take equal space.
     #[default]
     Linear,
-    /// Equal ratios do.
+    /// Equal ratios take equal space.
     Log,
 }
 
-/// Values over time.
+/// A line chart.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Lines {
-    /// Of the horizontal axis: `seconds`, `batch bytes`.
+    /// The title of the horizontal axis: `seconds`, `batch bytes`.
     pub x: String,
-    /// Of the vertical axis; `us` values are written in the unit that fits.
+    /// The unit of the vertical axis. Values in `us` are scaled to a suitable unit.
     pub unit: String,
-    /// Vertical.
+    /// The scale of the vertical axis.
     pub scale: Scale,
-    /// In the order of the colors.
+    /// The lines, in color order.
     pub lines: Vec<Line>,
-    /// Stretches to point at.
+    /// The time spans to highlight.
     pub spans: Vec<Span>,
     /// In the unit of the values.
     pub thresholds: Vec<Threshold>,
@@ -232,9 +232,9 @@ pub struct Lines {
 /// One line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// At its end.
+    /// The label at the end of the line.
     pub name: String,
-    /// Joined in this order; a value that is not finite breaks the line.
+    /// The points, in drawing order. A value that is not finite breaks the line.
     pub points: Vec<(f64, f64)>,
 }
 
@@ -250,7 +250,7 @@ macro_rules! pictures {
 
 pictures!(Percentiles, HeatMap, Knee, Matrix, Bars, Lines);
 
-/// A value of an axis or a bar in words.
+/// Formats a value for an axis or a bar.
 pub(crate) fn value_text(value: f64, unit: &str) -> String {
     match unit {
         "us" => units::micros(value),
@@ -260,7 +260,7 @@ pub(crate) fn value_text(value: f64, unit: &str) -> String {
 }
 
 impl Picture {
-    /// The same as a table.
+    /// The data of the chart as a table.
     pub fn table(&self) -> Table {
         match self {
             Picture::Percentiles(picture) => picture.table(),
@@ -300,19 +300,19 @@ impl Percentiles {
     }
 }
 
-/// More rows than these nobody reads: longer times are put together.
-const TIME_ROWS: usize = 60;
+/// Longer series are merged or sampled to keep the table readable.
+const MAX_TABLE_ROWS: usize = 60;
 
 impl HeatMap {
     fn table(&self) -> Table {
         let mut table = latency_columns("seconds", &[]);
         let interval = self.timeline.interval().as_secs_f64();
-        let together = self.timeline.len().div_ceil(TIME_ROWS).max(1);
+        let group_size = self.timeline.len().div_ceil(MAX_TABLE_ROWS).max(1);
         let intervals: Vec<Latencies> = self.timeline.intervals().collect();
-        for (number, some) in intervals.chunks(together).enumerate() {
+        for (number, some) in intervals.chunks(group_size).enumerate() {
             let mut sum = Latencies::new();
             some.iter().for_each(|one| sum.merge(one));
-            let from = number as f64 * together as f64 * interval;
+            let from = number as f64 * group_size as f64 * interval;
             let to = from + some.len() as f64 * interval;
             let mut cells = vec![format!("{} to {}", units::number(from), units::number(to))];
             cells.extend(latency_cells(&sum.summary()));
@@ -363,7 +363,7 @@ impl Matrix {
         table
     }
 
-    /// Latencies are written with their unit; a rate's stands in the caption alone.
+    /// Latency cells include their unit. The unit of a rate appears only in the caption.
     pub(crate) fn cell_unit(&self) -> &str {
         if self.unit == "us" { "us" } else { "" }
     }
@@ -390,12 +390,12 @@ impl Lines {
     fn table(&self) -> Table {
         let columns = self.lines.iter().map(|line| (line.name.clone(), Align::Right));
         let mut table = Table::new([(self.x.clone(), Align::Left)].into_iter().chain(columns));
-        let mut places: Vec<f64> =
+        let mut x_values: Vec<f64> =
             self.lines.iter().flat_map(|line| line.points.iter().map(|(x, _)| *x)).collect();
-        places.sort_by(f64::total_cmp);
-        places.dedup();
-        let step = places.len().div_ceil(TIME_ROWS).max(1);
-        for x in places.into_iter().step_by(step) {
+        x_values.sort_by(f64::total_cmp);
+        x_values.dedup();
+        let step = x_values.len().div_ceil(MAX_TABLE_ROWS).max(1);
+        for x in x_values.into_iter().step_by(step) {
             let values = self.lines.iter().map(|line| {
                 let found = line.points.iter().find(|(at, y)| *at == x && y.is_finite());
                 found.map_or_else(String::new, |(_, y)| value_text(*y, &self.unit))

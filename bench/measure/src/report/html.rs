@@ -1,4 +1,4 @@
-//! The page's text.
+//! Renders a page as HTML.
 
 use std::fmt::Write as _;
 
@@ -11,18 +11,18 @@ use crate::table::{Align, Table, Tone};
 const STYLE: &str = include_str!("page.css");
 
 impl Page {
-    /// The page as one file: valid HTML that needs nothing else.
+    /// The page as a valid, self-contained HTML file.
     pub fn html(&self) -> String {
         let mut out = Html::default();
         out.raw("<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");
         out.raw("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n");
         out.raw("<meta name=\"color-scheme\" content=\"light dark\">\n");
-        // Else a browser would ask the server it came from for one.
+        // Without this, the browser would request a favicon from the server.
         out.raw("<link rel=\"icon\" href=\"data:,\">\n");
         out.element("title", "", &self.title);
         out.raw("<style>\n").raw(STYLE).raw("</style>\n</head>\n<body>\n<main>\n<header>\n");
         out.element("h1", "", &self.title);
-        out.words("subtitle", &self.subtitle);
+        out.paragraph("subtitle", &self.subtitle);
         out.raw("</header>\n");
         if let Some(verdict) = &self.verdict {
             out.verdict(verdict);
@@ -33,20 +33,20 @@ impl Page {
             out.section(section);
         }
         out.raw("</main>\n<footer>\n");
-        out.words("", &self.footer);
+        out.paragraph("", &self.footer);
         out.raw("</footer>\n</body>\n</html>\n");
         out.text
     }
 }
 
-/// A page in the making.
+/// An HTML builder.
 #[derive(Default)]
 struct Html {
     text: String,
     figures: usize,
 }
 
-/// Text between tags or in a quoted attribute.
+/// Escapes text for use between tags or in a quoted attribute.
 pub(super) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -56,7 +56,7 @@ pub(super) fn escaped(text: &str) -> String {
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
-            // No document may hold these.
+            // HTML forbids these control characters.
             c if c.is_control() && c != '\n' && c != '\t' => out.push(' '),
             c => out.push(c),
         }
@@ -64,12 +64,12 @@ pub(super) fn escaped(text: &str) -> String {
     out
 }
 
-/// Sources write `us` and `+-`; a page can do better.
+/// Escapes text, and replaces ASCII forms such as `us` and `+-` with their symbols.
 pub(super) fn typeset(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let escaped = escaped(text);
-    let mut words = escaped.split(' ').peekable();
-    while let Some(word) = words.next() {
+    let mut paragraph = escaped.split(' ').peekable();
+    while let Some(word) = paragraph.next() {
         let bare = match word {
             "&lt;=" | "&gt;=" => "",
             word => word.trim_end_matches(|c: char| !c.is_alphanumeric()),
@@ -80,9 +80,10 @@ pub(super) fn typeset(text: &str) -> String {
             ("", "&gt;=") => out.push_str("&ge;"),
             _ => out.push_str(&word.replace("+-", "&plusmn;")),
         }
-        // A number stays with its unit.
+        // Do not break the line between a number and its unit.
         let number = word.ends_with(|c: char| c.is_ascii_digit());
-        let unit = words.peek().map(|next| next.trim_end_matches(|c: char| !c.is_alphanumeric() && c != '%'));
+        let unit =
+            paragraph.peek().map(|next| next.trim_end_matches(|c: char| !c.is_alphanumeric() && c != '%'));
         match unit {
             Some("ns" | "us" | "ms" | "s" | "min" | "h" | "%" | "B" | "KiB" | "MiB" | "GiB" | "TiB")
                 if number =>
@@ -107,7 +108,7 @@ pub(super) fn tone_class(tone: Tone) -> &'static str {
     }
 }
 
-/// Color alone says nothing to some: a mark does.
+/// A symbol for each tone, for readers who cannot distinguish the colors.
 fn mark(tone: Tone) -> &'static str {
     match tone {
         Tone::Good => "<span class=\"mark\" role=\"img\" aria-label=\"good\">&#10003;</span> ",
@@ -128,8 +129,8 @@ impl Html {
         let _ = writeln!(self.text, "<{name}{class}>{}</{name}>", typeset(text));
     }
 
-    /// A paragraph, unless there is nothing to say.
-    fn words(&mut self, class: &str, text: &str) {
+    /// Adds a paragraph, unless `text` is empty.
+    fn paragraph(&mut self, class: &str, text: &str) {
         if !text.is_empty() {
             self.element("p", class, text);
         }
@@ -162,7 +163,7 @@ impl Html {
         self.raw("</section>\n");
     }
 
-    /// Worth its room only where there is something to choose.
+    /// Adds a table of contents if there are at least three sections.
     fn contents(&mut self, sections: &[Section]) {
         if sections.len() < 3 {
             return;
@@ -202,7 +203,7 @@ impl Html {
         self.element("h2", "", &section.title);
         for block in &section.blocks {
             match block {
-                Block::Text(text) => self.words("", text),
+                Block::Text(text) => self.paragraph("", text),
                 Block::Note(tone, text) => {
                     let _ = writeln!(
                         self.text,
@@ -254,8 +255,8 @@ impl Html {
         } else {
             self.raw(&draw::pictures(figure, self.figures));
         }
-        self.words("caption", &figure.caption);
-        // A matrix is a table already.
+        self.paragraph("caption", &figure.caption);
+        // A matrix is already a table.
         if !matches!(figure.picture, Picture::Matrix(_)) {
             self.raw("<details><summary>The figures as a table</summary>\n");
             self.table(&figure.picture.table());
@@ -270,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_no_markup() {
+    fn escapes_markup_in_text() {
         let page = Page { title: "<script>alert('1')</script>".to_owned(), ..Page::default() };
         let html = page.html();
         assert!(!html.contains("<script"), "{html}");

@@ -1,11 +1,11 @@
-//! The matrix: a table whose cells are colored by value, so that it can be read, copied and heard.
+//! Renders a matrix as an HTML table with colored cells, so that it can be copied and read by screen readers.
 
 use std::fmt::Write as _;
 
 use super::figure::{Better, Matrix, MatrixCell, value_text};
 use super::html::{escaped, typeset};
 
-/// Colors, from weak to strong.
+/// The number of colors.
 const LEVELS: f64 = 6.0;
 
 pub(super) fn drawn(matrix: &Matrix, title: &str) -> String {
@@ -61,7 +61,7 @@ fn filled(cell: &MatrixCell, level: usize, matrix: &Matrix) -> String {
     format!("<td class=\"c{level}{win}\">{star}{text}{note}</td>")
 }
 
-/// Least and most of a column.
+/// The minimum and maximum of a column.
 fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
     let values = matrix.rows.iter().filter_map(|row| row.cells.get(column)?.as_ref()).map(|cell| cell.value);
     values
@@ -69,14 +69,14 @@ fn bounds(matrix: &Matrix, column: usize) -> (f64, f64) {
         .fold((f64::INFINITY, 0.0), |(low, high), value| (low.min(value), high.max(value)))
 }
 
-/// By ratio, as rates and latencies are compared; 1 is the worst, 6 the best. Columns without differences are all best.
+/// The color level on a logarithmic scale, from 1 (worst) to 6 (best). Equal values all get the best level.
 fn level(value: f64, (low, high): (f64, f64), better: Better) -> usize {
     if !(value > 0.0 && high > low) {
         return if value > 0.0 { LEVELS as usize } else { 1 };
     }
     let share = (value / low).ln() / (high / low).ln();
     let share = if better == Better::Higher { share } else { 1.0 - share };
-    // Less than a third apart is no difference to paint in black and white.
+    // A column whose values differ by less than 30 % uses only part of the color range.
     let spread = ((high / low).ln() / 1.3_f64.ln()).min(1.0);
     (LEVELS - (1.0 - share) * spread * (LEVELS - 1.0)).round() as usize
 }
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn small_differences_are_small() {
+    fn small_differences_get_similar_colors() {
         assert_eq!(level(95.0, (95.0, 100.0), Better::Higher), 5);
         assert_eq!(level(50.0, (50.0, 100.0), Better::Higher), 1);
         assert_eq!(level(100.0, (100.0, 100.0), Better::Higher), 6);

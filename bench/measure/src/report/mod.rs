@@ -1,6 +1,7 @@
-//! One self-contained page: a verdict, facts, sections with tables and pictures. No network, no scripts.
+//! A self-contained HTML report: a verdict, facts, and sections with tables and charts. It uses no network and no
+//! scripts.
 //!
-//! A page is made from values, never from strings of HTML: all text is escaped where it is written.
+//! A page is built from values, never from HTML strings. All text is escaped when it is rendered.
 
 mod draw;
 mod figure;
@@ -14,63 +15,63 @@ pub use figure::{
 
 use crate::table::{Table, Tone};
 
-/// A page.
+/// A report page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// In the window's title and at the top.
+    /// The window title and top heading.
     pub title: String,
-    /// Under the title: what, where, when.
+    /// The line below the title: what was measured, where and when.
     pub subtitle: String,
-    /// The answer, before everything else.
+    /// The conclusion, shown first.
     pub verdict: Option<Verdict>,
-    /// What a reader has to know of the conditions.
+    /// The conditions of the measurement.
     pub facts: Vec<Fact>,
-    /// In this order; each with an entry in the contents.
+    /// The sections in order, each with an entry in the table of contents.
     pub sections: Vec<Section>,
-    /// The last line: who made the page from what.
+    /// The last line, which names the tool and its input.
     pub footer: String,
 }
 
-/// The answer in a line, and why.
+/// The conclusion of a report, with its reasons.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Verdict {
-    /// Good, bad, or something to look at.
+    /// Good, bad or a warning.
     pub tone: Tone,
-    /// A line: `Fit for Kubernetes of 1,000 nodes`.
+    /// One line: `Fit for Kubernetes of 1,000 nodes`.
     pub headline: String,
-    /// A sentence each.
+    /// One sentence each.
     pub reasons: Vec<String>,
-    /// The few figures that count, large: `p99 at 64 writers` and `2.1 ms`.
+    /// The key results, in large type: `p99 at 64 writers` and `2.1 ms`.
     pub figures: Vec<Fact>,
 }
 
 /// A name and a value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Fact {
-    /// What.
+    /// The name.
     pub name: String,
-    /// How much, or which.
+    /// The value, as text.
     pub value: String,
-    /// Why it matters; empty where everybody knows.
+    /// Why the fact matters. Empty if that is obvious.
     pub why: String,
-    /// What it means.
+    /// How to highlight the value.
     pub tone: Tone,
 }
 
 impl Fact {
-    /// Without a reason or a meaning.
+    /// A fact with no explanation and a plain tone.
     pub fn new(name: impl Into<String>, value: impl Into<String>) -> Fact {
         Fact { name: name.into(), value: value.into(), ..Fact::default() }
     }
 
-    /// Why it matters.
+    /// Sets the explanation.
     #[must_use]
     pub fn why(mut self, why: impl Into<String>) -> Fact {
         self.why = why.into();
         self
     }
 
-    /// What it means.
+    /// Sets the tone.
     #[must_use]
     pub fn tone(mut self, tone: Tone) -> Fact {
         self.tone = tone;
@@ -78,24 +79,24 @@ impl Fact {
     }
 }
 
-/// A part with a title of its own.
+/// A titled part of a page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Section {
-    /// For links: lower case, digits and hyphens.
+    /// The link anchor: lower-case letters, digits and hyphens.
     pub id: String,
-    /// What it says, rather than what it is about, where that is possible.
+    /// The heading. If possible, it states the finding rather than the topic.
     pub title: String,
-    /// From top to bottom.
+    /// The contents, from top to bottom.
     pub blocks: Vec<Block>,
 }
 
 impl Section {
-    /// Without blocks yet.
+    /// An empty section.
     pub fn new(id: impl Into<String>, title: impl Into<String>) -> Section {
         Section { id: id.into(), title: title.into(), blocks: Vec::new() }
     }
 
-    /// One block more.
+    /// Appends a block.
     #[must_use]
     pub fn with(mut self, block: impl Into<Block>) -> Section {
         self.blocks.push(block.into());
@@ -103,18 +104,18 @@ impl Section {
     }
 }
 
-/// A piece of a section.
+/// An element of a section.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Block {
     /// A paragraph.
     Text(String),
-    /// A finding that must not be overlooked.
+    /// A highlighted finding.
     Note(Tone, String),
-    /// Names, values, and why they matter.
+    /// A list of facts.
     Facts(Vec<Fact>),
     /// A table.
     Table(Table),
-    /// A picture with its title and the table behind it.
+    /// A chart with its title and its data table.
     Figure(Box<Figure>),
 }
 

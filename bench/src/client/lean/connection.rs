@@ -1,5 +1,4 @@
-//! The HTTP/2 state of a connection, without its socket: calls in, bytes out (`out`); the other direction is in
-//! [`super::receive`].
+//! The HTTP/2 state of a connection, without I/O. It encodes calls into `out`; [`super::receive`] handles the input.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -7,95 +6,94 @@ use std::time::Instant;
 
 use super::super::events::Events;
 use super::super::{Failure, Method};
-use super::cause::Cause;
+use super::close_reason::CloseReason;
 use super::frame::{self, flag, kind, setting};
 use super::hpack::{Decoder, Encoder};
-use super::stream::{self, Shape, Stream};
+use super::stream::{self, CallKind, Stream};
 
-/// What the server may send on a stream before it is told of more.
+/// The receive window of a stream.
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
-/// The same of all streams together. Everything is read as soon as it comes, so this need not hold anybody back.
+/// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.
 pub(super) const CONNECTION_WINDOW: i64 = 1 << 30;
-/// Windows are this large until somebody says otherwise.
+/// The initial window size defined by HTTP/2.
 const DEFAULT_WINDOW: i64 = 65_535;
-const LAST_STREAM: u32 = (1 << 31) - 1;
-/// Buffers of answers that are kept for the next ones: as many, and none larger.
-const SPARES: usize = 256;
-const SPARE_BYTES: usize = 64 << 10;
+const MAX_STREAM_ID: u32 = (1 << 31) - 1;
+/// Limits on the pool of reusable response buffers: their number, and the size of each.
+const MAX_SPARE_BUFFERS: usize = 256;
+const MAX_SPARE_BYTES: usize = 64 << 10;
 
-/// What is sent with every call.
-pub(super) struct Identity {
+/// The header values that are sent with every call.
+pub(super) struct RequestHeaders {
     pub(super) scheme: &'static str,
     pub(super) authority: String,
     pub(super) token: Option<String>,
 }
 
-/// What the server allows.
-pub(super) struct Allowed {
+/// The limits from the server's SETTINGS.
+pub(super) struct ServerLimits {
     pub(super) streams: u32,
     pub(super) stream_window: i64,
     pub(super) frame: usize,
 }
 
-/// Stream numbers are consecutive: nobody chooses them to collide.
+/// A cheap hasher. It is safe because stream ids are consecutive and chosen by this client.
 #[derive(Default)]
-pub(super) struct ByNumber(u64);
+pub(super) struct StreamIdHasher(u64);
 
-impl Hasher for ByNumber {
+impl Hasher for StreamIdHasher {
     fn finish(&self) -> u64 {
         self.0
     }
 
     fn write(&mut self, _: &[u8]) {
-        unreachable!("stream numbers are u32")
+        unreachable!("stream ids are u32")
     }
 
-    fn write_u32(&mut self, number: u32) {
-        self.0 = u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    fn write_u32(&mut self, id: u32) {
+        self.0 = u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }
 
-/// A header block that was sent before, and the state of the encoder in which it is valid.
+/// An encoded header block, and the encoder generation for which it is valid.
 #[derive(Clone, Default)]
-struct Block {
+struct CachedHeaderBlock {
     generation: u64,
     bytes: Vec<u8>,
 }
 
-/// A connection, but for its socket.
 pub(super) struct Connection {
-    /// Which of the client's.
+    /// The index of this connection in the client.
     pub(super) index: usize,
-    identity: Identity,
-    /// To be sent.
+    request_headers: RequestHeaders,
+    /// The bytes to send.
     pub(super) out: Vec<u8>,
-    /// Received: the beginning of a frame.
-    pub(super) rest: Vec<u8>,
-    pub(super) streams: HashMap<u32, Stream, BuildHasherDefault<ByNumber>>,
-    /// Streams whose headers wait for others to end, in the order of their numbers.
+    /// The received start of an incomplete frame.
+    pub(super) partial_frame: Vec<u8>,
+    pub(super) streams: HashMap<u32, Stream, BuildHasherDefault<StreamIdHasher>>,
+    /// Streams that wait for the server's concurrency limit, in id order.
     pub(super) waiting: VecDeque<u32>,
-    /// Streams with something to send that a window holds back.
+    /// Streams whose data is blocked by flow control.
     blocked: VecDeque<u32>,
-    /// Streams the server knows of and that have not ended.
+    /// The number of streams that are open at the server.
     active: u32,
     pub(super) next: u32,
-    pub(super) allowed: Allowed,
+    pub(super) limits: ServerLimits,
     pub(super) encoder: Encoder,
     pub(super) decoder: Decoder,
-    blocks: Vec<Block>,
+    blocks: Vec<CachedHeaderBlock>,
     pub(super) send_window: i64,
     pub(super) receive_window: i64,
-    /// The server's SETTINGS have come.
-    pub(super) settled: bool,
-    /// The server takes no new streams, and why.
-    pub(super) leaving: Option<std::sync::Arc<str>>,
-    /// A header block of which more is to come: its stream, the flags it began with, and the bytes so far.
-    pub(super) continued: Option<(u32, u8, Vec<u8>)>,
-    spares: Vec<Vec<u8>>,
+    /// The server's first SETTINGS frame has arrived.
+    pub(super) has_settings: bool,
+    /// Why the connection accepts no new streams, if it does not.
+    pub(super) closing: Option<std::sync::Arc<str>>,
+    /// An incomplete header block: its stream, the flags of its first frame, and the bytes so far.
+    pub(super) partial_headers: Option<(u32, u8, Vec<u8>)>,
+    spare_buffers: Vec<Vec<u8>>,
 }
 
 impl Connection {
-    pub(super) fn new(index: usize, identity: Identity) -> Connection {
+    pub(super) fn new(index: usize, request_headers: RequestHeaders) -> Connection {
         let mut out = frame::PREFACE.to_vec();
         let settings = [
             (setting::ENABLE_PUSH, 0),
@@ -103,135 +101,149 @@ impl Connection {
             (setting::MAX_HEADER_LIST_SIZE, 64 << 10),
         ];
         frame::settings(&settings, &mut out);
-        frame::number(kind::WINDOW_UPDATE, 0, (CONNECTION_WINDOW - DEFAULT_WINDOW) as u32, &mut out);
+        frame::write_u32(kind::WINDOW_UPDATE, 0, (CONNECTION_WINDOW - DEFAULT_WINDOW) as u32, &mut out);
         Connection {
             index,
-            identity,
+            request_headers,
             out,
-            rest: Vec::new(),
+            partial_frame: Vec::new(),
             streams: HashMap::default(),
             waiting: VecDeque::new(),
             blocked: VecDeque::new(),
             active: 0,
             next: 1,
-            allowed: Allowed { streams: u32::MAX, stream_window: DEFAULT_WINDOW, frame: frame::MOST },
+            limits: ServerLimits {
+                streams: u32::MAX,
+                stream_window: DEFAULT_WINDOW,
+                frame: frame::MAX_PAYLOAD_BYTES,
+            },
             encoder: Encoder::new(),
             decoder: Decoder::new(),
-            blocks: vec![Block::default(); Method::COUNT],
+            blocks: vec![CachedHeaderBlock::default(); Method::COUNT],
             send_window: DEFAULT_WINDOW,
             receive_window: CONNECTION_WINDOW,
-            settled: false,
-            leaving: None,
-            continued: None,
-            spares: Vec::new(),
+            has_settings: false,
+            closing: None,
+            partial_headers: None,
+            spare_buffers: Vec::new(),
         }
     }
 
-    /// Begins a call; the caller has looked at [`Connection::refuses`].
-    pub(super) fn start(&mut self, method: Method, shape: Shape, message: Option<&[u8]>, tag: u64) -> u32 {
-        let number = self.next;
+    /// Starts a call and returns its stream id. The caller must check [`Connection::rejection_reason`] first.
+    pub(super) fn start(
+        &mut self,
+        method: Method,
+        call_kind: CallKind,
+        message: Option<&[u8]>,
+        tag: u64,
+    ) -> u32 {
+        let id = self.next;
         self.next += 2;
-        let waits = self.active >= self.allowed.streams || !self.waiting.is_empty();
+        let is_queued = self.active >= self.limits.streams || !self.waiting.is_empty();
         let mut stream = Stream {
             tag,
             method,
-            shape,
-            waits,
-            send_window: self.allowed.stream_window,
+            call_kind,
+            is_queued,
+            send_window: self.limits.stream_window,
             receive_window: STREAM_WINDOW,
             unsent: Vec::new(),
             sent: 0,
             is_blocked: false,
-            ends: shape == Shape::Unary,
-            ended: false,
-            headed: false,
-            body: self.spares.pop().unwrap_or_default(),
+            end_stream: call_kind == CallKind::Unary,
+            end_sent: false,
+            has_headers: false,
+            body: self.spare_buffers.pop().unwrap_or_default(),
         };
-        if waits {
-            self.waiting.push_back(number);
+        if is_queued {
+            self.waiting.push_back(id);
         } else {
             self.active += 1;
-            self.write_headers(number, method);
+            self.write_headers(id, method);
         }
         if let Some(message) = message {
             let length = stream::PREFIX + message.len();
-            let fits = self.send_window.min(stream.send_window).min(self.allowed.frame as i64);
-            if !waits && length as i64 <= fits && stream.ends {
-                // The usual case: one frame, and nothing to remember.
-                frame::head(length, kind::DATA, flag::END_STREAM, number, &mut self.out);
+            let fits = self.send_window.min(stream.send_window).min(self.limits.frame as i64);
+            if !is_queued && length as i64 <= fits && stream.end_stream {
+                // Fast path: the request fits in one frame and needs no buffering.
+                frame::write_header(length, kind::DATA, flag::END_STREAM, id, &mut self.out);
                 stream::frame(message, &mut self.out);
                 self.send_window -= length as i64;
                 stream.send_window -= length as i64;
-                stream.ended = true;
+                stream.end_sent = true;
             } else {
                 stream::frame(message, &mut stream.unsent);
             }
         }
-        let more = !waits && !stream.ended && !stream.unsent.is_empty();
-        self.streams.insert(number, stream);
+        let more = !is_queued && !stream.end_sent && !stream.unsent.is_empty();
+        self.streams.insert(id, stream);
         if more {
-            self.pump(number);
+            self.send_data(id);
         }
-        number
+        id
     }
 
-    /// One more message of a stream.
-    pub(super) fn send(&mut self, number: u32, message: &[u8]) {
-        if let Some(stream) = self.streams.get_mut(&number).filter(|stream| !stream.ends) {
+    /// Sends a message on a stream.
+    pub(super) fn send(&mut self, id: u32, message: &[u8]) {
+        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.end_stream) {
             stream::frame(message, &mut stream.unsent);
-            self.pump(number);
+            self.send_data(id);
         }
     }
 
-    /// A stream will send no more.
-    pub(super) fn finish(&mut self, number: u32) {
-        if let Some(stream) = self.streams.get_mut(&number) {
-            stream.ends = true;
-            self.pump(number);
+    /// Half-closes a stream.
+    pub(super) fn finish(&mut self, id: u32) {
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.end_stream = true;
+            self.send_data(id);
         }
     }
 
-    /// Gives a stream up.
-    pub(super) fn cancel(&mut self, number: u32) {
-        if self.streams.contains_key(&number) {
-            self.remove(number);
+    /// Cancels a stream.
+    pub(super) fn cancel(&mut self, id: u32) {
+        if self.streams.contains_key(&id) {
+            self.remove(id);
         }
     }
 
-    /// Why no further call can be made here.
-    pub(super) fn refuses(&self) -> Option<std::sync::Arc<str>> {
-        if self.next > LAST_STREAM { Some(Cause::UsedUp.to_string().into()) } else { self.leaving.clone() }
+    /// Why this connection accepts no more calls, if it does not.
+    pub(super) fn rejection_reason(&self) -> Option<std::sync::Arc<str>> {
+        if self.next > MAX_STREAM_ID {
+            Some(CloseReason::StreamIdsExhausted.to_string().into())
+        } else {
+            self.closing.clone()
+        }
     }
 
-    /// Sends what a stream has and windows allow.
-    fn pump(&mut self, number: u32) {
-        let Some(stream) = self.streams.get_mut(&number) else { return };
-        if stream.waits || stream.ended {
+    /// Sends as much of a stream's buffered data as flow control allows.
+    fn send_data(&mut self, id: u32) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        if stream.is_queued || stream.end_sent {
             return;
         }
         loop {
             let left = stream.unsent.len() - stream.sent;
             let open = self.send_window.min(stream.send_window).max(0) as usize;
-            let length = left.min(open).min(self.allowed.frame);
+            let length = left.min(open).min(self.limits.frame);
             if length < left && length == 0 {
                 if !stream.is_blocked {
                     stream.is_blocked = true;
-                    self.blocked.push_back(number);
+                    self.blocked.push_back(id);
                 }
                 return;
             }
             let last = length == left;
-            if length == 0 && !stream.ends {
+            if length == 0 && !stream.end_stream {
                 break;
             }
-            let flags = if last && stream.ends { flag::END_STREAM } else { 0 };
-            frame::head(length, kind::DATA, flags, number, &mut self.out);
+            let flags = if last && stream.end_stream { flag::END_STREAM } else { 0 };
+            frame::write_header(length, kind::DATA, flags, id, &mut self.out);
             self.out.extend_from_slice(&stream.unsent[stream.sent..][..length]);
             stream.sent += length;
             stream.send_window -= length as i64;
             self.send_window -= length as i64;
             if last {
-                stream.ended = stream.ends;
+                stream.end_sent = stream.end_stream;
                 break;
             }
         }
@@ -239,97 +251,97 @@ impl Connection {
         stream.sent = 0;
     }
 
-    /// Windows have grown: sends what they held back.
-    pub(super) fn pump_blocked(&mut self) {
+    /// Resumes the blocked streams after a window has grown.
+    pub(super) fn send_blocked(&mut self) {
         for _ in 0..self.blocked.len() {
             if self.send_window <= 0 {
                 return;
             }
-            // Whoever is still held back goes to the end.
-            let Some(number) = self.blocked.pop_front() else { return };
-            if let Some(stream) = self.streams.get_mut(&number) {
+            // A stream that is still blocked moves to the back of the queue.
+            let Some(id) = self.blocked.pop_front() else { return };
+            if let Some(stream) = self.streams.get_mut(&id) {
                 stream.is_blocked = false;
             }
-            self.pump(number);
+            self.send_data(id);
         }
     }
 
-    /// Begins streams that waited for others to end.
+    /// Starts queued streams, up to the server's concurrency limit.
     pub(super) fn start_waiting(&mut self) {
-        while self.active < self.allowed.streams
-            && let Some(number) = self.waiting.pop_front()
+        while self.active < self.limits.streams
+            && let Some(id) = self.waiting.pop_front()
         {
-            // Given up meanwhile: its number is skipped, which is allowed.
-            let Some(stream) = self.streams.get_mut(&number) else { continue };
-            stream.waits = false;
-            stream.send_window = self.allowed.stream_window;
+            // The stream was canceled while queued. HTTP/2 allows skipping its id.
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            stream.is_queued = false;
+            stream.send_window = self.limits.stream_window;
             let method = stream.method;
             self.active += 1;
-            self.write_headers(number, method);
-            self.pump(number);
+            self.write_headers(id, method);
+            self.send_data(id);
         }
     }
 
-    /// Forgets a stream, telling the server if it still expects something.
-    pub(super) fn close(&mut self, number: u32, server_is_done: bool) -> Option<Stream> {
-        let stream = self.streams.remove(&number)?;
-        if stream.waits {
+    /// Removes a stream, and resets it unless both sides have closed it.
+    pub(super) fn close(&mut self, id: u32, server_is_done: bool) -> Option<Stream> {
+        let stream = self.streams.remove(&id)?;
+        if stream.is_queued {
             return Some(stream);
         }
-        if !(server_is_done && stream.ended) {
-            frame::number(kind::RST_STREAM, number, frame::CANCEL, &mut self.out);
+        if !(server_is_done && stream.end_sent) {
+            frame::write_u32(kind::RST_STREAM, id, frame::CANCEL, &mut self.out);
         }
         self.active -= 1;
         self.start_waiting();
         Some(stream)
     }
 
-    fn remove(&mut self, number: u32) {
-        if let Some(stream) = self.close(number, false) {
-            self.keep(stream);
+    fn remove(&mut self, id: u32) {
+        if let Some(stream) = self.close(id, false) {
+            self.recycle(stream);
         }
     }
 
-    /// The buffer of a stream that has ended is used again.
-    pub(super) fn keep(&mut self, stream: Stream) {
+    /// Returns the buffer of a closed stream to the pool.
+    pub(super) fn recycle(&mut self, stream: Stream) {
         let mut body = stream.body;
-        if self.spares.len() < SPARES && (1..=SPARE_BYTES).contains(&body.capacity()) {
+        if self.spare_buffers.len() < MAX_SPARE_BUFFERS && (1..=MAX_SPARE_BYTES).contains(&body.capacity()) {
             body.clear();
-            self.spares.push(body);
+            self.spare_buffers.push(body);
         }
     }
 
-    /// The connection is lost: so are its calls.
-    pub(super) fn fail_all(&mut self, why: &std::sync::Arc<str>, at: Instant, events: &mut Events) {
-        let mut numbers: Vec<u32> = self.streams.keys().copied().collect();
-        numbers.sort_unstable();
-        for number in numbers {
-            if let Some(stream) = self.streams.remove(&number) {
-                events.of(self.index, stream.tag, at).failed(Failure::Lost(why.clone()));
+    /// Fails all calls after the connection is lost.
+    pub(super) fn fail_all(&mut self, reason: &std::sync::Arc<str>, at: Instant, events: &mut Events) {
+        let mut ids: Vec<u32> = self.streams.keys().copied().collect();
+        ids.sort_unstable();
+        for id in ids {
+            if let Some(stream) = self.streams.remove(&id) {
+                events.for_call(self.index, stream.tag, at).failed(Failure::Lost(reason.clone()));
             }
         }
-        self.leaving = Some(why.clone());
+        self.closing = Some(reason.clone());
     }
 
-    fn write_headers(&mut self, number: u32, method: Method) {
+    fn write_headers(&mut self, id: u32, method: Method) {
         let block = &mut self.blocks[method as usize];
-        if self.encoder.must_announce()
+        if self.encoder.needs_size_update()
             || block.bytes.is_empty()
             || block.generation != self.encoder.generation()
         {
-            let identity = &self.identity;
-            // In the order gRPC's specification gives them.
+            let request_headers = &self.request_headers;
+            // The order follows the gRPC specification.
             let fields = [
                 (":method", "POST"),
-                (":scheme", identity.scheme),
+                (":scheme", request_headers.scheme),
                 (":path", method.path()),
-                (":authority", &identity.authority),
+                (":authority", &request_headers.authority),
                 ("te", "trailers"),
                 ("content-type", "application/grpc"),
                 ("user-agent", concat!("graven-bench/", env!("CARGO_PKG_VERSION"))),
             ];
-            let token = identity.token.as_deref().map(|token| ("token", token));
-            // Valid again only if it is encoded as it will be from now on: without anything new for the table.
+            let token = request_headers.token.as_deref().map(|token| ("token", token));
+            // The block can be reused only if encoding it did not change the dynamic table.
             let before = self.encoder.generation();
             block.bytes.clear();
             self.encoder.encode(fields.into_iter().chain(token), &mut block.bytes);
@@ -338,9 +350,9 @@ impl Connection {
         let mut rest = &block.bytes[..];
         let mut next = kind::HEADERS;
         loop {
-            let (part, after) = rest.split_at(rest.len().min(self.allowed.frame));
+            let (part, after) = rest.split_at(rest.len().min(self.limits.frame));
             let flags = if after.is_empty() { flag::END_HEADERS } else { 0 };
-            frame::head(part.len(), next, flags, number, &mut self.out);
+            frame::write_header(part.len(), next, flags, id, &mut self.out);
             self.out.extend_from_slice(part);
             if after.is_empty() {
                 return;

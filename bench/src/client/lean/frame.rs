@@ -1,15 +1,14 @@
-//! HTTP/2 frames (RFC 9113): their heads, and writing the ones a client sends.
+//! HTTP/2 frames (RFC 9113): parsing their headers, and writing those that a client sends.
 
-/// Length of a frame's head.
-pub(super) const HEAD: usize = 9;
-/// The largest frame either side may send unless the other allows more; this client allows no more.
-pub(super) const MOST: usize = 16_384;
-/// What every connection begins with.
+pub(super) const HEADER_BYTES: usize = 9;
+/// The default maximum frame size. This client does not raise it for incoming frames.
+pub(super) const MAX_PAYLOAD_BYTES: usize = 16_384;
+/// The client connection preface.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Windows and stream numbers end here.
-pub(super) const MOST_WINDOW: i64 = (1 << 31) - 1;
+/// The largest flow-control window.
+pub(super) const MAX_WINDOW: i64 = (1 << 31) - 1;
 
-/// Types of frames.
+/// Frame types.
 pub(super) mod kind {
     pub(crate) const DATA: u8 = 0;
     pub(crate) const HEADERS: u8 = 1;
@@ -23,7 +22,7 @@ pub(super) mod kind {
     pub(crate) const CONTINUATION: u8 = 9;
 }
 
-/// Flags of frames.
+/// Frame flags.
 pub(super) mod flag {
     pub(crate) const ACK: u8 = 1;
     pub(crate) const END_STREAM: u8 = 1;
@@ -32,7 +31,7 @@ pub(super) mod flag {
     pub(crate) const PRIORITY: u8 = 0x20;
 }
 
-/// Names of settings.
+/// Setting identifiers.
 pub(super) mod setting {
     pub(crate) const HEADER_TABLE_SIZE: u16 = 1;
     pub(crate) const ENABLE_PUSH: u16 = 2;
@@ -42,27 +41,27 @@ pub(super) mod setting {
     pub(crate) const MAX_HEADER_LIST_SIZE: u16 = 6;
 }
 
-/// "This stream is no longer needed."
+/// The error code for a stream that is no longer needed.
 pub(super) const CANCEL: u32 = 8;
 
-/// A frame that was received whole.
+/// A complete received frame.
 pub(super) struct Frame<'b> {
     pub(super) kind: u8,
     pub(super) flags: u8,
-    /// 0 is the connection itself.
+    /// 0 means the connection itself.
     pub(super) stream: u32,
     pub(super) payload: &'b [u8],
 }
 
-/// A frame's length is more than was allowed.
+/// A frame exceeds [`MAX_PAYLOAD_BYTES`].
 pub(super) struct TooLong;
 
 impl<'b> Frame<'b> {
-    /// Takes the first frame off `rest`; none as long as it is not whole.
+    /// Removes the first frame from `rest`. `None` if it is incomplete.
     pub(super) fn take(rest: &mut &'b [u8]) -> Result<Option<Frame<'b>>, TooLong> {
-        let Some((head, after)) = rest.split_first_chunk::<HEAD>() else { return Ok(None) };
+        let Some((head, after)) = rest.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let length = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
-        if length > MOST {
+        if length > MAX_PAYLOAD_BYTES {
             return Err(TooLong);
         }
         let Some((payload, after)) = after.split_at_checked(length) else { return Ok(None) };
@@ -75,7 +74,7 @@ impl<'b> Frame<'b> {
         self.flags & flag != 0
     }
 
-    /// The payload without its padding; none if the padding is longer than the payload.
+    /// The payload without its padding. `None` if the padding is longer than the payload.
     pub(super) fn unpadded(&self) -> Option<&'b [u8]> {
         if !self.has(flag::PADDED) {
             return Some(self.payload);
@@ -85,9 +84,9 @@ impl<'b> Frame<'b> {
     }
 }
 
-/// Appends a frame's head.
-pub(super) fn head(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
-    debug_assert!(length < 1 << 24, "the caller keeps to the server's limit");
+/// Appends a frame header.
+pub(super) fn write_header(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
+    debug_assert!(length < 1 << 24, "the caller respects the server's frame size limit");
     let length = (length as u32).to_be_bytes();
     let [a, b, c, d] = stream.to_be_bytes();
     out.extend_from_slice(&[length[1], length[2], length[3], kind, flags, a, b, c, d]);
@@ -95,7 +94,7 @@ pub(super) fn head(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Ve
 
 /// Appends a SETTINGS frame.
 pub(super) fn settings(values: &[(u16, u32)], out: &mut Vec<u8>) {
-    head(values.len() * 6, kind::SETTINGS, 0, 0, out);
+    write_header(values.len() * 6, kind::SETTINGS, 0, 0, out);
     for (name, value) in values {
         out.extend_from_slice(&name.to_be_bytes());
         out.extend_from_slice(&value.to_be_bytes());
@@ -103,7 +102,7 @@ pub(super) fn settings(values: &[(u16, u32)], out: &mut Vec<u8>) {
 }
 
 /// Appends a WINDOW_UPDATE or RST_STREAM frame.
-pub(super) fn number(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
-    head(4, kind, 0, stream, out);
+pub(super) fn write_u32(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
+    write_header(4, kind, 0, stream, out);
     out.extend_from_slice(&value.to_be_bytes());
 }

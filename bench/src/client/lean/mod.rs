@@ -1,15 +1,14 @@
-//! The lean client: HTTP/2 framed by hand, for gRPC only, on one thread.
+//! A minimal single-threaded gRPC client with its own HTTP/2 framing.
 //!
-//! What it saves against a general client is what a load generator does not need: nothing is spawned or woken, a request
-//! is a header block of a byte a field and a frame of data appended to the connection's buffer, and a turn of the loop
-//! sends each connection's buffer with one system call and reads what came with one more. The cost of a call is then that of the
-//! system calls shared by all calls of a turn.
+//! It omits what a load generator does not need: there are no tasks and no wakeups. A request appends a header block of
+//! one byte per field and a DATA frame to the connection's buffer. Each poll sends that buffer with one system call and
+//! reads with another, so all calls of a poll share their cost.
 //!
-//! [`connection`] holds the protocol without a socket (calls in, bytes out), [`receive`] the other direction, [`socket`] the
-//! bytes with or without TLS, [`hpack`] the header coding. Servers are not trusted: what breaks a rule loses the connection,
-//! and its calls fail with the reason.
+//! [`connection`] encodes calls without I/O, [`receive`] decodes the input, [`socket`] does the I/O with or without
+//! TLS, and [`hpack`] codes the headers. Servers are not trusted: a protocol error closes the connection and fails its
+//! calls with the reason.
 
-mod cause;
+mod close_reason;
 mod connection;
 mod frame;
 mod hpack;
@@ -27,101 +26,101 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 use rustix::io::Errno;
 
-use self::cause::Cause;
-use self::connection::{Connection, Identity};
+use self::close_reason::CloseReason;
+use self::connection::{Connection, RequestHeaders};
 use self::socket::{Sent, Socket};
-use self::stream::Shape;
-use super::target::PATIENCE;
+use self::stream::CallKind;
+use super::target::CONNECT_TIMEOUT;
 use super::{Events, Failure, Method, StreamId, Target, Until};
 use crate::error::{Error, Result};
 
-/// What one read may bring.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// How much longer than asked for epoll may wait.
-const EPOLL_ERROR: Duration = Duration::from_millis(2);
-/// Connections looked at in one turn.
-const MOST_READY: usize = 256;
-/// A server that lets this much lie and still asks for more is not reading.
-const MOST_OUT: usize = 1 << 30;
+/// How far epoll may overshoot its timeout.
+const EPOLL_SLACK: Duration = Duration::from_millis(2);
+/// The number of connections handled in one poll.
+const MAX_READY_EVENTS: usize = 256;
+/// If this much is unsent, the server is not reading.
+const MAX_UNSENT_BYTES: usize = 1 << 30;
 
-/// Connections to servers, driven by the thread that owns them.
+/// A set of connections, driven by the thread that owns them.
 pub(crate) struct Client {
     epoll: OwnedFd,
     links: Vec<Link>,
     buffer: Box<[u8]>,
     ready: Vec<epoll::Event>,
-    /// Links with something to send.
+    /// The links that have data to send.
     dirty: Vec<usize>,
-    /// Calls on connections that are lost: they fail in the next turn.
-    refused: Vec<(usize, u64, Arc<str>)>,
+    /// Calls started on a closed connection. They fail in the next poll.
+    rejected: Vec<(usize, u64, Arc<str>)>,
 }
 
 struct Link {
-    /// None once it is lost.
+    /// `None` after the connection is lost.
     socket: Option<Socket>,
     connection: Connection,
     is_dirty: bool,
-    /// The system took no more; it tells when it does.
-    is_stuck: bool,
+    /// The socket's send buffer is full, and epoll reports when it is writable again.
+    is_write_blocked: bool,
 }
 
-/// A connection without a socket hears what a server has sent.
+/// Feeds server bytes to a connection without a socket, for fuzzing.
 #[cfg(feature = "testing")]
-pub(crate) fn hear<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) {
-    let identity = Identity { scheme: "http", authority: "x".to_owned(), token: None };
-    let (mut connection, mut events) = (Connection::new(0, identity), Events::new());
-    for (tag, shape) in [(1, Shape::Unary), (2, Shape::Streaming), (3, Shape::Unary)] {
-        connection.start(Method::Put, shape, Some(b"m"), tag);
+pub(crate) fn feed<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) {
+    let request_headers = RequestHeaders { scheme: "http", authority: "x".to_owned(), token: None };
+    let (mut connection, mut events) = (Connection::new(0, request_headers), Events::new());
+    for (tag, call_kind) in [(1, CallKind::Unary), (2, CallKind::Streaming), (3, CallKind::Unary)] {
+        connection.start(Method::Put, call_kind, Some(b"m"), tag);
     }
-    let _ = pieces.into_iter().try_for_each(|piece| connection.receive(piece, Instant::now(), &mut events));
+    let _ = chunks.into_iter().try_for_each(|chunk| connection.receive(chunk, Instant::now(), &mut events));
 }
 
 impl Client {
-    /// Connects to the endpoints in turn, and waits until each server has said its settings.
+    /// Connects to the endpoints round-robin, and waits for each server's SETTINGS.
     ///
     /// # Errors
-    /// [`Error::Usage`] naming the endpoint that could not be reached, or does not speak gRPC.
+    /// [`Error::Usage`] with the endpoint that is unreachable or does not speak gRPC.
     pub(crate) fn connect(target: &Target, connections: usize) -> Result<Client> {
-        let system = |error: Errno| Error::Wrong(format!("cannot wait for sockets: {error}"));
+        let system = |error: Errno| Error::Runtime(format!("cannot wait for sockets: {error}"));
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(system)?;
         let mut links = Vec::with_capacity(connections);
         let mut buffer = vec![0; READ_BYTES].into_boxed_slice();
         for index in 0..connections {
             let link = Link::open(target, index, &mut buffer)?;
             let data = epoll::EventData::new_u64(index as u64);
-            let socket = link.socket.as_ref().expect("it was just opened");
+            let socket = link.socket.as_ref().expect("the link was just opened");
             epoll::add(&epoll, socket, data, epoll::EventFlags::IN).map_err(system)?;
             links.push(link);
         }
-        // An open loop sleeps until the next call is due; the system's usual slack is longer than that.
+        // An open loop sleeps until the next call is due, and the default timer slack is longer than that gap.
         let slack = std::num::NonZeroU64::new(1_000);
         let _ = rustix::thread::set_current_timer_slack(slack);
-        let ready = Vec::with_capacity(MOST_READY);
-        // What the handshakes left to be sent.
+        let ready = Vec::with_capacity(MAX_READY_EVENTS);
+        // The handshakes may have left data to send.
         let dirty = (0..connections).collect();
-        Ok(Client { epoll, links, buffer, ready, dirty, refused: Vec::new() })
+        Ok(Client { epoll, links, buffer, ready, dirty, rejected: Vec::new() })
     }
 
     fn start(
         &mut self,
         connection: usize,
         method: Method,
-        shape: Shape,
+        call_kind: CallKind,
         message: Option<&[u8]>,
         tag: u64,
     ) -> u32 {
         let link = &mut self.links[connection];
-        if let Some(why) = link.connection.refuses() {
-            self.refused.push((connection, tag, why));
-            // No stream has this number.
+        if let Some(reason) = link.connection.rejection_reason() {
+            self.rejected.push((connection, tag, reason));
+            // 0 is never a valid stream id.
             return 0;
         }
-        let number = link.connection.start(method, shape, message, tag);
-        self.touch(connection);
-        number
+        let id = link.connection.start(method, call_kind, message, tag);
+        self.mark_dirty(connection);
+        id
     }
 
-    fn touch(&mut self, connection: usize) {
+    fn mark_dirty(&mut self, connection: usize) {
         let link = &mut self.links[connection];
         if !link.is_dirty {
             link.is_dirty = true;
@@ -133,34 +132,39 @@ impl Client {
         while let Some(index) = self.dirty.pop() {
             let link = &mut self.links[index];
             link.is_dirty = false;
-            // One that is stuck is sent when the system says so.
-            if link.is_stuck {
+            // A blocked link is sent when epoll reports it writable.
+            if link.is_write_blocked {
                 continue;
             }
             let result = link.send();
-            self.after(index, result, events);
+            self.handle_send_result(index, result, events);
         }
     }
 
-    /// What sending led to: nothing, waiting, or the connection's end.
-    fn after(&mut self, index: usize, result: std::result::Result<Sent, Cause>, events: &mut Events) {
+    /// Updates the link's epoll interest after a send, or fails the link.
+    fn handle_send_result(
+        &mut self,
+        index: usize,
+        result: std::result::Result<Sent, CloseReason>,
+        events: &mut Events,
+    ) {
         let link = &mut self.links[index];
         match result {
             Ok(sent) => {
-                let stuck = sent == Sent::Some;
-                if stuck != link.is_stuck {
-                    link.is_stuck = stuck;
-                    let out = if stuck { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
+                let write_blocked = sent == Sent::Partial;
+                if write_blocked != link.is_write_blocked {
+                    link.is_write_blocked = write_blocked;
+                    let out = if write_blocked { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
                     let data = epoll::EventData::new_u64(index as u64);
                     if let Some(socket) = &link.socket
                         && let Err(error) =
                             epoll::modify(&self.epoll, socket, data, epoll::EventFlags::IN | out)
                     {
-                        link.lose(Cause::Io(error.into()), events);
+                        link.fail(CloseReason::Io(error.into()), events);
                     }
                 }
             }
-            Err(cause) => link.lose(cause, events),
+            Err(reason) => link.fail(reason, events),
         }
     }
 
@@ -170,8 +174,9 @@ impl Client {
             Until::Now => now,
             Until::Time(at) => {
                 let left = at.saturating_duration_since(Instant::now());
-                // epoll knows milliseconds only: far from the end it may wait alone, and rather too short than too long.
-                let coarse = left.checked_sub(EPOLL_ERROR).filter(|coarse| *coarse > EPOLL_ERROR);
+                // epoll has millisecond resolution. It handles long waits, shortened by its slack, and `poll` handles
+                // short ones.
+                let coarse = left.checked_sub(EPOLL_SLACK).filter(|coarse| *coarse > EPOLL_SLACK);
                 let exact = if coarse.is_none() { left } else { Duration::ZERO };
                 if !exact.is_zero() {
                     let exact = Timespec::try_from(exact).map_err(io::Error::other)?;
@@ -194,71 +199,71 @@ impl Client {
 }
 
 impl Client {
-    /// How many connections there were at first. Those that were lost stay counted and fail every call.
+    /// The number of connections, including lost ones, on which every call fails.
     pub(crate) fn connections(&self) -> usize {
         self.links.len()
     }
 
-    /// Whether a connection can still carry calls.
+    /// Whether a connection accepts calls.
     pub(crate) fn is_alive(&self, connection: usize) -> bool {
-        self.links[connection].connection.refuses().is_none()
+        self.links[connection].connection.rejection_reason().is_none()
     }
 
-    /// Begins a unary call. Its one event is an `Answer` or `Failed` with `tag`.
+    /// Starts a unary call. It yields one event with `tag`: `Response` or `Failed`.
     pub(crate) fn call(&mut self, connection: usize, method: Method, message: &[u8], tag: u64) {
-        self.start(connection, method, Shape::Unary, Some(message), tag);
+        self.start(connection, method, CallKind::Unary, Some(message), tag);
     }
 
-    /// Opens a stream. Its events are any number of `Message` and then `Ended` or `Failed`, all with `tag`.
+    /// Opens a stream. It yields any number of `Message` events and then `Ended` or `Failed`, all with `tag`.
     pub(crate) fn open(&mut self, connection: usize, method: Method, tag: u64) -> StreamId {
-        let number = self.start(connection, method, Shape::Streaming, None, tag);
-        StreamId { connection, number }
+        let id = self.start(connection, method, CallKind::Streaming, None, tag);
+        StreamId { connection, id }
     }
 
-    /// Sends one more message on a stream. One that has ended meanwhile takes nothing and says nothing.
+    /// Sends a message on a stream. Does nothing if the stream is closed.
     pub(crate) fn send(&mut self, stream: StreamId, message: &[u8]) {
-        self.links[stream.connection].connection.send(stream.number, message);
-        self.touch(stream.connection);
+        self.links[stream.connection].connection.send(stream.id, message);
+        self.mark_dirty(stream.connection);
     }
 
-    /// Nothing more will be sent on this stream.
+    /// Half-closes a stream.
     pub(crate) fn finish(&mut self, stream: StreamId) {
-        self.links[stream.connection].connection.finish(stream.number);
-        self.touch(stream.connection);
+        self.links[stream.connection].connection.finish(stream.id);
+        self.mark_dirty(stream.connection);
     }
 
-    /// Gives up a stream; there are no more events of it.
+    /// Cancels a stream. It yields no more events.
     pub(crate) fn cancel(&mut self, stream: StreamId) {
-        self.links[stream.connection].connection.cancel(stream.number);
-        self.touch(stream.connection);
+        self.links[stream.connection].connection.cancel(stream.id);
+        self.mark_dirty(stream.connection);
     }
 
-    /// Sends what was handed over, waits, and puts what came back into `events`, which are emptied first. None may have
-    /// come even where an answer was waited for: a connection's own business ends a wait too.
+    /// Sends the queued requests, waits, and replaces the contents of `events`. They may be empty before the deadline,
+    /// because a control frame also ends the wait.
     ///
     /// # Errors
-    /// When the system refuses to wait. A connection that fails does not end a turn: its calls fail.
-    pub(crate) fn turn(&mut self, until: Until, events: &mut Events) -> io::Result<()> {
+    /// If the wait itself fails. A failed connection is not an error here: its calls fail instead.
+    pub(crate) fn poll(&mut self, until: Until, events: &mut Events) -> io::Result<()> {
         events.clear();
         self.send_all(events);
-        for (connection, tag, why) in self.refused.drain(..) {
-            events.of(connection, tag, Instant::now()).failed(Failure::Lost(why));
+        for (connection, tag, reason) in self.rejected.drain(..) {
+            events.for_call(connection, tag, Instant::now()).failed(Failure::Lost(reason));
         }
-        let nobody = self.links.iter().all(|link| link.socket.is_none());
-        self.wait(if events.is_empty() && !nobody { until } else { Until::Now })?;
+        let all_lost = self.links.iter().all(|link| link.socket.is_none());
+        self.wait(if events.is_empty() && !all_lost { until } else { Until::Now })?;
         for at in 0..self.ready.len() {
             let ready = self.ready[at];
             let (index, flags) = (ready.data.u64() as usize, ready.flags);
             let link = &mut self.links[index];
             if flags.contains(epoll::EventFlags::OUT) {
                 let result = link.send();
-                self.after(index, result, events);
+                self.handle_send_result(index, result, events);
             }
             let link = &mut self.links[index];
             match link.receive(&mut self.buffer, events) {
-                Ok(()) if !link.connection.out.is_empty() => self.touch(index),
+                Ok(()) if !link.connection.out.is_empty() => self.mark_dirty(index),
                 Ok(()) => {}
-                Err(cause) => link.lose(cause, events),
+                Err(reason) => link.fail(reason, events),
             }
         }
         Ok(())
@@ -271,40 +276,40 @@ impl Link {
         let stream = target.dial(index)?;
         let failed = |what: String| Error::Usage(format!("{}: {what}", target.name(index)));
         let tls = target.tls.clone().map(|config| (config, target.server_name(index)));
-        let socket = Socket::open(stream, tls, PATIENCE)
-            .map_err(|error| failed(format!("the TLS handshake failed: {}", tls_words(&error))))?;
-        let identity = Identity {
+        let socket = Socket::open(stream, tls, CONNECT_TIMEOUT)
+            .map_err(|error| failed(format!("the TLS handshake failed: {}", tls_error_text(&error))))?;
+        let request_headers = RequestHeaders {
             scheme: target.scheme(),
             authority: endpoint.authority(),
             token: target.token.as_deref().map(str::to_owned),
         };
-        let connection = Connection::new(index, identity);
-        let mut link = Link { socket: Some(socket), connection, is_dirty: true, is_stuck: false };
-        link.greet(buffer).map_err(|cause| failed(greeting_advice(&cause, target.tls.is_some())))?;
+        let connection = Connection::new(index, request_headers);
+        let mut link = Link { socket: Some(socket), connection, is_dirty: true, is_write_blocked: false };
+        link.handshake(buffer).map_err(|reason| failed(handshake_advice(&reason, target.tls.is_some())))?;
         Ok(link)
     }
 
-    /// Says hello and waits for the server's settings.
-    fn greet(&mut self, buffer: &mut [u8]) -> std::result::Result<(), Cause> {
-        let by = Instant::now() + PATIENCE;
+    /// Sends the preface and waits for the server's SETTINGS.
+    fn handshake(&mut self, buffer: &mut [u8]) -> std::result::Result<(), CloseReason> {
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
         let mut nothing = Events::new();
         self.send()?;
-        while !self.connection.settled {
-            if Instant::now() >= by {
-                return Err(Cause::Io(io::ErrorKind::TimedOut.into()));
+        while !self.connection.has_settings {
+            if Instant::now() >= deadline {
+                return Err(CloseReason::Io(io::ErrorKind::TimedOut.into()));
             }
             self.receive(buffer, &mut nothing)?;
         }
         match &self.socket {
-            Some(socket) => Ok(socket.stop_waiting()?),
-            None => Err(Cause::Closed),
+            Some(socket) => Ok(socket.set_nonblocking()?),
+            None => Err(CloseReason::Closed),
         }
     }
 
-    fn send(&mut self) -> std::result::Result<Sent, Cause> {
+    fn send(&mut self) -> std::result::Result<Sent, CloseReason> {
         let Some(socket) = &mut self.socket else { return Ok(Sent::All) };
-        if self.connection.out.len() > MOST_OUT {
-            return Err(Cause::Rule("it does not read what is sent to it"));
+        if self.connection.out.len() > MAX_UNSENT_BYTES {
+            return Err(CloseReason::Protocol("it does not read what is sent to it"));
         }
         if self.connection.out.is_empty() && matches!(socket, Socket::Plain(_)) {
             return Ok(Sent::All);
@@ -312,44 +317,49 @@ impl Link {
         Ok(socket.send(&mut self.connection.out)?)
     }
 
-    fn receive(&mut self, buffer: &mut [u8], events: &mut Events) -> std::result::Result<(), Cause> {
+    fn receive(&mut self, buffer: &mut [u8], events: &mut Events) -> std::result::Result<(), CloseReason> {
         let Some(socket) = &mut self.socket else { return Ok(()) };
         match socket.receive(buffer)? {
-            None => return Err(Cause::Closed),
+            None => return Err(CloseReason::Closed),
             Some([]) => {}
             Some(bytes) => self.connection.receive(bytes, Instant::now(), events)?,
         }
-        if self.socket.as_ref().is_some_and(Socket::is_over) { Err(Cause::Closed) } else { Ok(()) }
+        if self.socket.as_ref().is_some_and(Socket::is_peer_closed) {
+            Err(CloseReason::Closed)
+        } else {
+            Ok(())
+        }
     }
 
-    fn lose(&mut self, cause: Cause, events: &mut Events) {
-        // What it said when it left says more than that it left.
-        let why = match (&cause, &self.connection.leaving) {
-            (Cause::Closed | Cause::Io(_), Some(why)) => why.clone(),
-            _ => cause.to_string().into(),
+    fn fail(&mut self, reason: CloseReason, events: &mut Events) {
+        // An earlier GOAWAY explains more than the close that follows it.
+        let reason = match (&reason, &self.connection.closing) {
+            (CloseReason::Closed | CloseReason::Io(_), Some(reason)) => reason.clone(),
+            _ => reason.to_string().into(),
         };
-        // Closing takes it out of the set as well.
+        // Closing the socket also removes it from the epoll set.
         self.socket = None;
         self.connection.out.clear();
-        self.connection.fail_all(&why, Instant::now(), events);
+        self.connection.fail_all(&reason, Instant::now(), events);
     }
 }
 
-/// What went wrong, and what to do, without the names that a library has for it.
-fn tls_words(error: &io::Error) -> String {
+/// Explains a TLS error and its remedy without rustls's type names.
+fn tls_error_text(error: &io::Error) -> String {
     use rustls::AlertDescription as Alert;
     use rustls::CertificateError as Certificate;
-    let trust = "give its authority by --cacert, or --insecure-skip-tls-verify to trust it as it is";
+    let trust = "give its CA with --cacert, or --insecure-skip-tls-verify to skip the check";
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidMessage(_)) => {
             format!("{error}; the server does not speak TLS: use http:// and no TLS flags")
         }
         Some(rustls::Error::InvalidCertificate(Certificate::UnknownIssuer)) => {
-            format!("the server's certificate is signed by nobody who is trusted; {trust}")
+            format!("the server's certificate is not signed by a trusted CA; {trust}")
         }
         Some(error @ rustls::Error::InvalidCertificate(_)) => format!("{}; {trust}", tls::words(error)),
         Some(rustls::Error::AlertReceived(Alert::UnknownCA)) => {
-            "the server does not know the authority that signed --cert; give a certificate of one that it trusts".to_owned()
+            "the server does not trust the CA that signed --cert; give a certificate from a CA that it trusts"
+                .to_owned()
         }
         Some(rustls::Error::AlertReceived(Alert::CertificateRequired)) => {
             "the server wants a certificate; give --cert and --key".to_owned()
@@ -361,13 +371,13 @@ fn tls_words(error: &io::Error) -> String {
     }
 }
 
-fn greeting_advice(cause: &Cause, tls: bool) -> String {
-    let advice = match cause {
-        Cause::Http1 | Cause::Closed | Cause::Io(_) if !tls => {
+fn handshake_advice(reason: &CloseReason, tls: bool) -> String {
+    let advice = match reason {
+        CloseReason::Http1 | CloseReason::Closed | CloseReason::Io(_) if !tls => {
             "; give the client port of an etcd, with https:// if it speaks TLS"
         }
-        Cause::Io(error) => return tls_words(error),
+        CloseReason::Io(error) => return tls_error_text(error),
         _ => "; give the client port of an etcd",
     };
-    format!("{cause}{advice}")
+    format!("{reason}{advice}")
 }

@@ -1,65 +1,70 @@
-//! What a server sends. Whatever it is, it ends in events or in a [`Cause`], never in a panic.
+//! Handles the server's frames. Any input leads to events or a [`CloseReason`], never to a panic.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use super::super::Failure;
 use super::super::events::Events;
-use super::cause::Cause;
+use super::close_reason::CloseReason;
 use super::connection::{CONNECTION_WINDOW, Connection, STREAM_WINDOW};
 use super::frame::{self, Frame, TooLong, flag, kind, setting};
-use super::stream::Head;
+use super::stream::ResponseHeaders;
 
-/// A header block in CONTINUATION frames may not grow beyond this; decoded it may not either.
-const MOST_BLOCK: usize = 64 << 10;
-/// The least and the most that SETTINGS_MAX_FRAME_SIZE may be.
+/// The limit on an encoded header block that spans CONTINUATION frames. The decoded size has the same limit.
+const MAX_BLOCK_BYTES: usize = 64 << 10;
+/// The valid range of SETTINGS_MAX_FRAME_SIZE.
 const FRAME_SIZES: std::ops::RangeInclusive<u32> = 16_384..=16_777_215;
 
 impl Connection {
-    /// Takes in bytes; what they mean for calls goes to `events`.
-    pub(super) fn receive(&mut self, bytes: &[u8], at: Instant, events: &mut Events) -> Result<(), Cause> {
-        if self.rest.is_empty() {
+    /// Processes received bytes and appends the resulting events.
+    pub(super) fn receive(
+        &mut self,
+        bytes: &[u8],
+        at: Instant,
+        events: &mut Events,
+    ) -> Result<(), CloseReason> {
+        if self.partial_frame.is_empty() {
             let left = self.frames(bytes, at, events)?;
-            self.rest.extend_from_slice(&bytes[bytes.len() - left..]);
+            self.partial_frame.extend_from_slice(&bytes[bytes.len() - left..]);
             return Ok(());
         }
-        let mut all = std::mem::take(&mut self.rest);
+        let mut all = std::mem::take(&mut self.partial_frame);
         all.extend_from_slice(bytes);
         let left = self.frames(&all, at, events)?;
         all.drain(..all.len() - left);
-        self.rest = all;
+        self.partial_frame = all;
         Ok(())
     }
 
-    /// Takes in whole frames and returns how many bytes are left over.
-    fn frames(&mut self, bytes: &[u8], at: Instant, events: &mut Events) -> Result<usize, Cause> {
+    /// Processes the complete frames and returns the number of bytes left over.
+    fn frames(&mut self, bytes: &[u8], at: Instant, events: &mut Events) -> Result<usize, CloseReason> {
         let mut rest = bytes;
-        if !self.settled && bytes.starts_with(b"HTTP/1.") {
-            return Err(Cause::Http1);
+        if !self.has_settings && bytes.starts_with(b"HTTP/1.") {
+            return Err(CloseReason::Http1);
         }
-        while let Some(frame) =
-            Frame::take(&mut rest).map_err(|TooLong| Cause::Rule("a frame is larger than was allowed"))?
+        while let Some(frame) = Frame::take(&mut rest)
+            .map_err(|TooLong| CloseReason::Protocol("a frame is larger than was allowed"))?
         {
             self.frame(&frame, at, events)?;
         }
         Ok(rest.len())
     }
 
-    fn frame(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        if !self.settled && (frame.kind != kind::SETTINGS || frame.has(flag::ACK)) {
-            return Err(Cause::Rule("the first frame is not SETTINGS"));
+    fn frame(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
+        if !self.has_settings && (frame.kind != kind::SETTINGS || frame.has(flag::ACK)) {
+            return Err(CloseReason::Protocol("the first frame is not SETTINGS"));
         }
-        if self.continued.is_some() && frame.kind != kind::CONTINUATION {
-            return Err(Cause::Rule("a header block is interrupted"));
+        if self.partial_headers.is_some() && frame.kind != kind::CONTINUATION {
+            return Err(CloseReason::Protocol("a header block is interrupted"));
         }
         let of_connection = matches!(frame.kind, kind::SETTINGS | kind::PING | kind::GOAWAY);
         let of_stream =
             matches!(frame.kind, kind::DATA | kind::HEADERS | kind::RST_STREAM | kind::CONTINUATION);
         if of_connection && frame.stream != 0 || of_stream && frame.stream == 0 {
-            return Err(Cause::Rule("a frame is on the wrong stream"));
+            return Err(CloseReason::Protocol("a frame is on the wrong stream"));
         }
         if of_stream && !self.has_begun(frame.stream) {
-            return Err(Cause::Rule("a frame is on a stream that was never opened"));
+            return Err(CloseReason::Protocol("a frame is on a stream that was never opened"));
         }
         match frame.kind {
             kind::DATA => self.data(frame, at, events),
@@ -70,161 +75,161 @@ impl Connection {
             kind::PING => self.ping(frame),
             kind::GOAWAY => self.go_away(frame, at, events),
             kind::WINDOW_UPDATE => self.window_update(frame, at, events),
-            kind::PUSH_PROMISE => Err(Cause::Rule("a push, which was forbidden")),
+            kind::PUSH_PROMISE => Err(CloseReason::Protocol("a push, which was forbidden")),
             kind::PRIORITY if frame.payload.len() != 5 => {
-                Err(Cause::Rule("a PRIORITY frame of wrong length"))
+                Err(CloseReason::Protocol("a PRIORITY frame of wrong length"))
             }
-            // What is not known is to be ignored.
+            // Unknown frame types must be ignored.
             _ => Ok(()),
         }
     }
 
-    fn has_begun(&self, number: u32) -> bool {
-        number % 2 == 1 && number < self.next && self.streams.get(&number).is_none_or(|stream| !stream.waits)
+    fn has_begun(&self, id: u32) -> bool {
+        id % 2 == 1 && id < self.next && self.streams.get(&id).is_none_or(|stream| !stream.is_queued)
     }
 
-    fn data(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        let bytes = frame.unpadded().ok_or(Cause::Rule("padding is longer than its frame"))?;
+    fn data(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
+        let bytes = frame.unpadded().ok_or(CloseReason::Protocol("padding is longer than its frame"))?;
         let length = frame.payload.len() as i64;
         self.receive_window -= length;
         if self.receive_window < 0 {
-            return Err(Cause::Rule("more data than the connection's window allows"));
+            return Err(CloseReason::Protocol("more data than the connection's window allows"));
         }
         if self.receive_window < CONNECTION_WINDOW / 2 {
             let more = CONNECTION_WINDOW - self.receive_window;
-            frame::number(kind::WINDOW_UPDATE, 0, more as u32, &mut self.out);
+            frame::write_u32(kind::WINDOW_UPDATE, 0, more as u32, &mut self.out);
             self.receive_window = CONNECTION_WINDOW;
         }
         let index = self.index;
-        // Given up, or ended: what was already on its way is let go by.
+        // Ignore data that was in flight when the stream was canceled or closed.
         let Some(stream) = self.streams.get_mut(&frame.stream) else { return Ok(()) };
         stream.receive_window -= length;
         if stream.receive_window < 0 {
-            return Err(Cause::Rule("more data than the stream's window allows"));
+            return Err(CloseReason::Protocol("more data than the stream's window allows"));
         }
         let tag = stream.tag;
-        let taken = if stream.headed {
-            stream.receive(bytes, |message| events.of(index, tag, at).message(message))
+        let taken = if stream.has_headers {
+            stream.receive(bytes, |message| events.for_call(index, tag, at).message(message))
         } else {
             Err(Failure::Invalid("data before headers"))
         };
-        let ends = frame.has(flag::END_STREAM);
+        let end_stream = frame.has(flag::END_STREAM);
         if let Err(failure) = taken {
-            self.fail(frame.stream, failure, ends, at, events);
-        } else if ends {
-            self.fail(frame.stream, Failure::Invalid("it ends without grpc-status"), ends, at, events);
+            self.fail(frame.stream, failure, end_stream, at, events);
+        } else if end_stream {
+            self.fail(frame.stream, Failure::Invalid("it ends without grpc-status"), end_stream, at, events);
         } else if stream.receive_window < STREAM_WINDOW / 2 {
             let more = STREAM_WINDOW - stream.receive_window;
-            frame::number(kind::WINDOW_UPDATE, frame.stream, more as u32, &mut self.out);
+            frame::write_u32(kind::WINDOW_UPDATE, frame.stream, more as u32, &mut self.out);
             stream.receive_window = STREAM_WINDOW;
         }
         Ok(())
     }
 
-    fn headers(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        let mut block = frame.unpadded().ok_or(Cause::Rule("padding is longer than its frame"))?;
+    fn headers(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
+        let mut block = frame.unpadded().ok_or(CloseReason::Protocol("padding is longer than its frame"))?;
         if frame.has(flag::PRIORITY) {
-            block = block.get(5..).ok_or(Cause::Rule("a HEADERS frame of wrong length"))?;
+            block = block.get(5..).ok_or(CloseReason::Protocol("a HEADERS frame of wrong length"))?;
         }
         if frame.has(flag::END_HEADERS) {
             return self.block(frame.stream, frame.has(flag::END_STREAM), block, at, events);
         }
-        self.continued = Some((frame.stream, frame.flags, block.to_vec()));
+        self.partial_headers = Some((frame.stream, frame.flags, block.to_vec()));
         Ok(())
     }
 
-    fn continuation(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        let Some((number, flags, mut block)) = self.continued.take().filter(|(on, ..)| *on == frame.stream)
+    fn continuation(
+        &mut self,
+        frame: &Frame<'_>,
+        at: Instant,
+        events: &mut Events,
+    ) -> Result<(), CloseReason> {
+        let Some((id, flags, mut block)) = self.partial_headers.take().filter(|(on, ..)| *on == frame.stream)
         else {
-            return Err(Cause::Rule("a CONTINUATION frame that continues nothing"));
+            return Err(CloseReason::Protocol("a CONTINUATION frame that continues nothing"));
         };
         block.extend_from_slice(frame.payload);
-        // Empty ones cost nothing but could go on for ever.
-        if block.len() > MOST_BLOCK || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
-            return Err(Cause::Rule("a header block without end"));
+        // Empty frames do not count against the size limit, so they could continue forever.
+        if block.len() > MAX_BLOCK_BYTES || frame.payload.is_empty() && !frame.has(flag::END_HEADERS) {
+            return Err(CloseReason::Protocol("a header block without end"));
         }
         if frame.has(flag::END_HEADERS) {
-            return self.block(number, flags & flag::END_STREAM != 0, &block, at, events);
+            return self.block(id, flags & flag::END_STREAM != 0, &block, at, events);
         }
-        self.continued = Some((number, flags, block));
+        self.partial_headers = Some((id, flags, block));
         Ok(())
     }
 
-    /// A whole header block. It has to be decoded whoever it is for, because it changes the table.
+    /// Handles a complete header block. It must be decoded even for a closed stream, because it changes the dynamic
+    /// table.
     fn block(
         &mut self,
-        number: u32,
-        ends: bool,
+        id: u32,
+        end_stream: bool,
         block: &[u8],
         at: Instant,
         events: &mut Events,
-    ) -> Result<(), Cause> {
-        let mut head = Head::default();
+    ) -> Result<(), CloseReason> {
+        let mut head = ResponseHeaders::default();
         self.decoder.decode(block, |name, value| head.field(name, value))?;
-        let Some(stream) = self.streams.get_mut(&number) else { return Ok(()) };
-        if !stream.headed {
-            if head.status.is_some_and(|status| (100..200).contains(&status)) && !ends {
+        let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
+        if !stream.has_headers {
+            if head.status.is_some_and(|status| (100..200).contains(&status)) && !end_stream {
                 return Ok(());
             }
             if let Err(failure) = head.check() {
-                self.fail(number, failure, ends, at, events);
+                self.fail(id, failure, end_stream, at, events);
                 return Ok(());
             }
-            stream.headed = true;
-            if !ends {
+            stream.has_headers = true;
+            if !end_stream {
                 return Ok(());
             }
-        } else if !ends {
-            self.fail(number, Failure::Invalid("headers in the middle"), ends, at, events);
+        } else if !end_stream {
+            self.fail(id, Failure::Invalid("headers in the middle"), end_stream, at, events);
             return Ok(());
         }
         match head.result() {
             Ok(()) => {
-                if let Some(stream) = self.close(number, true) {
-                    stream.succeed(events.of(self.index, stream.tag, at));
-                    self.keep(stream);
+                if let Some(stream) = self.close(id, true) {
+                    stream.succeed(events.for_call(self.index, stream.tag, at));
+                    self.recycle(stream);
                 }
             }
-            Err(failure) => self.fail(number, failure, ends, at, events),
+            Err(failure) => self.fail(id, failure, end_stream, at, events),
         }
         Ok(())
     }
 
-    /// Ends a call with a failure.
-    fn fail(
-        &mut self,
-        number: u32,
-        failure: Failure,
-        server_is_done: bool,
-        at: Instant,
-        events: &mut Events,
-    ) {
-        if let Some(stream) = self.close(number, server_is_done) {
-            events.of(self.index, stream.tag, at).failed(failure);
-            self.keep(stream);
+    /// Fails a call and closes its stream.
+    fn fail(&mut self, id: u32, failure: Failure, server_is_done: bool, at: Instant, events: &mut Events) {
+        if let Some(stream) = self.close(id, server_is_done) {
+            events.for_call(self.index, stream.tag, at).failed(failure);
+            self.recycle(stream);
         }
     }
 
-    fn reset(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        let code = number(frame.payload).ok_or(Cause::Rule("an RST_STREAM frame of wrong length"))?;
+    fn reset(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
+        let code =
+            read_u32(frame.payload).ok_or(CloseReason::Protocol("an RST_STREAM frame of wrong length"))?;
         if let Some(stream) = self.streams.get_mut(&frame.stream) {
-            // Neither side may say more.
-            stream.ended = true;
+            // A reset closes both directions.
+            stream.end_sent = true;
             self.fail(frame.stream, Failure::Reset(code), true, at, events);
         }
         Ok(())
     }
 
-    fn settings(&mut self, frame: &Frame<'_>) -> Result<(), Cause> {
+    fn settings(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
         if frame.has(flag::ACK) {
             return if frame.payload.is_empty() {
                 Ok(())
             } else {
-                Err(Cause::Rule("an answer to SETTINGS says more"))
+                Err(CloseReason::Protocol("an answer to SETTINGS says more"))
             };
         }
         let (settings, []) = frame.payload.as_chunks::<6>() else {
-            return Err(Cause::Rule("a SETTINGS frame of wrong length"));
+            return Err(CloseReason::Protocol("a SETTINGS frame of wrong length"));
         };
         for setting in settings {
             let name = u16::from_be_bytes([setting[0], setting[1]]);
@@ -232,97 +237,103 @@ impl Connection {
             match name {
                 setting::HEADER_TABLE_SIZE => self.encoder.limit(value as usize),
                 setting::ENABLE_PUSH if value != 0 => {
-                    return Err(Cause::Rule("a server can't enable pushes"));
+                    return Err(CloseReason::Protocol("a server can't enable pushes"));
                 }
-                setting::MAX_CONCURRENT_STREAMS => self.allowed.streams = value,
+                setting::MAX_CONCURRENT_STREAMS => self.limits.streams = value,
                 setting::INITIAL_WINDOW_SIZE => self.initial_window(i64::from(value))?,
-                setting::MAX_FRAME_SIZE if FRAME_SIZES.contains(&value) => {
-                    self.allowed.frame = value as usize
+                setting::MAX_FRAME_SIZE if FRAME_SIZES.contains(&value) => self.limits.frame = value as usize,
+                setting::MAX_FRAME_SIZE => {
+                    return Err(CloseReason::Protocol("a largest frame that is not allowed"));
                 }
-                setting::MAX_FRAME_SIZE => return Err(Cause::Rule("a largest frame that is not allowed")),
                 _ => {}
             }
         }
-        self.settled = true;
-        frame::head(0, kind::SETTINGS, flag::ACK, 0, &mut self.out);
+        self.has_settings = true;
+        frame::write_header(0, kind::SETTINGS, flag::ACK, 0, &mut self.out);
         self.start_waiting();
-        self.pump_blocked();
+        self.send_blocked();
         Ok(())
     }
 
-    /// Changes the windows of all streams that have begun by as much as new ones' (RFC 9113, 6.9.2).
-    fn initial_window(&mut self, window: i64) -> Result<(), Cause> {
-        if window > frame::MOST_WINDOW {
-            return Err(Cause::Rule("a window that is too large"));
+    /// Applies a change of the initial window size to all open streams (RFC 9113, 6.9.2).
+    fn initial_window(&mut self, window: i64) -> Result<(), CloseReason> {
+        if window > frame::MAX_WINDOW {
+            return Err(CloseReason::Protocol("a window that is too large"));
         }
-        let change = window - self.allowed.stream_window;
-        self.allowed.stream_window = window;
+        let change = window - self.limits.stream_window;
+        self.limits.stream_window = window;
         for stream in self.streams.values_mut() {
             stream.send_window += change;
-            if stream.send_window > frame::MOST_WINDOW {
-                return Err(Cause::Rule("a window that is too large"));
+            if stream.send_window > frame::MAX_WINDOW {
+                return Err(CloseReason::Protocol("a window that is too large"));
             }
         }
         Ok(())
     }
 
-    fn ping(&mut self, frame: &Frame<'_>) -> Result<(), Cause> {
+    fn ping(&mut self, frame: &Frame<'_>) -> Result<(), CloseReason> {
         if frame.payload.len() != 8 {
-            return Err(Cause::Rule("a PING frame of wrong length"));
+            return Err(CloseReason::Protocol("a PING frame of wrong length"));
         }
         if !frame.has(flag::ACK) {
-            frame::head(8, kind::PING, flag::ACK, 0, &mut self.out);
+            frame::write_header(8, kind::PING, flag::ACK, 0, &mut self.out);
             self.out.extend_from_slice(frame.payload);
         }
         Ok(())
     }
 
-    fn go_away(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
+    fn go_away(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
         let Some((fixed, text)) = frame.payload.split_first_chunk::<8>() else {
-            return Err(Cause::Rule("a GOAWAY frame of wrong length"));
+            return Err(CloseReason::Protocol("a GOAWAY frame of wrong length"));
         };
         let last = u32::from_be_bytes([fixed[0], fixed[1], fixed[2], fixed[3]]) & 0x7fff_ffff;
         let code = u32::from_be_bytes([fixed[4], fixed[5], fixed[6], fixed[7]]);
-        let cause = Cause::GoAway { code, text: String::from_utf8_lossy(text).into_owned() };
-        let why: Arc<str> = cause.to_string().into();
-        // From here on a stream that ends makes no room for another.
-        self.leaving = Some(why.clone());
-        // What it has not begun it never will, even where its last number would allow it; what it has, it may still answer.
-        let refused = self.streams.iter().filter(|(number, stream)| **number > last || stream.waits);
-        let mut refused: Vec<u32> = refused.map(|(number, _)| *number).collect();
-        refused.sort_unstable();
+        let cause = CloseReason::GoAway { code, text: String::from_utf8_lossy(text).into_owned() };
+        let reason: Arc<str> = cause.to_string().into();
+        // The connection accepts no new calls from here on.
+        self.closing = Some(reason.clone());
+        // The server may still respond on streams up to `last`. All other streams fail, and so do all queued ones.
+        let rejected = self.streams.iter().filter(|(id, stream)| **id > last || stream.is_queued);
+        let mut rejected: Vec<u32> = rejected.map(|(id, _)| *id).collect();
+        rejected.sort_unstable();
         self.waiting.clear();
-        for number in refused {
-            if let Some(stream) = self.streams.get_mut(&number) {
-                stream.ended = true;
+        for id in rejected {
+            if let Some(stream) = self.streams.get_mut(&id) {
+                stream.end_sent = true;
             }
-            self.fail(number, Failure::Lost(why.clone()), true, at, events);
+            self.fail(id, Failure::Lost(reason.clone()), true, at, events);
         }
         Ok(())
     }
 
-    fn window_update(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), Cause> {
-        let more = number(frame.payload).ok_or(Cause::Rule("a WINDOW_UPDATE frame of wrong length"))?;
+    fn window_update(
+        &mut self,
+        frame: &Frame<'_>,
+        at: Instant,
+        events: &mut Events,
+    ) -> Result<(), CloseReason> {
+        let more =
+            read_u32(frame.payload).ok_or(CloseReason::Protocol("a WINDOW_UPDATE frame of wrong length"))?;
         let more = i64::from(more & 0x7fff_ffff);
         if frame.stream == 0 {
             self.send_window += more;
-            if more == 0 || self.send_window > frame::MOST_WINDOW {
-                return Err(Cause::Rule("a window that can't be"));
+            if more == 0 || self.send_window > frame::MAX_WINDOW {
+                return Err(CloseReason::Protocol("a window that can't be"));
             }
         } else if !self.has_begun(frame.stream) {
-            return Err(Cause::Rule("a frame is on a stream that was never opened"));
+            return Err(CloseReason::Protocol("a frame is on a stream that was never opened"));
         } else if let Some(stream) = self.streams.get_mut(&frame.stream) {
             stream.send_window += more;
-            if more == 0 || stream.send_window > frame::MOST_WINDOW {
+            if more == 0 || stream.send_window > frame::MAX_WINDOW {
                 self.fail(frame.stream, Failure::Invalid("a window that can't be"), false, at, events);
             }
         }
-        self.pump_blocked();
+        self.send_blocked();
         Ok(())
     }
 }
 
-/// The 31 or 32 bits some frames consist of.
-fn number(payload: &[u8]) -> Option<u32> {
+/// Parses a payload that is exactly one 32-bit integer.
+fn read_u32(payload: &[u8]) -> Option<u32> {
     payload.try_into().ok().map(u32::from_be_bytes)
 }

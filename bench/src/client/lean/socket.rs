@@ -1,4 +1,4 @@
-//! Bytes to and from a server, plain or through TLS.
+//! Socket I/O, with or without TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -9,59 +9,56 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-/// A connected socket.
 pub(super) enum Socket {
     Plain(TcpStream),
     Tls(Box<Tls>),
 }
 
-/// A socket with TLS over it.
 pub(super) struct Tls {
     stream: TcpStream,
     session: ClientConnection,
-    /// What was decrypted last.
+    /// The plaintext of the last read.
     plain: Vec<u8>,
-    /// The server has said that it is done.
-    is_over: bool,
+    /// The server has sent close_notify.
+    is_peer_closed: bool,
 }
 
-/// What became of bytes to be sent.
+/// How much of the output was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sent {
     All,
-    /// The system takes no more for now.
-    Some,
+    /// The socket's send buffer is full.
+    Partial,
 }
 
 impl Socket {
-    /// Shakes hands if need be, waiting no longer than `patience` for each word of the server.
+    /// Performs the TLS handshake, if any. `timeout` applies to each read and write.
     pub(super) fn open(
         stream: TcpStream,
         tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Socket> {
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         let Some((config, name)) = tls else { return Ok(Socket::Plain(stream)) };
         let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        // What is handed over is gathered by the caller; TLS need not say no.
+        // The caller limits the output buffer, so rustls does not need to.
         session.set_buffer_limit(None);
-        let mut tls = Tls { stream, session, plain: Vec::new(), is_over: false };
+        let mut tls = Tls { stream, session, plain: Vec::new(), is_peer_closed: false };
         while tls.session.is_handshaking() {
             tls.session.complete_io(&mut tls.stream)?;
         }
         Ok(Socket::Tls(Box::new(tls)))
     }
 
-    /// From now on reading and writing never wait.
-    pub(super) fn stop_waiting(&self) -> io::Result<()> {
+    pub(super) fn set_nonblocking(&self) -> io::Result<()> {
         match self {
             Socket::Plain(stream) => stream.set_nonblocking(true),
             Socket::Tls(tls) => tls.stream.set_nonblocking(true),
         }
     }
 
-    /// Sends from the front of `out` what the system takes; what TLS has taken is its own to send.
+    /// Sends as much of `out` as the socket accepts and removes it. With TLS, rustls buffers the rest.
     pub(super) fn send(&mut self, out: &mut Vec<u8>) -> io::Result<Sent> {
         let tls = match self {
             Socket::Plain(stream) => {
@@ -70,7 +67,7 @@ impl Socket {
                     match stream.write(&out[sent..]) {
                         Ok(length) => sent += length,
                         Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                        Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(Sent::Some),
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(Sent::Partial),
                         Err(error) => break Err(error),
                     }
                     if sent == out.len() {
@@ -88,19 +85,19 @@ impl Socket {
             match tls.session.write_tls(&mut tls.stream) {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Sent::Some),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Sent::Partial),
                 Err(error) => return Err(error),
             }
         }
         Ok(Sent::All)
     }
 
-    /// The server has said goodbye; its end of the connection may still be open.
-    pub(super) fn is_over(&self) -> bool {
-        matches!(self, Socket::Tls(tls) if tls.is_over)
+    /// The server has sent close_notify. The TCP connection may still be open.
+    pub(super) fn is_peer_closed(&self) -> bool {
+        matches!(self, Socket::Tls(tls) if tls.is_peer_closed)
     }
 
-    /// What one read brings: nothing may be there yet; `None` is the end. `buffer` is room to read into.
+    /// Reads once into `buffer`. Returns an empty slice if no data is available, and `None` at the end of the stream.
     pub(super) fn receive<'b>(&'b mut self, buffer: &'b mut [u8]) -> io::Result<Option<&'b [u8]>> {
         let stream = match self {
             Socket::Plain(stream) => stream,
@@ -125,13 +122,13 @@ impl Socket {
 impl Tls {
     fn decrypt(&mut self, mut coded: &[u8]) -> io::Result<&[u8]> {
         self.plain.clear();
-        // Behind the server's goodbye nothing more is taken in, whatever comes.
+        // rustls accepts no more data after close_notify.
         while !coded.is_empty() && self.session.read_tls(&mut coded)? > 0 {
             let state = self.session.process_new_packets().map_err(io::Error::other)?;
             let (start, more) = (self.plain.len(), state.plaintext_bytes_to_read());
             self.plain.resize(start + more, 0);
             self.session.reader().read_exact(&mut self.plain[start..])?;
-            self.is_over |= state.peer_has_closed();
+            self.is_peer_closed |= state.peer_has_closed();
         }
         Ok(&self.plain)
     }

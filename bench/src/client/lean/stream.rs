@@ -1,75 +1,71 @@
-//! One call: what is still to be sent of it, and what has come of its answer.
+//! The state of one call: its unsent request data and its received response data.
 
 use super::super::Method;
-use super::super::events::One;
+use super::super::events::EventRecorder;
 use super::super::failure::Failure;
 
-/// Length of what stands before each gRPC message: a flag and the message's length.
+/// The length of the gRPC message prefix: a compression flag and the message length.
 pub(super) const PREFIX: usize = 5;
-/// No answer is larger; etcd sends at most 2 GiB, which nobody loads a server with.
-const MOST_MESSAGE: usize = 512 << 20;
+/// The limit on a response. etcd allows 2 GiB, but no load comes near that.
+const MAX_MESSAGE_BYTES: usize = 512 << 20;
 
-/// How many messages go each way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
-    /// One each way.
+pub(super) enum CallKind {
+    /// One message in each direction.
     Unary,
-    /// Any number.
+    /// Any number of messages in each direction.
     Streaming,
 }
 
-/// A call from its first frame to its last.
 pub(super) struct Stream {
     pub(super) tag: u64,
     pub(super) method: Method,
-    pub(super) shape: Shape,
-    /// Its headers wait until the server allows one more stream.
-    pub(super) waits: bool,
-    /// How much the server takes of it.
+    pub(super) call_kind: CallKind,
+    /// Its headers are not sent until the server allows another stream.
+    pub(super) is_queued: bool,
     pub(super) send_window: i64,
-    /// How much the server may send before it is told of more.
     pub(super) receive_window: i64,
-    /// Messages with their prefixes, and how much of them went out.
+    /// Prefixed messages to send. The first `sent` bytes have been sent.
     pub(super) unsent: Vec<u8>,
     pub(super) sent: usize,
-    /// A window holds it back, and it stands in the connection's list of those.
+    /// It is blocked by flow control and is in the connection's `blocked` queue.
     pub(super) is_blocked: bool,
-    /// After `unsent` this side has nothing more to say.
-    pub(super) ends: bool,
-    /// It has said so.
-    pub(super) ended: bool,
-    /// The answer's headers have come.
-    pub(super) headed: bool,
-    /// Of the answer, what is not yet handed over.
+    /// END_STREAM follows `unsent`.
+    pub(super) end_stream: bool,
+    /// END_STREAM has been sent.
+    pub(super) end_sent: bool,
+    /// The response headers have arrived.
+    pub(super) has_headers: bool,
+    /// Response bytes that have not been delivered yet.
     pub(super) body: Vec<u8>,
 }
 
-/// What the headers or trailers of an answer say.
+/// The relevant fields of response headers or trailers.
 #[derive(Debug, Default)]
-pub(super) struct Head {
+pub(super) struct ResponseHeaders {
     pub(super) status: Option<u16>,
     pub(super) grpc_status: Option<u32>,
     pub(super) grpc_message: Option<Vec<u8>>,
     pub(super) is_grpc: bool,
-    /// A value that must be a number is none.
-    pub(super) broken: bool,
+    /// A status field is not a number.
+    pub(super) is_malformed: bool,
 }
 
-impl Head {
+impl ResponseHeaders {
     pub(super) fn field(&mut self, name: &[u8], value: &[u8]) {
         match name {
-            b":status" => self.broken |= !set(&mut self.status, value),
-            b"grpc-status" => self.broken |= !set(&mut self.grpc_status, value),
+            b":status" => self.is_malformed |= !set(&mut self.status, value),
+            b"grpc-status" => self.is_malformed |= !set(&mut self.grpc_status, value),
             b"grpc-message" => self.grpc_message = Some(value.to_vec()),
             b"content-type" => self.is_grpc = value.starts_with(b"application/grpc"),
             _ => {}
         }
     }
 
-    /// The headers an answer begins with: whether they allow to go on.
+    /// Validates the initial headers of a response.
     pub(super) fn check(&self) -> Result<(), Failure> {
         match self.status {
-            _ if self.broken => Err(Failure::Invalid("a status that is not a number")),
+            _ if self.is_malformed => Err(Failure::Invalid("a status that is not a number")),
             None => Err(Failure::Invalid("headers without :status")),
             Some(200) if self.is_grpc => Ok(()),
             Some(200) => Err(Failure::Invalid("its content type is not application/grpc")),
@@ -77,10 +73,10 @@ impl Head {
         }
     }
 
-    /// The trailers an answer ends with.
+    /// The outcome of the call, according to its trailers.
     pub(super) fn result(self) -> Result<(), Failure> {
         match self.grpc_status {
-            _ if self.broken => Err(Failure::Invalid("a status that is not a number")),
+            _ if self.is_malformed => Err(Failure::Invalid("a status that is not a number")),
             Some(0) => Ok(()),
             Some(code) => {
                 let message = percent_decoded(&self.grpc_message.unwrap_or_default());
@@ -96,7 +92,7 @@ fn set<T: std::str::FromStr>(into: &mut Option<T>, value: &[u8]) -> bool {
     into.is_some()
 }
 
-/// gRPC's coding of messages in headers; what is no code stands for itself.
+/// Decodes the percent-encoding of `grpc-message`. Invalid escapes are kept as they are.
 fn percent_decoded(coded: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(coded.len());
     let mut rest = coded;
@@ -109,7 +105,7 @@ fn percent_decoded(coded: &[u8]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Appends a message as gRPC frames it. Requests are never compressed.
+/// Appends a message with its gRPC prefix. Requests are never compressed.
 pub(super) fn frame(message: &[u8], out: &mut Vec<u8>) {
     let length = u32::try_from(message.len()).expect("no request comes near 4 GiB");
     out.push(0);
@@ -117,14 +113,14 @@ pub(super) fn frame(message: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(message);
 }
 
-/// The first message of `rest`, which it is taken from; none as long as it is not whole.
+/// Removes the first message from `rest`. `None` if it is incomplete.
 fn take<'b>(rest: &mut &'b [u8]) -> Result<Option<&'b [u8]>, Failure> {
     let Some((prefix, after)) = rest.split_first_chunk::<PREFIX>() else { return Ok(None) };
     if prefix[0] != 0 {
         return Err(Failure::Invalid("a compressed message, which was not asked for"));
     }
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
-    if length > MOST_MESSAGE {
+    if length > MAX_MESSAGE_BYTES {
         return Err(Failure::Invalid("a message of more than 512 MiB"));
     }
     let Some((message, after)) = after.split_at_checked(length) else { return Ok(None) };
@@ -133,24 +129,24 @@ fn take<'b>(rest: &mut &'b [u8]) -> Result<Option<&'b [u8]>, Failure> {
 }
 
 impl Stream {
-    /// Takes in bytes of the answer. Messages of a stream are handed over at once.
+    /// Buffers response bytes. The messages of a streaming call are delivered at once.
     pub(super) fn receive(&mut self, bytes: &[u8], mut message: impl FnMut(&[u8])) -> Result<(), Failure> {
-        if self.shape == Shape::Unary {
-            if self.body.len() + bytes.len() > MOST_MESSAGE + PREFIX {
+        if self.call_kind == CallKind::Unary {
+            if self.body.len() + bytes.len() > MAX_MESSAGE_BYTES + PREFIX {
                 return Err(Failure::Invalid("a message of more than 512 MiB"));
             }
             self.body.extend_from_slice(bytes);
             return Ok(());
         }
-        // Most often whole messages come in a frame of their own.
+        // Fast path: a frame usually holds whole messages, which need no buffering.
         let direct = self.body.is_empty();
         if !direct {
             self.body.extend_from_slice(bytes);
         }
         let all = if direct { bytes } else { &self.body[..] };
         let mut rest = all;
-        while let Some(whole) = take(&mut rest)? {
-            message(whole);
+        while let Some(message_bytes) = take(&mut rest)? {
+            message(message_bytes);
         }
         let (used, left) = (all.len() - rest.len(), rest.len());
         if direct {
@@ -161,25 +157,25 @@ impl Stream {
         Ok(())
     }
 
-    /// The answer has come to its end with status 0: hands over what that means.
-    pub(super) fn succeed(&self, one: One<'_>) {
-        match self.whole() {
-            Ok(Some(message)) => one.answer(message),
-            Ok(None) => one.ended(),
-            Err(failure) => one.failed(failure),
+    /// Records the final event of a call that ended with status 0.
+    pub(super) fn succeed(&self, recorder: EventRecorder<'_>) {
+        match self.message_bytes() {
+            Ok(Some(message)) => recorder.response(message),
+            Ok(None) => recorder.ended(),
+            Err(failure) => recorder.failed(failure),
         }
     }
 
-    fn whole(&self) -> Result<Option<&[u8]>, Failure> {
+    fn message_bytes(&self) -> Result<Option<&[u8]>, Failure> {
         let mut rest = &self.body[..];
-        let message = match self.shape {
-            Shape::Unary => take(&mut rest)?,
-            Shape::Streaming => None,
+        let message = match self.call_kind {
+            CallKind::Unary => take(&mut rest)?,
+            CallKind::Streaming => None,
         };
-        match (self.shape, message, rest.is_empty()) {
+        match (self.call_kind, message, rest.is_empty()) {
             (_, _, false) if message.is_some() => Err(Failure::Invalid("more than one message")),
             (_, _, false) => Err(Failure::Invalid("it ends within a message")),
-            (Shape::Unary, None, true) => Err(Failure::Invalid("status 0 without a message")),
+            (CallKind::Unary, None, true) => Err(Failure::Invalid("status 0 without a message")),
             (_, message, true) => Ok(message),
         }
     }
@@ -190,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_statuses_are_decoded() {
+    fn decodes_percent_encoded_status_messages() {
         assert_eq!(
             percent_decoded(b"etcdserver: %22x%22%0A%e2%82%ac 100%"),
             "etcdserver: \"x\"\n\u{20ac} 100%"
@@ -199,9 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn heads_say_what_is_wrong() {
+    fn validates_headers_and_trailers() {
         let head = |fields: &[(&str, &str)]| {
-            let mut head = Head::default();
+            let mut head = ResponseHeaders::default();
             for (name, value) in fields {
                 head.field(name.as_bytes(), value.as_bytes());
             }
@@ -214,8 +210,8 @@ mod tests {
             assert!(matches!(head(wrong).check(), Err(Failure::Invalid(_))), "{wrong:?}");
         }
         assert_eq!(head(&[("grpc-status", "0")]).result(), Ok(()));
-        let refused = head(&[("grpc-status", "8"), ("grpc-message", "no%20room")]).result();
-        assert_eq!(refused, Err(Failure::Status { code: 8, message: "no room".to_owned() }));
+        let rejected = head(&[("grpc-status", "8"), ("grpc-message", "no%20room")]).result();
+        assert_eq!(rejected, Err(Failure::Status { code: 8, message: "no room".to_owned() }));
         assert!(matches!(head(&[("grpc-status", "-1")]).result(), Err(Failure::Invalid(_))));
         assert!(matches!(head(&[]).result(), Err(Failure::Invalid(_))));
     }

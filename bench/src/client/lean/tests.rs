@@ -1,5 +1,4 @@
-//! The client against a server that is strict about what it is sent (the `h2` crate), and against bytes that no server
-//! should send.
+//! Tests the client against a strict server (the `h2` crate) and against invalid input.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -16,19 +15,19 @@ use rand_chacha::ChaCha8Rng;
 use super::super::target::Endpoint;
 use super::super::{Events, Failure, Method, Outcome, Target, TlsFiles, Until};
 use super::Client;
-use super::connection::{Connection, Identity};
+use super::connection::{Connection, RequestHeaders};
 use super::frame::{self, flag, kind, setting};
-use super::stream::Shape;
+use super::stream::CallKind;
 
-/// How long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The upper bound of every wait.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn target(address: SocketAddr) -> Target {
     let endpoint = address.to_string().parse::<Endpoint>().unwrap();
     Target { endpoints: vec![endpoint], tls: None, server_name: None, token: Some("secret.7".into()) }
 }
 
-/// What one of these tests' servers is told to be.
+/// The HTTP/2 settings of a test server.
 #[derive(Clone, Copy)]
 struct Limits {
     streams: u32,
@@ -39,7 +38,7 @@ struct Limits {
 
 const WIDE: Limits = Limits { streams: 1000, window: 1 << 20, connection_window: 1 << 20, frame: 16_384 };
 
-/// Serves on a thread of its own for as long as the process lives; every request is looked at in full.
+/// Starts a server thread that lives as long as the process and validates every request.
 fn serve(limits: Limits) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -59,7 +58,7 @@ fn serve(limits: Limits) -> SocketAddr {
                         .await
                         .unwrap();
                     while let Some(Ok((request, respond))) = connection.accept().await {
-                        tokio::spawn(answer(request, respond, address));
+                        tokio::spawn(handle(request, respond, address));
                     }
                 });
             }
@@ -68,7 +67,7 @@ fn serve(limits: Limits) -> SocketAddr {
     address
 }
 
-/// Everything gRPC's specification says about a request's headers.
+/// Checks the request headers against the gRPC specification.
 fn check(request: &Request<RecvStream>, address: SocketAddr) {
     assert_eq!(request.method(), "POST");
     assert_eq!(request.uri().scheme_str(), Some("http"));
@@ -83,8 +82,8 @@ fn check(request: &Request<RecvStream>, address: SocketAddr) {
     assert_eq!(names, BTreeSet::from(["content-type", "te", "token", "user-agent"]));
 }
 
-/// Answers by the first byte of the request's message: the message itself, or something that goes wrong.
-async fn answer(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, address: SocketAddr) {
+/// Echoes the request, unless the first byte of its message selects a failure.
+async fn handle(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, address: SocketAddr) {
     check(&request, address);
     let streaming = request.uri().path() == Method::Watch.path();
     let mut body = request.into_body();
@@ -95,7 +94,7 @@ async fn answer(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, 
         while let Some(chunk) = body.data().await {
             let Ok(chunk) = chunk else { return };
             body.flow_control().release_capacity(chunk.len()).unwrap();
-            // Byte by byte now and then, so that messages come in pieces.
+            // Split each chunk, so that messages span frames.
             let (one, other) = chunk.split_at(chunk.len() / 3);
             for part in [one, other] {
                 send.send_data(Bytes::copy_from_slice(part), false).unwrap();
@@ -163,8 +162,8 @@ fn status(code: &'static str) -> HeaderMap {
     )])
 }
 
-/// Says its settings and goodbye through TLS, then something more, all at once; and keeps the connection open.
-fn say_goodbye_and_more() -> SocketAddr {
+/// Sends SETTINGS, close_notify and extra bytes in one write, and keeps the connection open.
+fn serve_data_after_close_notify() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
@@ -189,33 +188,33 @@ fn say_goodbye_and_more() -> SocketAddr {
         while session.wants_write() {
             session.write_tls(&mut bytes).unwrap();
         }
-        // More than TLS takes in at once, so that it is asked again when it has heard the goodbye.
+        // More than rustls reads at once, so the client offers it data again after close_notify.
         bytes.extend_from_slice(&[0x17; 40_000]);
         socket.write_all(&bytes).unwrap();
-        // Until the client has gone.
+        // Wait until the client disconnects.
         while let Ok(1..) = socket.read(&mut [0; 1024]) {}
     });
     address
 }
 
 #[test]
-fn behind_goodbye_nothing_is_waited_for() {
+fn ignores_data_after_close_notify() {
     let skip = TlsFiles { skip_verify: true, ..TlsFiles::default() };
-    let mut target = target(say_goodbye_and_more());
+    let mut target = target(serve_data_after_close_notify());
     target.tls = Some(skip.config().unwrap());
-    let (done, heard) = std::sync::mpsc::channel();
+    let (done, received) = std::sync::mpsc::channel();
     std::thread::spawn(move || done.send(Client::connect(&target, 1).err().map(|error| error.to_string())));
-    let said = heard.recv_timeout(PATIENCE).expect("it does not go round and round").unwrap();
-    assert!(said.contains("the server closed the connection"), "{said}");
+    let message = received.recv_timeout(TIMEOUT).expect("the client does not spin").unwrap();
+    assert!(message.contains("the server closed the connection"), "{message}");
 }
 
-/// Turns until as many events have come, and hands each over.
+/// Polls until `count` events have arrived, and passes each to `each`.
 fn collect(client: &mut Client, mut count: usize, mut each: impl FnMut(u64, Outcome<'_>)) {
-    let by = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut events = Events::new();
     while count > 0 {
-        assert!(Instant::now() < by, "{count} events did not come");
-        client.turn(Until::Time(by), &mut events).unwrap();
+        assert!(Instant::now() < deadline, "{count} events did not come");
+        client.poll(Until::Time(deadline), &mut events).unwrap();
         for event in events.iter() {
             each(event.tag, event.outcome);
             count -= 1;
@@ -224,7 +223,7 @@ fn collect(client: &mut Client, mut count: usize, mut each: impl FnMut(u64, Outc
 }
 
 #[test]
-fn a_strict_server_finds_nothing_wrong() {
+fn a_strict_server_accepts_the_requests() {
     let mut client = Client::connect(&target(serve(WIDE)), 2).unwrap();
     for round in 0..3 {
         for tag in 0..100 {
@@ -233,7 +232,7 @@ fn a_strict_server_finds_nothing_wrong() {
         }
         let mut seen = BTreeSet::new();
         collect(&mut client, 100, |tag, outcome| match outcome {
-            Outcome::Answer(bytes) if bytes == format!("xx{round} {tag}").as_bytes() => {
+            Outcome::Response(bytes) if bytes == format!("xx{round} {tag}").as_bytes() => {
                 assert!(seen.insert(tag))
             }
             other => panic!("{other:?}"),
@@ -242,8 +241,8 @@ fn a_strict_server_finds_nothing_wrong() {
 }
 
 #[test]
-fn large_messages_and_many_calls_keep_to_narrow_limits() {
-    // The connection's window is the least there is; a stream's is far less than a message.
+fn respects_small_flow_control_and_stream_limits() {
+    // The connection window is the minimum, and the stream window is far smaller than a message.
     let narrow = Limits { streams: 3, window: 1000, connection_window: 65_535, frame: 20_000 };
     let mut client = Client::connect(&target(serve(narrow)), 1).unwrap();
     let message = |tag: u64| -> Vec<u8> {
@@ -255,9 +254,9 @@ fn large_messages_and_many_calls_keep_to_narrow_limits() {
     }
     let mut bytes = 0;
     collect(&mut client, 30, |tag, outcome| match outcome {
-        Outcome::Answer(answer) => {
-            assert!(answer == message(tag), "call {tag}");
-            bytes += answer.len();
+        Outcome::Response(response) => {
+            assert!(response == message(tag), "call {tag}");
+            bytes += response.len();
         }
         other => panic!("{other:?}"),
     });
@@ -265,17 +264,17 @@ fn large_messages_and_many_calls_keep_to_narrow_limits() {
 }
 
 #[test]
-fn answers_larger_than_our_window_are_let_through() {
+fn receives_a_response_larger_than_the_window() {
     let mut client = Client::connect(&target(serve(WIDE)), 1).unwrap();
     let message = vec![b'x'; 40 << 20];
     client.call(0, Method::Range, &message, 1);
     collect(&mut client, 1, |_, outcome| {
-        assert!(matches!(outcome, Outcome::Answer(answer) if answer == message))
+        assert!(matches!(outcome, Outcome::Response(response) if response == message))
     });
 }
 
 #[test]
-fn failures_are_told_apart() {
+fn classifies_failures() {
     let mut client = Client::connect(&target(serve(WIDE)), 1).unwrap();
     let cases: &[(&str, Failure)] = &[
         ("s", Failure::Status { code: 8, message: "no room".to_owned() }),
@@ -294,13 +293,13 @@ fn failures_are_told_apart() {
             other => panic!("{what}: {other:?}"),
         });
     }
-    // And the connection is as good as before.
+    // The connection is still usable.
     client.call(0, Method::Put, b"x", 6);
-    collect(&mut client, 1, |_, outcome| assert!(matches!(outcome, Outcome::Answer(b"x"))));
+    collect(&mut client, 1, |_, outcome| assert!(matches!(outcome, Outcome::Response(b"x"))));
 }
 
 #[test]
-fn streams_go_both_ways_and_end() {
+fn bidirectional_streams_finish_and_cancel() {
     let mut client = Client::connect(&target(serve(WIDE)), 1).unwrap();
     let stream = client.open(0, Method::Watch, 9);
     let other = client.open(0, Method::Watch, 10);
@@ -312,16 +311,16 @@ fn streams_go_both_ways_and_end() {
         });
     }
     client.cancel(other);
-    client.send(other, b"nobody hears this");
+    client.send(other, b"dropped after cancel");
     client.finish(stream);
     collect(&mut client, 1, |tag, outcome| assert!(tag == 9 && matches!(outcome, Outcome::Ended)));
     client.send(stream, b"too late");
     client.call(0, Method::Put, b"x", 11);
-    collect(&mut client, 1, |tag, outcome| assert!(tag == 11 && matches!(outcome, Outcome::Answer(b"x"))));
+    collect(&mut client, 1, |tag, outcome| assert!(tag == 11 && matches!(outcome, Outcome::Response(b"x"))));
 }
 
-/// A connection without a socket, and what a server says on it.
-struct Wire {
+/// A connection without a socket. The test supplies the server's bytes.
+struct TestConnection {
     connection: Connection,
     events: Events,
 }
@@ -332,216 +331,230 @@ fn server_settings() -> Vec<u8> {
     bytes
 }
 
-fn piece(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+fn encode_frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    frame::head(payload.len(), kind, flags, stream, &mut bytes);
+    frame::write_header(payload.len(), kind, flags, stream, &mut bytes);
     bytes.extend_from_slice(payload);
     bytes
 }
 
 /// `:status: 200` and `content-type: application/grpc`.
-const GOOD_HEAD: &[u8] = b"\x88\x0f\x10\x10application/grpc";
+const VALID_HEADERS: &[u8] = b"\x88\x0f\x10\x10application/grpc";
 /// `grpc-status: 0`.
-const GOOD_END: &[u8] = b"\x00\x0bgrpc-status\x010";
+const VALID_TRAILERS: &[u8] = b"\x00\x0bgrpc-status\x010";
 
-impl Wire {
-    fn new() -> Wire {
-        let identity = Identity { scheme: "http", authority: "x".to_owned(), token: None };
-        let mut wire = Wire { connection: Connection::new(0, identity), events: Events::new() };
-        wire.hear(&server_settings()).unwrap();
-        wire
+impl TestConnection {
+    fn new() -> TestConnection {
+        let request_headers = RequestHeaders { scheme: "http", authority: "x".to_owned(), token: None };
+        let mut fixture =
+            TestConnection { connection: Connection::new(0, request_headers), events: Events::new() };
+        fixture.feed(&server_settings()).unwrap();
+        fixture
     }
 
-    fn hear(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn feed(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.connection.receive(bytes, Instant::now(), &mut self.events).map_err(|cause| cause.to_string())
     }
 
     fn put(&mut self, tag: u64) -> u32 {
-        self.connection.start(Method::Put, Shape::Unary, Some(b"m"), tag)
+        self.connection.start(Method::Put, CallKind::Unary, Some(b"m"), tag)
     }
 
-    /// What became of the calls so far.
-    fn told(&mut self) -> Vec<String> {
-        let told = self.events.iter().map(|event| match event.outcome {
-            Outcome::Answer(bytes) => format!("{} answer {bytes:?}", event.tag),
+    /// Returns the events so far as text, and clears them.
+    fn take_events(&mut self) -> Vec<String> {
+        let take_events = self.events.iter().map(|event| match event.outcome {
+            Outcome::Response(bytes) => format!("{} answer {bytes:?}", event.tag),
             Outcome::Message(bytes) => format!("{} message {bytes:?}", event.tag),
             Outcome::Ended => format!("{} ended", event.tag),
             Outcome::Failed(failure) => format!("{} {failure}", event.tag),
         });
-        let told = told.collect();
+        let take_events = take_events.collect();
         self.events.clear();
-        told
+        take_events
     }
 }
 
-/// A whole good answer in its most unusual form: a 1xx before it, padding, a block in three pieces, other frames between.
-fn unusual_answer(stream: u32) -> Vec<u8> {
-    let mut bytes = piece(kind::HEADERS, flag::END_HEADERS, stream, b"\x08\x03103");
-    bytes.extend(piece(kind::PING, 0, 0, b"12345678"));
+/// A valid but unusual response: a 1xx first, padding, trailers in three frames, and other frames in between.
+fn unusual_response(stream: u32) -> Vec<u8> {
+    let mut bytes = encode_frame(kind::HEADERS, flag::END_HEADERS, stream, b"\x08\x03103");
+    bytes.extend(encode_frame(kind::PING, 0, 0, b"12345678"));
     let mut padded = vec![3];
     padded.extend_from_slice(&[0, 0, 0, 0, 9]);
-    padded.extend_from_slice(GOOD_HEAD);
+    padded.extend_from_slice(VALID_HEADERS);
     padded.extend_from_slice(&[0; 3]);
-    bytes.extend(piece(kind::HEADERS, flag::PADDED | flag::PRIORITY | flag::END_HEADERS, stream, &padded));
-    bytes.extend(piece(0xbe, 0xff, 77, b"nobody knows this frame"));
-    bytes.extend(piece(kind::DATA, flag::PADDED, stream, b"\x02\0\0\0\0\x03ab\0\0"));
-    bytes.extend(piece(kind::PRIORITY, 0, stream, b"12345"));
-    bytes.extend(piece(kind::DATA, 0, stream, b"c"));
-    bytes.extend(piece(kind::WINDOW_UPDATE, 0, stream, &[0, 0, 1, 0]));
-    bytes.extend(piece(kind::HEADERS, flag::END_STREAM, stream, &GOOD_END[..1]));
-    bytes.extend(piece(kind::CONTINUATION, 0, stream, &GOOD_END[1..4]));
-    bytes.extend(piece(kind::CONTINUATION, flag::END_HEADERS, stream, &GOOD_END[4..]));
+    bytes.extend(encode_frame(
+        kind::HEADERS,
+        flag::PADDED | flag::PRIORITY | flag::END_HEADERS,
+        stream,
+        &padded,
+    ));
+    bytes.extend(encode_frame(0xbe, 0xff, 77, b"an unknown frame type"));
+    bytes.extend(encode_frame(kind::DATA, flag::PADDED, stream, b"\x02\0\0\0\0\x03ab\0\0"));
+    bytes.extend(encode_frame(kind::PRIORITY, 0, stream, b"12345"));
+    bytes.extend(encode_frame(kind::DATA, 0, stream, b"c"));
+    bytes.extend(encode_frame(kind::WINDOW_UPDATE, 0, stream, &[0, 0, 1, 0]));
+    bytes.extend(encode_frame(kind::HEADERS, flag::END_STREAM, stream, &VALID_TRAILERS[..1]));
+    bytes.extend(encode_frame(kind::CONTINUATION, 0, stream, &VALID_TRAILERS[1..4]));
+    bytes.extend(encode_frame(kind::CONTINUATION, flag::END_HEADERS, stream, &VALID_TRAILERS[4..]));
     bytes
 }
 
 #[test]
-fn an_answer_may_come_in_any_form_and_in_any_pieces() {
+fn decodes_an_unusual_response_in_any_chunk_size() {
     for size in [1, 2, 7, 100, 1000] {
-        let mut wire = Wire::new();
-        let stream = wire.put(4);
-        wire.connection.out.clear();
-        for chunk in unusual_answer(stream).chunks(size) {
-            wire.hear(chunk).unwrap();
+        let mut fixture = TestConnection::new();
+        let stream = fixture.put(4);
+        fixture.connection.out.clear();
+        for chunk in unusual_response(stream).chunks(size) {
+            fixture.feed(chunk).unwrap();
         }
-        assert_eq!(wire.told(), ["4 answer [97, 98, 99]"]);
-        assert_eq!(wire.connection.out, piece(kind::PING, flag::ACK, 0, b"12345678"));
+        assert_eq!(fixture.take_events(), ["4 answer [97, 98, 99]"]);
+        assert_eq!(fixture.connection.out, encode_frame(kind::PING, flag::ACK, 0, b"12345678"));
     }
 }
 
 #[test]
-fn what_breaks_a_rule_loses_the_connection() {
+fn protocol_errors_close_the_connection() {
     let cases: &[(&str, Vec<u8>)] = &[
         ("larger", vec![0xff, 0, 0, 0, 0, 0, 0, 0, 1]),
-        ("wrong stream", piece(kind::SETTINGS, 0, 1, &[])),
-        ("wrong stream", piece(kind::DATA, 0, 0, &[])),
-        ("never opened", piece(kind::DATA, 0, 3, &[])),
-        ("never opened", piece(kind::HEADERS, flag::END_HEADERS, 2, &[])),
-        ("never opened", piece(kind::WINDOW_UPDATE, 0, 9, &[0, 0, 0, 1])),
-        ("padding", piece(kind::DATA, flag::PADDED, 1, &[9, 0, 0])),
-        ("padding", piece(kind::HEADERS, flag::PADDED, 1, &[])),
-        ("wrong length", piece(kind::HEADERS, flag::PRIORITY, 1, &[1])),
-        ("wrong length", piece(kind::SETTINGS, 0, 0, &[1])),
-        ("wrong length", piece(kind::PING, 0, 0, &[1])),
-        ("wrong length", piece(kind::GOAWAY, 0, 0, &[1])),
-        ("wrong length", piece(kind::RST_STREAM, 0, 1, &[1])),
-        ("wrong length", piece(kind::WINDOW_UPDATE, 0, 0, &[1])),
-        ("wrong length", piece(kind::PRIORITY, 0, 1, &[1])),
-        ("push", piece(kind::PUSH_PROMISE, 0, 1, &[0, 0, 0, 2])),
-        ("pushes", piece(kind::SETTINGS, 0, 0, &[0, 2, 0, 0, 0, 1])),
-        ("largest frame", piece(kind::SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])),
-        ("too large", piece(kind::SETTINGS, 0, 0, &[0, 4, 0x80, 0, 0, 0])),
-        ("can't be", piece(kind::WINDOW_UPDATE, 0, 0, &[0, 0, 0, 0])),
-        ("can't be", piece(kind::WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff])),
-        ("continues nothing", piece(kind::CONTINUATION, flag::END_HEADERS, 1, &[])),
-        ("does not exist", piece(kind::HEADERS, flag::END_HEADERS, 1, &[0xff, 0x20])),
-        ("interrupted", [piece(kind::HEADERS, 0, 1, &[]), piece(kind::PING, 0, 0, &[0; 8])].concat()),
-        ("without end", [piece(kind::HEADERS, 0, 1, &[]), piece(kind::CONTINUATION, 0, 1, &[])].concat()),
+        ("wrong stream", encode_frame(kind::SETTINGS, 0, 1, &[])),
+        ("wrong stream", encode_frame(kind::DATA, 0, 0, &[])),
+        ("never opened", encode_frame(kind::DATA, 0, 3, &[])),
+        ("never opened", encode_frame(kind::HEADERS, flag::END_HEADERS, 2, &[])),
+        ("never opened", encode_frame(kind::WINDOW_UPDATE, 0, 9, &[0, 0, 0, 1])),
+        ("padding", encode_frame(kind::DATA, flag::PADDED, 1, &[9, 0, 0])),
+        ("padding", encode_frame(kind::HEADERS, flag::PADDED, 1, &[])),
+        ("wrong length", encode_frame(kind::HEADERS, flag::PRIORITY, 1, &[1])),
+        ("wrong length", encode_frame(kind::SETTINGS, 0, 0, &[1])),
+        ("wrong length", encode_frame(kind::PING, 0, 0, &[1])),
+        ("wrong length", encode_frame(kind::GOAWAY, 0, 0, &[1])),
+        ("wrong length", encode_frame(kind::RST_STREAM, 0, 1, &[1])),
+        ("wrong length", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[1])),
+        ("wrong length", encode_frame(kind::PRIORITY, 0, 1, &[1])),
+        ("push", encode_frame(kind::PUSH_PROMISE, 0, 1, &[0, 0, 0, 2])),
+        ("pushes", encode_frame(kind::SETTINGS, 0, 0, &[0, 2, 0, 0, 0, 1])),
+        ("largest frame", encode_frame(kind::SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])),
+        ("too large", encode_frame(kind::SETTINGS, 0, 0, &[0, 4, 0x80, 0, 0, 0])),
+        ("can't be", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0, 0, 0, 0])),
+        ("can't be", encode_frame(kind::WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff])),
+        ("continues nothing", encode_frame(kind::CONTINUATION, flag::END_HEADERS, 1, &[])),
+        ("does not exist", encode_frame(kind::HEADERS, flag::END_HEADERS, 1, &[0xff, 0x20])),
+        (
+            "interrupted",
+            [encode_frame(kind::HEADERS, 0, 1, &[]), encode_frame(kind::PING, 0, 0, &[0; 8])].concat(),
+        ),
+        (
+            "without end",
+            [encode_frame(kind::HEADERS, 0, 1, &[]), encode_frame(kind::CONTINUATION, 0, 1, &[])].concat(),
+        ),
     ];
-    for (why, bytes) in cases {
-        let mut wire = Wire::new();
-        wire.put(1);
-        let heard = wire.hear(bytes);
-        assert!(heard.as_ref().is_err_and(|text| text.contains(why)), "{why}: {heard:?}");
+    for (expected, bytes) in cases {
+        let mut fixture = TestConnection::new();
+        fixture.put(1);
+        let received = fixture.feed(bytes);
+        assert!(received.as_ref().is_err_and(|text| text.contains(expected)), "{expected}: {received:?}");
     }
-    // Before SETTINGS nothing else may come, and HTTP/1 is told apart.
-    let identity = || Identity { scheme: "http", authority: "x".to_owned(), token: None };
-    for (why, bytes) in
-        [("not SETTINGS", &piece(kind::PING, 0, 0, &[0; 8])[..]), ("HTTP/1", b"HTTP/1.1 400 Bad")]
+    // The first frame must be SETTINGS, and HTTP/1 gets an error of its own.
+    let request_headers = || RequestHeaders { scheme: "http", authority: "x".to_owned(), token: None };
+    for (expected, bytes) in
+        [("not SETTINGS", &encode_frame(kind::PING, 0, 0, &[0; 8])[..]), ("HTTP/1", b"HTTP/1.1 400 Bad")]
     {
-        let mut connection = Connection::new(0, identity());
-        let heard = connection.receive(bytes, Instant::now(), &mut Events::new());
-        assert!(heard.as_ref().is_err_and(|cause| cause.to_string().contains(why)), "{heard:?}");
+        let mut connection = Connection::new(0, request_headers());
+        let received = connection.receive(bytes, Instant::now(), &mut Events::new());
+        assert!(received.as_ref().is_err_and(|cause| cause.to_string().contains(expected)), "{received:?}");
     }
 }
 
 #[test]
-fn a_server_that_leaves_finishes_what_it_has_begun() {
-    let mut wire = Wire::new();
-    wire.hear(&piece(kind::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 2])).unwrap();
-    let first = wire.put(1);
-    wire.put(2);
-    wire.put(3);
-    let mut goodbye = first.to_be_bytes().to_vec();
-    goodbye.extend_from_slice(&[0, 0, 0, 11]);
-    goodbye.extend_from_slice(b"too_many_pings");
-    wire.hear(&piece(kind::GOAWAY, 0, 0, &goodbye)).unwrap();
-    let why = "connection lost: the server sent GOAWAY with ENHANCE_YOUR_CALM (too_many_pings)";
-    assert_eq!(wire.told(), [format!("2 {why}"), format!("3 {why}")]);
-    wire.hear(&unusual_answer(first)).unwrap();
-    assert_eq!(wire.told(), ["1 answer [97, 98, 99]"]);
-    assert!(wire.connection.refuses().is_some());
+fn goaway_lets_accepted_streams_finish() {
+    let mut fixture = TestConnection::new();
+    fixture.feed(&encode_frame(kind::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 2])).unwrap();
+    let first = fixture.put(1);
+    fixture.put(2);
+    fixture.put(3);
+    let mut go_away = first.to_be_bytes().to_vec();
+    go_away.extend_from_slice(&[0, 0, 0, 11]);
+    go_away.extend_from_slice(b"too_many_pings");
+    fixture.feed(&encode_frame(kind::GOAWAY, 0, 0, &go_away)).unwrap();
+    let expected = "connection lost: the server sent GOAWAY with ENHANCE_YOUR_CALM (too_many_pings)";
+    assert_eq!(fixture.take_events(), [format!("2 {expected}"), format!("3 {expected}")]);
+    fixture.feed(&unusual_response(first)).unwrap();
+    assert_eq!(fixture.take_events(), ["1 answer [97, 98, 99]"]);
+    assert!(fixture.connection.rejection_reason().is_some());
 }
 
-/// A server that is shut down says first that it takes nothing more, without saying what it will not answer.
+/// In a graceful shutdown, the server's first GOAWAY has the maximum stream id.
 #[test]
-fn a_server_that_leaves_is_asked_for_nothing_more() {
-    // It has begun the first, or not even that.
+fn goaway_fails_queued_calls() {
+    // The server has accepted the first stream, or none.
     for last in [0x7fff_ffff_u32, 0] {
-        let mut wire = Wire::new();
-        wire.hear(&piece(kind::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 1])).unwrap();
-        let first = wire.put(1);
-        wire.put(2);
-        wire.put(3);
-        wire.connection.out.clear();
-        wire.hear(&piece(kind::GOAWAY, 0, 0, &[&last.to_be_bytes()[..], &[0; 4]].concat())).unwrap();
-        let why = "connection lost: the server sent GOAWAY with NO_ERROR";
-        let refused: &[u64] = if last == 0 { &[1, 2, 3] } else { &[2, 3] };
-        let refused: Vec<String> = refused.iter().map(|tag| format!("{tag} {why}")).collect();
-        assert_eq!(wire.told(), refused);
+        let mut fixture = TestConnection::new();
+        fixture.feed(&encode_frame(kind::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 1])).unwrap();
+        let first = fixture.put(1);
+        fixture.put(2);
+        fixture.put(3);
+        fixture.connection.out.clear();
+        fixture
+            .feed(&encode_frame(kind::GOAWAY, 0, 0, &[&last.to_be_bytes()[..], &[0; 4]].concat()))
+            .unwrap();
+        let expected = "connection lost: the server sent GOAWAY with NO_ERROR";
+        let rejected: &[u64] = if last == 0 { &[1, 2, 3] } else { &[2, 3] };
+        let rejected: Vec<String> = rejected.iter().map(|tag| format!("{tag} {expected}")).collect();
+        assert_eq!(fixture.take_events(), rejected);
         if last != 0 {
-            wire.hear(&unusual_answer(first)).unwrap();
-            assert_eq!(wire.told(), ["1 answer [97, 98, 99]"]);
-            wire.connection.out.drain(..17);
+            fixture.feed(&unusual_response(first)).unwrap();
+            assert_eq!(fixture.take_events(), ["1 answer [97, 98, 99]"]);
+            fixture.connection.out.drain(..17);
         }
-        // But for the answer to a ping, nothing was said.
-        assert_eq!(wire.connection.out, b"");
+        // The client sent only the PING acknowledgment.
+        assert_eq!(fixture.connection.out, b"");
     }
 }
 
 #[test]
-fn calls_wait_for_their_turn_and_windows_may_shrink() {
-    let mut wire = Wire::new();
+fn queues_calls_and_handles_a_shrinking_window() {
+    let mut fixture = TestConnection::new();
     // One stream at a time, and windows of four bytes: the message has six with its prefix.
     let narrow = [0, 3, 0, 0, 0, 1, 0, 4, 0, 0, 0, 4];
-    wire.hear(&piece(kind::SETTINGS, 0, 0, &narrow)).unwrap();
-    wire.connection.out.clear();
-    let (first, second) = (wire.put(1), wire.put(2));
-    let data = |stream: u32, flags: u8, bytes: &[u8]| piece(kind::DATA, flags, stream, bytes);
-    let sent = |wire: &mut Wire, what: &[u8]| {
-        let out = std::mem::take(&mut wire.connection.out);
+    fixture.feed(&encode_frame(kind::SETTINGS, 0, 0, &narrow)).unwrap();
+    fixture.connection.out.clear();
+    let (first, second) = (fixture.put(1), fixture.put(2));
+    let data = |stream: u32, flags: u8, bytes: &[u8]| encode_frame(kind::DATA, flags, stream, bytes);
+    let sent = |fixture: &mut TestConnection, what: &[u8]| {
+        let out = std::mem::take(&mut fixture.connection.out);
         out.windows(what.len().max(1)).any(|part| part == what)
     };
-    assert!(sent(&mut wire, &data(first, 0, &[0, 0, 0, 0])));
-    wire.hear(&piece(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 1])).unwrap();
-    assert!(sent(&mut wire, &data(first, 0, &[1])));
-    // The initial window shrinks below zero for this stream; it takes as much more to open it.
-    wire.hear(&piece(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 2])).unwrap();
-    wire.hear(&piece(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 2])).unwrap();
-    assert!(!sent(&mut wire, &data(first, flag::END_STREAM, b"m")));
-    wire.hear(&piece(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 1])).unwrap();
-    assert!(sent(&mut wire, &data(first, flag::END_STREAM, b"m")));
-    wire.hear(&unusual_answer(first)).unwrap();
-    assert!(sent(&mut wire, &data(second, 0, &[0, 0])));
+    assert!(sent(&mut fixture, &data(first, 0, &[0, 0, 0, 0])));
+    fixture.feed(&encode_frame(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 1])).unwrap();
+    assert!(sent(&mut fixture, &data(first, 0, &[1])));
+    // The smaller initial window makes this stream's window negative, so it needs a larger update.
+    fixture.feed(&encode_frame(kind::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 2])).unwrap();
+    fixture.feed(&encode_frame(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 2])).unwrap();
+    assert!(!sent(&mut fixture, &data(first, flag::END_STREAM, b"m")));
+    fixture.feed(&encode_frame(kind::WINDOW_UPDATE, 0, first, &[0, 0, 0, 1])).unwrap();
+    assert!(sent(&mut fixture, &data(first, flag::END_STREAM, b"m")));
+    fixture.feed(&unusual_response(first)).unwrap();
+    assert!(sent(&mut fixture, &data(second, 0, &[0, 0])));
 }
 
-/// Whatever comes, the client ends with an error or goes on; mutations of a good conversation reach deep into it.
+/// Mutations of a valid exchange reach deep into the parser. Each must give an error or be accepted.
 #[test]
-fn no_bytes_make_it_panic() {
+fn mutated_input_never_panics() {
     let seed = 0x6772_6176;
     println!("seed {seed:#x}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut good = Vec::new();
     for stream in [1, 3, 5] {
-        good.extend(unusual_answer(stream));
+        good.extend(unusual_response(stream));
     }
-    good.extend(piece(kind::SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 50, 0, 4, 0, 0, 0, 9]));
+    good.extend(encode_frame(kind::SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 50, 0, 4, 0, 0, 0, 9]));
     let (mut lost, mut kept) = (0, 0);
     for _ in 0..20_000 {
-        let mut wire = Wire::new();
+        let mut fixture = TestConnection::new();
         for tag in 0..2 {
-            wire.put(tag);
+            fixture.put(tag);
         }
-        let stream = wire.connection.start(Method::Watch, Shape::Streaming, None, 3);
+        let stream = fixture.connection.start(Method::Watch, CallKind::Streaming, None, 3);
         let mut bytes = good.clone();
         for _ in 0..random.random_range(1..5) {
             let at = random.random_range(0..bytes.len());
@@ -552,28 +565,30 @@ fn no_bytes_make_it_panic() {
                 _ => bytes[at] ^= 1 << random.random_range(0..8u32),
             }
         }
-        let mut heard = Ok(());
+        let mut received = Ok(());
         for chunk in bytes.chunks(random.random_range(1..200)) {
-            heard = wire.hear(chunk);
-            if heard.is_err() {
+            received = fixture.feed(chunk);
+            if received.is_err() {
                 break;
             }
-            wire.connection.send(stream, b"message");
+            fixture.connection.send(stream, b"message");
         }
-        if heard.is_err() { lost += 1 } else { kept += 1 }
+        if received.is_err() { lost += 1 } else { kept += 1 }
     }
-    // Both ways are taken often, so the mutations are neither too wild nor too tame.
+    // Both outcomes are common, so the mutations are neither too strong nor too weak.
     assert!(lost > 1000 && kept > 1000, "{lost} lost, {kept} kept");
 }
 
 #[test]
-fn settings_of_the_server_reach_the_header_coder() {
-    let mut wire = Wire::new();
-    wire.hear(&piece(kind::SETTINGS, 0, 0, &[0, setting::HEADER_TABLE_SIZE as u8, 0, 0, 0, 0])).unwrap();
-    wire.connection.out.clear();
-    let stream = wire.put(1);
-    // The block begins with the table's new size, zero, and names nothing that would have to be kept.
-    let out = &wire.connection.out;
+fn applies_the_servers_header_table_size() {
+    let mut fixture = TestConnection::new();
+    fixture
+        .feed(&encode_frame(kind::SETTINGS, 0, 0, &[0, setting::HEADER_TABLE_SIZE as u8, 0, 0, 0, 0]))
+        .unwrap();
+    fixture.connection.out.clear();
+    let stream = fixture.put(1);
+    // The block starts with a table size update to zero, and sends its fields as literals.
+    let out = &fixture.connection.out;
     assert_eq!(
         (out[3], u32::from_be_bytes(out[5..9].try_into().unwrap()), out[9]),
         (kind::HEADERS, stream, 0x20)

@@ -1,42 +1,42 @@
-//! How large the cluster is.
+//! The size and request rates of the simulated cluster.
 
 use std::time::Duration;
 
 use clap::Args;
 use measure::units;
 
-use super::super::arguments::{LoadArguments, time};
+use super::super::arguments::{LoadArguments, parse_duration};
 use super::super::plan::{Pace, Plan};
 use super::kind;
 use crate::error::{Error, Result};
 
-/// A cluster and its pace.
+/// The simulated cluster.
 #[derive(Args, Clone, Debug, PartialEq)]
 pub(crate) struct Cluster {
-    /// Nodes, each with a Lease that is renewed every 10 s.
+    /// The number of nodes. Each renews its Lease every 10 s.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) nodes: u32,
-    /// Pods there are, for each node. They are put there before anything is measured.
+    /// The number of pods per node. They are created before the measurement.
     #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=500))]
     pub(crate) pods_per_node: u32,
-    /// Everything so many times as often as in such a cluster.
+    /// Multiply all request rates by this factor.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     pub(crate) speed: f64,
     /// How long Events are kept.
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time)]
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
     pub(crate) event_ttl: Duration,
-    /// How often what is older than the last time is compacted.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time)]
+    /// The compaction interval. Each compaction goes up to the revision of the previous interval.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
     pub(crate) compact_every: Duration,
-    /// Objects on a page of a list.
+    /// The number of objects per list page.
     #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) page: u32,
-    /// What all keys begin with. Nothing may be there yet; what is put there is deleted at the end.
+    /// The prefix of all keys. It must have no keys yet, and the load deletes its keys at the end.
     #[arg(long, value_name = "KEY", default_value = "/registry")]
     pub(crate) prefix: String,
 }
 
-/// The cluster.
+/// The flags of `kubernetes`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct KubernetesArguments {
     #[command(flatten)]
@@ -45,24 +45,24 @@ pub(crate) struct KubernetesArguments {
 
 fn factor(text: &str) -> std::result::Result<f64, String> {
     let factor = text.parse::<f64>().ok().filter(|factor| (1e-3..=1e6).contains(factor));
-    factor.ok_or_else(|| "give how many times as fast, as 10".to_owned())
+    factor.ok_or_else(|| "give a speed factor, as 10".to_owned())
 }
 
-/// A kubelet's `nodeLeaseDurationSeconds` of 40 s, a quarter of which is how often it renews.
+/// A quarter of the kubelet's `nodeLeaseDurationSeconds` of 40 s.
 const RENEWAL_SECONDS: f64 = 10.0;
 /// A kubelet's `nodeStatusReportFrequency`.
 const STATUS_SECONDS: f64 = 300.0;
-/// Pods created in a second, for each node.
+/// Pods created per second and node.
 const CHURN: f64 = 0.004;
 const UPDATES: f64 = 5.0;
 const EVENTS: f64 = 6.0;
-/// Of the whole cluster, in a second.
+/// Lists per second in the whole cluster.
 const LISTS: f64 = 0.5;
-/// Each kind of object once a minute.
+/// One count per minute for each resource.
 const COUNTS: f64 = 4.0 / 60.0;
 
 impl Cluster {
-    /// How often each kind of request comes, in a second; by their order in [`kind::NAMES`].
+    /// The requests per second of each kind, in the order of [`kind::NAMES`].
     pub(super) fn rates(&self) -> [f64; 8] {
         let nodes = f64::from(self.nodes);
         let churn = nodes * CHURN;
@@ -78,12 +78,12 @@ impl Cluster {
         rates.map(|rate| rate * self.speed)
     }
 
-    /// All of them.
+    /// An open loop at the sum of the rates.
     pub(crate) fn pace(&self) -> Pace {
         Pace::Open { per_second: self.rates().iter().sum(), is_fixed: false }
     }
 
-    /// In words.
+    /// A description for the report.
     pub(crate) fn details(&self) -> String {
         let Cluster { nodes, pods_per_node, speed, .. } = self;
         let pods = units::number(f64::from(*nodes) * f64::from(*pods_per_node));
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     /// # Errors
-    /// [`Error::Usage`] when the rest of the plan contradicts it.
+    /// [`Error::Usage`] if the other flags conflict with this load.
     pub(crate) fn check(&self, plan: &Plan, arguments: &LoadArguments) -> Result<()> {
         let complaint = if arguments.rate.is_some() {
             "--rate does not go with kubernetes, whose rates follow from --nodes: give --speed"

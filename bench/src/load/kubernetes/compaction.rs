@@ -1,4 +1,4 @@
-//! The compactor: now and then it marks the revision there is, and compacts to the one it marked the time before.
+//! The API server's compactor: it periodically marks the current revision and compacts to the previously marked one.
 
 use std::time::{Duration, Instant};
 
@@ -7,28 +7,28 @@ use api::etcdserverpb::{CompactionRequest, TxnResponse};
 use bytes::Bytes;
 use prost::Message;
 
-use super::super::answer;
-use super::super::workload::{GARBLED, Wrong};
+use super::super::response;
+use super::super::workload::{MALFORMED, Violation};
 use super::requests;
 
-const NOT_MARKED: Wrong = "wrong answer: a transaction found another version than the one its key has";
+const NOT_MARKED: Violation = "wrong answer: a transaction found another version than the one its key has";
 
-/// When, and to which revision.
+/// Decides when to compact, and to which revision.
 #[derive(Debug)]
 pub(super) struct Compactor {
     key: Bytes,
     every: Duration,
     next: Instant,
-    /// Of the mark; unknown after one that failed.
+    /// The version of the marker key. It is unknown after a failed write.
     version: i64,
     is_unknown: bool,
-    is_under_way: bool,
-    /// Marked the last time.
+    is_in_flight: bool,
+    /// The previously marked revision.
     revision: i64,
 }
 
 impl Compactor {
-    /// The first time after the load has begun; `revision` is what was there then.
+    /// The first compaction is due one interval after `begin`, and compacts to `revision`.
     pub(super) fn new(root: &str, every: Duration, begin: Instant, revision: i64) -> Compactor {
         let key = format!("{root}/compact_rev_key").into();
         Compactor {
@@ -37,36 +37,36 @@ impl Compactor {
             next: begin + every,
             version: 0,
             is_unknown: false,
-            is_under_way: false,
+            is_in_flight: false,
             revision,
         }
     }
 
-    /// Whether it is time and the one before has ended; if so, the next is due after the same time again.
+    /// Whether a compaction is due and none is in flight. If so, marks it as in flight and schedules the next.
     pub(super) fn is_due(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.next && !self.is_under_way;
+        let is_due = now >= self.next && !self.is_in_flight;
         if is_due {
             self.next = now + self.every;
-            self.is_under_way = true;
+            self.is_in_flight = true;
         }
         is_due
     }
 
-    /// It has come to its end, or has failed.
-    pub(super) fn ended(&mut self, how: Ended) {
-        self.is_under_way = false;
-        self.is_unknown |= how == Ended::NotMarked;
+    /// Records that the compaction has finished or failed.
+    pub(super) fn ended(&mut self, result: Ended) {
+        self.is_in_flight = false;
+        self.is_unknown |= result == Ended::NotMarked;
     }
 
     pub(super) fn mark(&self) -> Vec<u8> {
         requests::mark(&self.key, self.version, self.revision.to_string().into())
     }
 
-    /// The mark was answered: what is to be compacted now, if anything.
-    pub(super) fn marked(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, Wrong> {
-        let txn = answer::txn(answer).map_err(|_| GARBLED)?;
+    /// Handles the response to the marker write. Returns the compaction request, if one should be sent.
+    pub(super) fn marked(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, Violation> {
+        let txn = response::txn(response).map_err(|_| MALFORMED)?;
         if !txn.succeeded && std::mem::take(&mut self.is_unknown) {
-            self.version = found_otherwise(answer).ok_or(GARBLED)?;
+            self.version = version_in_failure_branch(response).ok_or(MALFORMED)?;
             return Ok(None);
         }
         self.is_unknown = false;
@@ -78,23 +78,23 @@ impl Compactor {
         Ok(Some(CompactionRequest { revision, physical: false }.encode_to_vec()))
     }
 
-    /// Where it marks.
+    /// The marker key.
     pub(super) fn key(&self) -> &Bytes {
         &self.key
     }
 }
 
-/// How a compaction has ended.
+/// How a compaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     Marked,
-    /// Nobody knows whether the mark was put.
+    /// The outcome of the marker write is unknown.
     NotMarked,
 }
 
-/// The version of the key that the other branch of a transaction has read; 0 where there is none.
-fn found_otherwise(answer: &[u8]) -> Option<i64> {
-    let TxnResponse { responses, .. } = TxnResponse::decode(answer).ok()?;
+/// The version of the key that a transaction's failure branch read, or 0 if the key does not exist.
+fn version_in_failure_branch(response: &[u8]) -> Option<i64> {
+    let TxnResponse { responses, .. } = TxnResponse::decode(response).ok()?;
     match responses.into_iter().next()?.response? {
         Response::ResponseRange(range) => Some(range.kvs.first().map_or(0, |kv| kv.version)),
         _ => None,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compacted_is_older_than_the_last_mark() {
+    fn compacts_to_the_previously_marked_revision() {
         let begin = Instant::now();
         let every = Duration::from_secs(300);
         let mut compactor = Compactor::new("/registry", every, begin, 40);
@@ -118,7 +118,7 @@ mod tests {
             TxnResponse { header, succeeded, responses: Vec::new() }.encode_to_vec()
         };
         assert!(!compactor.is_due(begin) && compactor.is_due(begin + every));
-        assert!(!compactor.is_due(begin + 3 * every), "one is under way");
+        assert!(!compactor.is_due(begin + 3 * every), "a compaction is in flight");
         let compacted = compactor.marked(&marked(90, true)).unwrap().unwrap();
         assert_eq!(CompactionRequest::decode(&compacted[..]).unwrap().revision, 40);
         compactor.ended(Ended::Marked);
@@ -126,15 +126,15 @@ mod tests {
         assert_eq!((compactor.version, compactor.revision), (1, 90));
         assert_eq!(compactor.marked(&marked(120, false)), Err(NOT_MARKED));
         assert_eq!(compactor.marked(&marked(90, true)), Err(NOT_MARKED));
-        // One that failed was put nevertheless.
+        // A marker write that failed was applied anyway.
         compactor.ended(Ended::NotMarked);
         let range = RangeResponse {
             kvs: vec![KeyValue { version: 2, ..KeyValue::default() }],
             ..RangeResponse::default()
         };
         let read = ResponseOp { response: Some(Response::ResponseRange(range)) };
-        let answer = TxnResponse { responses: vec![read], ..TxnResponse::default() }.encode_to_vec();
-        assert_eq!((compactor.marked(&answer), compactor.version), (Ok(None), 2));
-        assert_eq!(compactor.marked(&answer), Err(NOT_MARKED));
+        let response = TxnResponse { responses: vec![read], ..TxnResponse::default() }.encode_to_vec();
+        assert_eq!((compactor.marked(&response), compactor.version), (Ok(None), 2));
+        assert_eq!(compactor.marked(&response), Err(NOT_MARKED));
     }
 }

@@ -1,38 +1,38 @@
-//! A paged list: each page goes on behind the last key of the one before, at the revision of the first.
+//! A paged list. Each page starts after the last key of the previous one, at the revision of the first page.
 
 use bytes::Bytes;
 
-use super::super::answer;
-use super::super::workload::{GARBLED, NO_REVISION, OLD, Wrong};
+use super::super::response;
+use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation};
 use super::requests;
 use super::resource::end_of;
 
-const ODD_PAGE: Wrong = "wrong answer: a list's page, its count and `more` contradict each other";
-const ODD_KEYS: Wrong = "wrong answer: a list's keys are not the ones asked for, in order";
-pub(super) const ODD_COUNT: Wrong =
+const INCONSISTENT_PAGE: Violation =
+    "wrong answer: a list's page, its count and `more` contradict each other";
+const WRONG_KEYS: Violation = "wrong answer: a list's keys are not the ones asked for, in order";
+pub(super) const WRONG_COUNT: Violation =
     "wrong answer: a list or count found more or fewer objects than were written up to its revision";
 
-/// A list under way.
+/// A list in progress.
 #[derive(Clone, Debug)]
 pub(super) struct List {
     prefix: String,
     limit: i64,
-    /// Where the next page begins.
+    /// The start key of the next page.
     from: Bytes,
-    /// Of the first page; 0 before it is there.
+    /// The revision of the first page, or 0 before it arrives.
     revision: i64,
-    /// How many are still to come.
+    /// The number of objects still expected.
     left: i64,
-    /// How many there were in all.
+    /// The total number of objects.
     count: i64,
 }
 
-/// What a page has brought.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turned {
-    /// There is one more.
+pub(super) enum PageResult {
+    /// Another page follows.
     More,
-    /// The list had so many, at that revision.
+    /// The list is complete, with `count` objects at `revision`.
     End { revision: i64, count: i64 },
 }
 
@@ -47,32 +47,32 @@ impl List {
         requests::page(self.from.clone(), end_of(&self.prefix), self.limit, self.revision)
     }
 
-    /// A page has come; `seen` is the highest revision that was answered before it was asked for.
-    pub(super) fn page(&mut self, answer: &[u8], seen: i64) -> Result<Turned, Wrong> {
-        let page = answer::range(answer).map_err(|_| GARBLED)?;
+    /// Checks a page. `max_revision` is the highest revision that was received before its request was sent.
+    pub(super) fn page(&mut self, response: &[u8], max_revision: i64) -> Result<PageResult, Violation> {
+        let page = response::range(response).map_err(|_| MALFORMED)?;
         if page.revision <= 0 {
             return Err(NO_REVISION);
         }
-        if page.revision < seen {
-            return Err(OLD);
+        if page.revision < max_revision {
+            return Err(STALE_REVISION);
         }
         if self.revision == 0 {
             (self.revision, self.left, self.count) = (page.revision, page.count, page.count);
         }
         let kvs = page.kvs.cast_signed();
         if page.count != self.left || kvs != self.left.min(self.limit) || page.more != (kvs < self.left) {
-            return Err(ODD_PAGE);
+            return Err(INCONSISTENT_PAGE);
         }
         let is_within = |key: &[u8]| key >= &self.from[..] && key.starts_with(self.prefix.as_bytes());
         if kvs > 0 && !(page.is_sorted && is_within(page.first) && is_within(page.last)) {
-            return Err(ODD_KEYS);
+            return Err(WRONG_KEYS);
         }
         if !page.more {
-            return Ok(Turned::End { revision: self.revision, count: self.count });
+            return Ok(PageResult::End { revision: self.revision, count: self.count });
         }
         self.left -= kvs;
         self.from = [page.last, &[0]].concat().into();
-        Ok(Turned::More)
+        Ok(PageResult::More)
     }
 }
 
@@ -91,32 +91,35 @@ mod tests {
     }
 
     #[test]
-    fn pages_add_up_to_what_the_first_has_counted() {
+    fn pages_add_up_to_the_first_count() {
         let mut list = List::new("/p/".to_owned(), 2);
-        assert_eq!(list.page(&page(9, &["/p/a", "/p/b"], 3, true), 0), Ok(Turned::More));
+        assert_eq!(list.page(&page(9, &["/p/a", "/p/b"], 3, true), 0), Ok(PageResult::More));
         assert_eq!((&list.from[..], list.revision), (&b"/p/b\0"[..], 9));
-        assert_eq!(list.page(&page(12, &["/p/c"], 1, false), 12), Ok(Turned::End { revision: 9, count: 3 }));
+        assert_eq!(
+            list.page(&page(12, &["/p/c"], 1, false), 12),
+            Ok(PageResult::End { revision: 9, count: 3 })
+        );
         let empty = List::new("/p/".to_owned(), 2).page(&page(9, &[], 0, false), 0);
-        assert_eq!(empty, Ok(Turned::End { revision: 9, count: 0 }));
+        assert_eq!(empty, Ok(PageResult::End { revision: 9, count: 0 }));
     }
 
     #[test]
-    fn every_lie_is_found() {
+    fn detects_every_violation() {
         let mut begun = List::new("/p/".to_owned(), 2);
-        assert_eq!(begun.page(&page(9, &["/p/b", "/p/c"], 4, true), 0), Ok(Turned::More));
-        let lies = [
-            (page(9, &["/p/d", "/p/e"], 3, true), ODD_PAGE),
-            (page(9, &["/p/d"], 2, true), ODD_PAGE),
-            (page(9, &["/p/d", "/p/e"], 2, true), ODD_PAGE),
-            (page(8, &["/p/d", "/p/e"], 2, false), OLD),
-            (page(9, &["/p/c", "/p/e"], 2, false), ODD_KEYS),
-            (page(9, &["/p/e", "/p/d"], 2, false), ODD_KEYS),
-            (page(9, &["/p/d", "/q/e"], 2, false), ODD_KEYS),
+        assert_eq!(begun.page(&page(9, &["/p/b", "/p/c"], 4, true), 0), Ok(PageResult::More));
+        let violations = [
+            (page(9, &["/p/d", "/p/e"], 3, true), INCONSISTENT_PAGE),
+            (page(9, &["/p/d"], 2, true), INCONSISTENT_PAGE),
+            (page(9, &["/p/d", "/p/e"], 2, true), INCONSISTENT_PAGE),
+            (page(8, &["/p/d", "/p/e"], 2, false), STALE_REVISION),
+            (page(9, &["/p/c", "/p/e"], 2, false), WRONG_KEYS),
+            (page(9, &["/p/e", "/p/d"], 2, false), WRONG_KEYS),
+            (page(9, &["/p/d", "/q/e"], 2, false), WRONG_KEYS),
             (page(0, &["/p/d", "/p/e"], 2, false), NO_REVISION),
-            (vec![0xff], GARBLED),
+            (vec![0xff], MALFORMED),
         ];
-        for (lie, why) in lies {
-            assert_eq!(begun.clone().page(&lie, 9), Err(why));
+        for (violation, why) in violations {
+            assert_eq!(begun.clone().page(&violation, 9), Err(why));
         }
     }
 }

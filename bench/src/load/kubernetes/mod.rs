@@ -1,44 +1,51 @@
-//! `kubernetes`: what a control plane asks of its etcd.
+//! `kubernetes`: the load that a control plane puts on its etcd.
 //!
-//! Requests are those of Kubernetes' storage (`client/v3/kubernetes` and `storage/etcd3`): an object is created by a transaction on
-//! `mod_revision == 0`, changed and deleted by one on the `mod_revision` it was last seen with, with a read of it in the other
-//! branch; lists come in pages of 500 at the revision of the first; one watch for each kind of object, with prev_kv and progress
-//! notifications; Events hang on leases that are shared for a minute or a thousand of them; the compactor marks a revision every
-//! five minutes and compacts to the one before.
+//! The requests follow the Kubernetes storage layer (`client/v3/kubernetes` and `storage/etcd3`):
 //!
-//! How often, for each node, at `--speed 1`:
+//! - A create is a transaction on `mod_revision == 0`. An update or delete compares the last known `mod_revision` and
+//!   reads the object in the failure branch.
 //!
-//! | what | how often | because |
+//! - Lists use pages of 500, at the revision of the first page.
+//!
+//! - Each resource has one watch, with prev_kv and progress notifications.
+//!
+//! - Events share a lease for a minute or up to 1,000 objects.
+//!
+//! - The compactor marks a revision every five minutes and compacts to the previous mark.
+//!
+//! The rates per node at `--speed 1`:
+//!
+//! | request | rate | source |
 //! |---|---|---|
-//! | renewal of its Lease | every 10 s | the kubelet's default |
-//! | its status | every 5 min | the same (`nodeStatusReportFrequency`), where nothing changes |
-//! | pods created, and deleted | 0.004 a second | 20 a second with 5,000 nodes, the churn of Kubernetes' own scalability tests |
-//! | changes of a pod | 5 for each one created | bound, started, ready; told to end, ended |
-//! | Events | 6 for each one created | scheduled, pulling, pulled, created, started; killing |
+//! | Lease renewal | every 10 s | the kubelet's default |
+//! | node status | every 5 min | the kubelet's `nodeStatusReportFrequency`, for an unchanged status |
+//! | pod creates, and deletes | 0.004 per second | 20 per second with 5,000 nodes, the churn of Kubernetes' own scalability tests |
+//! | pod updates | 5 per created pod | bound, started, ready; terminating, terminated |
+//! | Events | 6 per created pod | scheduled, pulling, pulled, created, started; killing |
 //!
-//! Besides, the cluster counts each kind of object every minute, and half a list a second asks past the API server's cache.
-//! They come at random moments (Poisson), at their rates; what an object still waits for holds back its next change, as
-//! it would its writer.
+//! In addition, the cluster counts each resource once per minute, and one list every two seconds bypasses the API
+//! server's cache. Arrivals are Poisson. An object is not written again until its previous write has completed and its
+//! event has arrived.
 //!
-//! Everything is checked: a transaction on the right `mod_revision` has to succeed, each write has to come back at
-//! the watch of its kind, once, in order and with what was there before, and a list or count at a revision has to find as many objects as
-//! were written up to it.
+//! All results are checked. A transaction on the right `mod_revision` must succeed. Each write must reach its watch
+//! exactly once, in order and with the right prev_kv. A list or count must find as many objects as existed at its
+//! revision.
 
 mod arguments;
 mod clean;
 mod compaction;
+mod control_plane;
 mod events;
 mod list;
 mod objects;
 mod prepare;
 mod requests;
 mod resource;
-mod work;
 
 pub(crate) use arguments::{Cluster, KubernetesArguments};
-pub(super) use work::ControlPlane;
+pub(super) use control_plane::ControlPlane;
 
-/// Kinds of what is measured.
+/// The kinds of operations in the results.
 mod kind {
     pub(super) const RENEWAL: usize = 0;
     pub(super) const STATUS: usize = 1;
@@ -68,6 +75,6 @@ mod kind {
         "watch event",
     ];
 
-    /// Parts of others, and what comes of others.
-    pub(super) const ASIDE: &[usize] = &[PAGE, GRANT, WATCH];
+    /// The kinds that are parts or effects of other kinds.
+    pub(super) const SECONDARY: &[usize] = &[PAGE, GRANT, WATCH];
 }

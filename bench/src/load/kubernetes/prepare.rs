@@ -1,4 +1,4 @@
-//! What is there before the load begins: nodes, their Leases, and pods.
+//! Creates the initial nodes, node Leases and pods.
 
 use std::time::{Duration, Instant};
 
@@ -6,25 +6,25 @@ use api::etcdserverpb::{RangeRequest, RangeResponse};
 use bytes::Bytes;
 use measure::Stop;
 
-use super::super::answer;
+use super::super::response;
 use super::arguments::Cluster;
 use super::requests;
 use super::resource::{Resource, end_of};
-use crate::calls::{Calls, Done, Next, drive};
-use crate::client::{Client, Events, Method, Until, ask};
+use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::client::{Client, Events, Method, Until, call_unary};
 use crate::error::{Error, Result};
 
-/// Requests outstanding meanwhile.
+/// The number of requests in flight.
 const CLIENTS: usize = 64;
-/// How long what is under way may take when it is cut short, and for how long nothing comes when there is no more.
-const SETTLE: Duration = Duration::from_secs(5);
-const QUIET: Duration = Duration::from_millis(300);
+/// After an interruption: the limit on the wait for requests in flight, and the silence that means they are done.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// Makes sure that nothing is there that is not ours to delete.
+/// Checks that the prefix has no keys, because the cleanup would delete them.
 ///
 /// # Errors
-/// [`Error::Usage`] when something is.
-pub(super) fn check_empty(wire: &mut Client, root: &str) -> Result<()> {
+/// [`Error::Usage`] if it has any.
+pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
     let prefix = format!("{root}/");
     let request = RangeRequest {
         key: prefix.clone().into(),
@@ -32,24 +32,24 @@ pub(super) fn check_empty(wire: &mut Client, root: &str) -> Result<()> {
         count_only: true,
         ..RangeRequest::default()
     };
-    let refused = |why: String| Error::Usage(format!("--prefix {root}: {why}"));
+    let rejected = |why: String| Error::Usage(format!("--prefix {root}: {why}"));
     let there: RangeResponse =
-        ask(wire, 0, Method::Range, &request).map_err(|failure| refused(failure.to_string()))?;
+        call_unary(grpc, 0, Method::Range, &request).map_err(|failure| rejected(failure.to_string()))?;
     if there.count == 0 {
         return Ok(());
     }
-    Err(refused(format!(
+    Err(rejected(format!(
         "{} keys are there already, of a Kubernetes or of a load that was killed; give another prefix, or delete them",
         there.count
     )))
 }
 
-/// Creates the objects. Returns their `mod_revision`s by kind, and the highest revision.
+/// Creates the objects. Returns their `mod_revision`s by resource, and the highest revision.
 ///
 /// # Errors
-/// [`Error::Usage`] when the server refuses one; Ctrl-C.
+/// [`Error::Usage`] if the server rejects a request, or Ctrl-C.
 pub(super) fn create(
-    wire: &mut Client,
+    grpc: &mut Client,
     cluster: &Cluster,
     noise: &Bytes,
     stop: &Stop,
@@ -60,9 +60,9 @@ pub(super) fn create(
     let mut made = |resource, count| -> Result<Vec<i64>> {
         let revisions = vec![0; count];
         let mut creations =
-            Creations { resource, root: &cluster.prefix, noise, next: 0, under_way: [0; CLIENTS], revisions };
-        if let Err(error) = drive(wire, CLIENTS, stop, &mut creations) {
-            settle(wire);
+            Creator { resource, root: &cluster.prefix, noise, next: 0, in_flight: [0; CLIENTS], revisions };
+        if let Err(error) = drive(grpc, CLIENTS, stop, &mut creations) {
+            drain(grpc);
             return Err(error);
         }
         highest = creations.revisions.iter().copied().fold(highest, i64::max);
@@ -73,55 +73,55 @@ pub(super) fn create(
     Ok((all, highest))
 }
 
-/// Waits for what is under way, so that nothing is created after everything was deleted.
-fn settle(wire: &mut Client) {
-    let (by, mut events) = (Instant::now() + SETTLE, Events::new());
-    while Instant::now() < by {
-        let turned = wire.turn(Until::Time(Instant::now() + QUIET), &mut events);
-        if turned.is_err() || events.is_empty() {
+/// Waits for the requests in flight, so that no object is created after the cleanup.
+fn drain(grpc: &mut Client) {
+    let (deadline, mut events) = (Instant::now() + DRAIN_TIMEOUT, Events::new());
+    while Instant::now() < deadline {
+        let page_result = grpc.poll(Until::Time(Instant::now() + QUIET_PERIOD), &mut events);
+        if page_result.is_err() || events.is_empty() {
             return;
         }
     }
 }
 
-struct Creations<'a> {
+struct Creator<'a> {
     resource: Resource,
     root: &'a str,
     noise: &'a Bytes,
     next: usize,
-    under_way: [usize; CLIENTS],
+    in_flight: [usize; CLIENTS],
     revisions: Vec<i64>,
 }
 
-impl Calls for Creations<'_> {
-    fn next(&mut self, client: usize, _: Instant, message: &mut Vec<u8>) -> Result<Next> {
+impl CallSource for Creator<'_> {
+    fn next(&mut self, client: usize, _: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
         if self.next == self.revisions.len() {
-            return Ok(Next::End);
+            return Ok(NextCall::End);
         }
         let key = self.resource.key(self.root, self.next);
         message.extend(requests::put(&key, 0, value(self.resource, self.next, self.noise), 0));
-        self.under_way[client] = self.next;
+        self.in_flight[client] = self.next;
         self.next += 1;
-        Ok(Next::Call(Method::Txn))
+        Ok(NextCall::Call(Method::Txn))
     }
 
-    fn done(&mut self, done: Done<'_>) -> Result<()> {
-        let refused = |why: String| Error::Usage(format!("the cluster's objects can't be created: {why}"));
-        let answer = done.answer.map_err(|failure| refused(failure.to_string()))?;
-        match answer::txn(answer) {
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        let rejected = |why: String| Error::Usage(format!("the cluster's objects can't be created: {why}"));
+        let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
+        match response::txn(response) {
             Ok(txn) if txn.succeeded && txn.revision > 0 => {
-                self.revisions[self.under_way[done.client]] = txn.revision;
+                self.revisions[self.in_flight[done.client]] = txn.revision;
                 Ok(())
             }
-            _ => Err(refused("a transaction that creates one did not succeed".to_owned())),
+            _ => Err(rejected("a transaction that creates one did not succeed".to_owned())),
         }
     }
 }
 
-/// What an object holds: as many bytes as its kind has, and no two the same.
+/// An object's value: a slice of `noise` with the size of its resource, at an offset that depends on `number`.
 pub(super) fn value(resource: Resource, number: usize, noise: &Bytes) -> Bytes {
     let bytes = resource.bytes();
-    // Steps without a divisor in common with the room there is.
+    // A prime step, so that the offsets do not repeat early.
     let from = number.wrapping_mul(61) % (noise.len() - bytes);
     noise.slice(from..from + bytes)
 }

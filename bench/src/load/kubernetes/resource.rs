@@ -1,8 +1,7 @@
-//! The kinds of objects there are: what their keys look like, and how large they are.
+//! The Kubernetes resources, with their keys and sizes.
 
 use bytes::Bytes;
 
-/// A kind of object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
     Pod,
@@ -16,8 +15,8 @@ const NAMESPACES: usize = 97;
 impl Resource {
     pub(super) const ALL: [Resource; 4] = [Resource::Pod, Resource::Node, Resource::Lease, Resource::Event];
 
-    /// What Kubernetes calls the part of a key; nodes were once minions, and in etcd they still are.
-    fn folder(self) -> &'static str {
+    /// The resource's name in keys. Nodes are still stored under their old name, "minions".
+    fn key_segment(self) -> &'static str {
         match self {
             Resource::Pod => "pods",
             Resource::Node => "minions",
@@ -26,9 +25,9 @@ impl Resource {
         }
     }
 
-    /// Bytes of an object as it is stored. Pods: between the 4 KB that etcd's limits once assumed and the 10 to 20 KB of today (etcd
-    /// issue 22332). The others are taken to be of the order that such objects have as protobuf: a Node lists its
-    /// images and conditions, a Lease holds five fields, an Event a message and two references.
+    /// The stored size of an object. Pods lie between the 4 KB that etcd's limits once assumed and today's 10 to 20 KB
+    /// (etcd issue 22332). The other sizes are estimates for protobuf: a Node lists its images and conditions, a Lease
+    /// has five fields, and an Event has a message and two references.
     pub(super) fn bytes(self) -> usize {
         match self {
             Resource::Pod => 8 << 10,
@@ -38,12 +37,12 @@ impl Resource {
         }
     }
 
-    /// What the keys of all of them begin with.
+    /// The key prefix of this resource.
     pub(super) fn prefix(self, root: &str) -> String {
-        format!("{root}/{}/", self.folder())
+        format!("{root}/{}/", self.key_segment())
     }
 
-    /// The key of one.
+    /// The key of object `number`.
     pub(super) fn key(self, root: &str, number: usize) -> Bytes {
         let prefix = self.prefix(root);
         let namespace = number % NAMESPACES;
@@ -56,7 +55,7 @@ impl Resource {
         .into()
     }
 
-    /// Parts of the key space that hold all of them, none of them too many to delete at once.
+    /// Prefixes that cover all objects, each small enough to delete in one request.
     pub(super) fn parts(self, root: &str) -> Vec<String> {
         let prefix = self.prefix(root);
         match self {
@@ -67,14 +66,14 @@ impl Resource {
         }
     }
 
-    /// The number in a key.
+    /// The object number in a key.
     pub(super) fn number(key: &[u8]) -> Option<usize> {
         let dash = key.iter().rposition(|byte| *byte == b'-')?;
         std::str::from_utf8(&key[dash + 1..]).ok()?.parse().ok()
     }
 }
 
-/// Where the keys with a prefix end; a prefix here ends with a slash.
+/// The range end of a prefix that ends with a slash.
 pub(super) fn end_of(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_lie_below_their_prefixes_and_tell_their_numbers() {
+    fn keys_have_their_prefix_and_number() {
         for resource in Resource::ALL {
             let prefix = resource.prefix("/registry");
             for number in [0, 7, 96, 97, 12_345] {

@@ -1,51 +1,50 @@
-//! Behind the load: what was granted is revoked.
+//! Revokes the remaining leases after the load.
 
 use std::time::{Duration, Instant};
 
-use super::super::tally::Tally;
+use super::super::stats::Stats;
 use super::super::workload::encode;
 use super::NOT_FOUND;
 use crate::client::{Client, Events, Failure, Method, Outcome, Until};
 
-/// How long it may take altogether.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Requests outstanding.
-const MOST: usize = 256;
+/// The limit on the whole cleanup.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_IN_FLIGHT: usize = 256;
 
-/// Above the tags of the load, of which something may still come.
-const TAGS: u64 = 1 << 41;
-/// What is counted.
+/// Above all tags of the load, whose events may still arrive.
+const FIRST_TAG: u64 = 1 << 41;
+/// The name of the counter in the results.
 const REVOKED: &str = "leases revoked when the load was over";
 
-/// Revokes them over the connections that are left, and takes down those that could not be.
-pub(super) fn revoke(wire: &mut Client, leases: &[i64], tally: &mut Tally) {
-    let by = Instant::now() + PATIENCE;
-    let living: Vec<usize> = (0..wire.connections()).filter(|one| wire.is_alive(*one)).collect();
+/// Revokes `leases` over the remaining connections, and records the failures.
+pub(super) fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
+    let deadline = Instant::now() + TIMEOUT;
+    let alive: Vec<usize> = (0..grpc.connections()).filter(|one| grpc.is_alive(*one)).collect();
     let (mut events, mut message) = (Events::new(), Vec::new());
     let (mut sent, mut done, mut revoked) = (0, 0, 0);
-    let mut failed = |words: &str, count: usize| {
+    let mut failed = |text: &str, count: usize| {
         if count > 0 {
-            tally.failures_of(&format!("not revoked when the load was over: {words}"), count as u64);
+            stats.add_failures(&format!("not revoked when the load was over: {text}"), count as u64);
         }
     };
-    if living.is_empty() {
+    if alive.is_empty() {
         return failed("no connection was left", leases.len());
     }
-    while done < leases.len() && Instant::now() < by {
-        while sent < leases.len() && sent - done < MOST {
+    while done < leases.len() && Instant::now() < deadline {
+        while sent < leases.len() && sent - done < MAX_IN_FLIGHT {
             message.clear();
             encode::number(1, leases[sent].cast_unsigned(), &mut message);
-            wire.call(living[sent % living.len()], Method::LeaseRevoke, &message, TAGS + sent as u64);
+            grpc.call(alive[sent % alive.len()], Method::LeaseRevoke, &message, FIRST_TAG + sent as u64);
             sent += 1;
         }
-        if let Err(error) = wire.turn(Until::Time(by), &mut events) {
+        if let Err(error) = grpc.poll(Until::Time(deadline), &mut events) {
             failed(&error.to_string(), leases.len() - done);
             return;
         }
-        for event in events.iter().filter(|event| event.tag >= TAGS) {
+        for event in events.iter().filter(|event| event.tag >= FIRST_TAG) {
             match event.outcome {
-                Outcome::Answer(_) => revoked += 1,
-                // It was never granted, or has expired.
+                Outcome::Response(_) => revoked += 1,
+                // The lease was never granted, or has expired.
                 Outcome::Failed(Failure::Status { code: NOT_FOUND, .. }) => {}
                 Outcome::Failed(failure) => failed(&failure.to_string(), 1),
                 Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made here"),
@@ -54,5 +53,5 @@ pub(super) fn revoke(wire: &mut Client, leases: &[i64], tally: &mut Tally) {
         }
     }
     failed("no answer", leases.len() - done);
-    tally.count(REVOKED, revoked);
+    stats.count(REVOKED, revoked);
 }

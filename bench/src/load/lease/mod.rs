@@ -1,13 +1,13 @@
-//! `lease`: every client has a lease; it is granted, keys are put with it, it is kept alive so many times and revoked, and then comes
-//! the next one. Each of these requests is a piece of work of its own, with a latency of its own.
+//! `lease`: each client grants a lease, attaches keys, sends keep-alives, revokes it, and starts again. Each request is
+//! a separate operation with its own latency.
 //!
-//! Leases have numbers of this program's choice, so that one of which no answer came can be revoked as well. All leases of a connection are
-//! kept alive on one stream, as etcd's client does it.
+//! The client chooses the lease ids, so that it can revoke a lease even if the grant got no response. As in etcd's
+//! client, all keep-alives of a connection share one stream.
 //!
-//! A lease lives at least until its time to live after the last request that renewed it was sent. One that is gone sooner is a wrong
-//! answer. Behind that moment a server may be right: then it only counts as a failure, because this program was late.
+//! A lease must live for at least its TTL after the last grant or keep-alive was sent. An earlier expiry is a wrong
+//! response. A later one is only a failure, because the load generator was late.
 //!
-//! When the load is over, also after Ctrl-C, everything that was granted is revoked.
+//! All granted leases are revoked at the end, also after Ctrl-C.
 
 mod arguments;
 mod close;
@@ -15,19 +15,19 @@ mod streams;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::answer::{self, Field, Fields, Garbled};
-use super::tally::Tally;
-use super::work::{How, Over, Work};
-use super::workload::{GARBLED, NO_REVISION, Source, Wrong, encode, written};
+use super::response::{self, Field, Fields, Malformed};
+use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::stats::Stats;
+use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write_revision, encode};
 use crate::client::{Client, Event, Failure, Method, Outcome};
 
 pub(crate) use arguments::LeaseArguments;
 use streams::Streams;
 
-/// What leases are like.
+/// The parameters of the lease load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseLoad {
-    /// Seconds.
+    /// In seconds.
     pub(crate) ttl: i64,
     pub(crate) keep_alives: u32,
     pub(crate) keys: u32,
@@ -41,15 +41,15 @@ impl From<&LeaseArguments> for LeaseLoad {
 }
 
 impl LeaseLoad {
-    /// In words.
+    /// A description for the report.
     pub(super) fn details(&self) -> Vec<String> {
-        let mut words = vec![format!("for {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
+        let mut text = vec![format!("for {} s", self.ttl), format!("kept alive {} times", self.keep_alives)];
         match self.keys {
             0 => {}
-            1 => words.push("1 key with each".to_owned()),
-            keys => words.push(format!("{keys} keys with each")),
+            1 => text.push("1 key with each".to_owned()),
+            keys => text.push(format!("{keys} keys with each")),
         }
-        words
+        text
     }
 }
 
@@ -59,89 +59,87 @@ const KEEP_ALIVE: usize = 1;
 const REVOKE: usize = 2;
 const PUT: usize = 3;
 
-const GONE: Wrong = "wrong answer: a lease was gone before its time";
-const LATE: &str = "a lease expired because its renewal was sent too late";
+const EXPIRED_EARLY: Violation = "wrong answer: a lease was gone before its time";
+const KEEP_ALIVE_TOO_LATE: &str = "a lease expired because its renewal was sent too late";
 /// gRPC's `NotFound`.
 const NOT_FOUND: u32 = 5;
-/// Canceled, Unknown, DeadlineExceeded, Unavailable: what was asked for may have been done.
-const UNCERTAIN: [u32; 4] = [1, 2, 4, 14];
+/// Canceled, Unknown, DeadlineExceeded and Unavailable: the request may still have been applied.
+const INDETERMINATE_CODES: [u32; 4] = [1, 2, 4, 14];
 
 /// The leases of one thread.
 pub(super) struct Leases {
     load: LeaseLoad,
-    source: Source,
-    /// The number of the next lease.
+    source: RequestSource,
+    /// The id of the most recently requested lease.
     next: i64,
-    /// Of each client.
-    clients: Vec<Holder>,
+    clients: Vec<ClientState>,
     streams: Streams,
-    /// Numbers that the server may hold though no client has them.
-    strays: Vec<i64>,
-    /// The highest revision answered so far.
-    seen: i64,
+    /// Leases that may exist on the server although no client holds them.
+    orphans: Vec<i64>,
+    /// The highest revision received so far.
+    max_revision: i64,
     name: Vec<u8>,
     message: Vec<u8>,
 }
 
-/// What a client has, and what it has asked for.
-struct Holder {
+/// A client's lease and its current request.
+struct ClientState {
     lease: Option<Lease>,
-    /// One of the kinds.
-    asked: usize,
-    /// The lease of the request, which is held only once it is granted.
+    /// An index into [`KINDS`].
+    request_kind: usize,
+    /// The lease id in the request. `lease` is set only after the grant succeeds.
     id: i64,
     sent: Instant,
-    seen: i64,
+    max_revision: i64,
 }
 
 #[derive(Clone, Copy)]
 struct Lease {
     id: i64,
-    /// As granted, in seconds.
+    /// The granted TTL, in seconds.
     ttl: i64,
-    /// When the last request was sent that renewed it.
+    /// When the last successful grant or keep-alive was sent.
     renewed: Instant,
     puts_left: u32,
     keep_alives_left: u32,
 }
 
 impl Lease {
-    /// Whether it may have expired by then.
-    fn may_be_gone(&self, at: Instant) -> bool {
+    fn may_have_expired(&self, at: Instant) -> bool {
         at >= self.renewed + Duration::from_secs(self.ttl.unsigned_abs())
     }
 }
 
 impl Leases {
-    /// `connections` and `clients` of one of the load's threads.
+    /// `connections` and `clients` are this thread's share.
     pub(super) fn new(
         load: LeaseLoad,
-        source: Source,
+        source: RequestSource,
         connections: usize,
         clients: usize,
         thread: usize,
     ) -> Leases {
         let now = Instant::now();
-        let holder = || Holder { lease: None, asked: GRANT, id: 0, sent: now, seen: 0 };
+        let state = || ClientState { lease: None, request_kind: GRANT, id: 0, sent: now, max_revision: 0 };
         Leases {
             load,
             source,
             next: first_id(thread),
-            clients: (0..clients).map(|_| holder()).collect(),
+            clients: (0..clients).map(|_| state()).collect(),
             streams: Streams::new(connections),
-            strays: Vec::new(),
-            seen: 0,
+            orphans: Vec::new(),
+            max_revision: 0,
             name: Vec::new(),
             message: Vec::new(),
         }
     }
 
-    /// What a client asks for next.
+    /// The kind of a client's next request.
     fn choose(&mut self, client: usize, now: Instant) -> usize {
         match &mut self.clients[client].lease {
             None => GRANT,
-            // It had to wait for too long to be of use.
-            Some(lease) if lease.may_be_gone(now) => REVOKE,
+            // The client was delayed for longer than the TTL.
+            Some(lease) if lease.may_have_expired(now) => REVOKE,
             Some(Lease { puts_left: left @ 1.., .. }) => {
                 *left -= 1;
                 PUT
@@ -154,19 +152,19 @@ impl Leases {
         }
     }
 
-    /// The revision of an answer that is right.
-    fn check(&mut self, client: usize, answer: &[u8]) -> Result<i64, Wrong> {
-        let Holder { asked, id, sent, seen, ref mut lease } = self.clients[client];
-        match asked {
+    /// Checks a unary response and returns its revision.
+    fn check(&mut self, client: usize, response: &[u8]) -> Result<i64, Violation> {
+        let ClientState { request_kind, id, sent, max_revision, ref mut lease } = self.clients[client];
+        match request_kind {
             GRANT => {
-                let granted = granted(answer)?;
+                let granted = granted(response)?;
                 if granted.id != id {
-                    // That one has to go, too.
-                    self.strays.push(granted.id);
+                    // That lease must be revoked too.
+                    self.orphans.push(granted.id);
                     return Err("wrong answer: a lease with another ID than was asked for");
                 }
                 if granted.ttl < self.load.ttl {
-                    self.strays.push(id);
+                    self.orphans.push(id);
                     return Err("wrong answer: a lease was granted for less time than was asked for");
                 }
                 *lease = Some(Lease {
@@ -180,78 +178,82 @@ impl Leases {
             }
             REVOKE => {
                 *lease = None;
-                revision(answer)
+                revision(response)
             }
-            _ => written(answer::revision(answer).map_err(|_| GARBLED)?, seen),
+            _ => check_write_revision(response::revision(response).map_err(|_| MALFORMED)?, max_revision),
         }
     }
 
-    /// A keep-alive's answer, which names the right lease.
-    fn kept_alive(&mut self, client: usize, granted: Granted, at: Instant) -> How {
-        let Holder { sent, lease, .. } = &mut self.clients[client];
-        let Some(held) = lease else { return How::Wrong("wrong answer: a lease that nobody holds is alive") };
+    /// Checks a keep-alive response that has the right lease id.
+    fn kept_alive(&mut self, client: usize, granted: LeaseResponse, at: Instant) -> OpResult {
+        let ClientState { sent, lease, .. } = &mut self.clients[client];
+        let Some(held) = lease else {
+            return OpResult::Wrong("wrong answer: a lease that nobody holds is alive");
+        };
         if granted.ttl <= 0 {
-            let how = gone(held, at);
-            // If it is there all the same, it shall not stay.
-            self.strays.push(held.id);
+            let result = lease_not_found(held, at);
+            // Revoke it at the end, in case it still exists.
+            self.orphans.push(held.id);
             *lease = None;
-            return how;
+            return result;
         }
         if granted.ttl != held.ttl {
-            return How::Wrong(
+            return OpResult::Wrong(
                 "wrong answer: a lease is kept alive for another time than it was granted for",
             );
         }
         held.renewed = *sent;
-        How::Right(KEEP_ALIVE)
+        OpResult::Success(KEEP_ALIVE)
     }
 
-    /// What a call that failed means.
-    fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> How {
-        let Holder { asked, id, lease, .. } = &mut self.clients[client];
+    /// Classifies a failed call.
+    fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> OpResult {
+        let ClientState { request_kind, id, lease, .. } = &mut self.clients[client];
         match (&lease, failure) {
             (Some(held), Failure::Status { code: NOT_FOUND, .. }) => {
-                let how = gone(held, at);
+                let result = lease_not_found(held, at);
                 *lease = None;
-                how
+                result
             }
             _ => {
-                let is_certain = matches!(failure, Failure::Status { code, .. } if !UNCERTAIN.contains(code));
-                if *asked == GRANT && !is_certain {
-                    self.strays.push(*id);
+                let is_certain =
+                    matches!(failure, Failure::Status { code, .. } if !INDETERMINATE_CODES.contains(code));
+                if *request_kind == GRANT && !is_certain {
+                    self.orphans.push(*id);
                 }
-                How::Failed(failure.clone())
+                OpResult::Failed(failure.clone())
             }
         }
     }
 }
 
-/// What it means that the server does not know a lease.
-fn gone(lease: &Lease, at: Instant) -> How {
-    if lease.may_be_gone(at) {
-        How::Failed(Failure::Status { code: NOT_FOUND, message: LATE.to_owned() })
+/// A missing lease is a wrong response unless its TTL may have passed.
+fn lease_not_found(lease: &Lease, at: Instant) -> OpResult {
+    if lease.may_have_expired(at) {
+        OpResult::Failed(Failure::Status { code: NOT_FOUND, message: KEEP_ALIVE_TOO_LATE.to_owned() })
     } else {
-        How::Wrong(GONE)
+        OpResult::Wrong(EXPIRED_EARLY)
     }
 }
 
-impl Work for Leases {
+impl Scenario for Leases {
     fn kinds(&self) -> &'static [&'static str] {
         if self.load.keys > 0 { &KINDS } else { &KINDS[..PUT] }
     }
 
-    fn begin(&mut self, wire: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
         let now = Instant::now();
-        let asked = self.choose(client, now);
-        if asked == GRANT {
+        let request_kind = self.choose(client, now);
+        if request_kind == GRANT {
             self.next += 1;
         }
-        let holder = &mut self.clients[client];
-        let id = holder.lease.map_or(self.next, |lease| lease.id);
-        *holder = Holder { lease: holder.lease, asked, id, sent: now, seen: self.seen };
+        let state = &mut self.clients[client];
+        let id = state.lease.map_or(self.next, |lease| lease.id);
+        *state =
+            ClientState { lease: state.lease, request_kind, id, sent: now, max_revision: self.max_revision };
         let (message, number) = (&mut self.message, id.cast_unsigned());
         message.clear();
-        let method = match asked {
+        let method = match request_kind {
             GRANT => {
                 encode::number(1, self.load.ttl.cast_unsigned(), message);
                 encode::number(2, number, message);
@@ -259,104 +261,105 @@ impl Work for Leases {
             }
             KEEP_ALIVE => {
                 encode::number(1, number, message);
-                return self.streams.send(wire, connection, client, message);
+                return self.streams.send(grpc, connection, client, message);
             }
             REVOKE => {
                 encode::number(1, number, message);
                 Method::LeaseRevoke
             }
             _ => {
-                let Source { random, keys, values } = &mut self.source;
+                let RequestSource { random, keys, values } = &mut self.source;
                 keys.write(keys.number(random), &mut self.name);
                 encode::put(&self.name, values.next(random), message);
                 encode::number(3, number, message);
                 Method::Put
             }
         };
-        wire.call(connection, method, message, client as u64);
+        grpc.call(connection, method, message, client as u64);
     }
 
-    fn heard(&mut self, _: &mut Client, event: &Event<'_>, over: &mut Vec<Over>) {
+    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
         if Streams::owns(event.tag) {
-            return self.heard_on_stream(event, over);
+            return self.on_stream_event(event, finished);
         }
         let client = event.tag as usize;
-        let how = match event.outcome {
-            Outcome::Answer(answer) => match self.check(client, answer) {
+        let result = match event.outcome {
+            Outcome::Response(response) => match self.check(client, response) {
                 Ok(revision) => {
-                    self.seen = self.seen.max(revision);
-                    How::Right(self.clients[client].asked)
+                    self.max_revision = self.max_revision.max(revision);
+                    OpResult::Success(self.clients[client].request_kind)
                 }
-                Err(why) => How::Wrong(why),
+                Err(why) => OpResult::Wrong(why),
             },
             Outcome::Failed(failure) => self.failed(client, failure, event.at),
             Outcome::Message(_) | Outcome::Ended => unreachable!("streams have tags of their own"),
         };
-        over.push(Over { client, how });
+        finished.push(FinishedOp { client, result });
     }
 
-    fn settles(&self) -> bool {
+    fn needs_drain(&self) -> bool {
         true
     }
 
-    fn close(&mut self, wire: &mut Client, tally: &mut Tally) {
-        self.streams.finish(wire);
-        let own = self.clients.iter().filter_map(|holder| {
-            // What was not answered counts as granted.
-            holder
+    fn close(&mut self, grpc: &mut Client, stats: &mut Stats) {
+        self.streams.finish(grpc);
+        let own = self.clients.iter().filter_map(|state| {
+            // A grant without a response may have succeeded.
+            state
                 .lease
                 .map(|lease| lease.id)
-                .or((holder.asked == GRANT && holder.id != 0).then_some(holder.id))
+                .or((state.request_kind == GRANT && state.id != 0).then_some(state.id))
         });
-        let mut left: Vec<i64> = own.chain(self.strays.iter().copied()).collect();
+        let mut left: Vec<i64> = own.chain(self.orphans.iter().copied()).collect();
         left.sort_unstable();
         left.dedup();
-        close::revoke(wire, &left, tally);
+        close::revoke(grpc, &left, stats);
     }
 }
 
 impl Leases {
-    fn heard_on_stream(&mut self, event: &Event<'_>, over: &mut Vec<Over>) {
+    fn on_stream_event(&mut self, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
         let connection = event.connection;
         let ended = match event.outcome {
-            Outcome::Message(answer) => {
-                let granted = granted(answer);
+            Outcome::Message(response) => {
+                let granted = granted(response);
                 let id = granted.as_ref().map_or(0, |granted| granted.id);
-                // The server answers in the order it was asked; an answer about another lease is taken for that of the first who waits.
-                let Some((client, is_asked_for)) =
-                    self.streams.answered(connection, |client| self.clients[client].id == id)
+                // The server responds in request order, so a response with an unknown id is attributed to the first
+                // waiting client.
+                let Some((client, is_requested)) =
+                    self.streams.pop_waiter(connection, |client| self.clients[client].id == id)
                 else {
                     return;
                 };
-                let how = match granted {
-                    Ok(_) if !is_asked_for => {
-                        How::Wrong("wrong answer: a lease is kept alive that was not asked for")
+                let result = match granted {
+                    Ok(_) if !is_requested => {
+                        OpResult::Wrong("wrong answer: a lease is kept alive that was not asked for")
                     }
                     Ok(granted) => self.kept_alive(client, granted, event.at),
-                    Err(why) => How::Wrong(why),
+                    Err(why) => OpResult::Wrong(why),
                 };
-                return over.push(Over { client, how });
+                return finished.push(FinishedOp { client, result });
             }
             Outcome::Failed(failure) => failure.clone(),
             Outcome::Ended => Failure::Invalid("the server ended the stream of keep-alives"),
-            Outcome::Answer(_) => unreachable!("only streams have these tags"),
+            Outcome::Response(_) => unreachable!("only streams have these tags"),
         };
         let waiting = self.streams.ended(connection);
-        over.extend(waiting.map(|client| Over { client, how: How::Failed(ended.clone()) }));
+        finished.extend(waiting.map(|client| FinishedOp { client, result: OpResult::Failed(ended.clone()) }));
     }
 }
 
 /// A `LeaseGrantResponse` or `LeaseKeepAliveResponse`.
-struct Granted {
+struct LeaseResponse {
     revision: i64,
     id: i64,
     ttl: i64,
 }
 
-fn granted(answer: &[u8]) -> Result<Granted, Wrong> {
-    let mut granted = Granted { revision: revision(answer)?, id: 0, ttl: 0 };
-    let mut fields = Fields(answer);
-    while let Some(field) = fields.next().map_err(|Garbled| GARBLED)? {
+fn granted(response: &[u8]) -> Result<LeaseResponse, Violation> {
+    let mut granted = LeaseResponse { revision: revision(response)?, id: 0, ttl: 0 };
+    let mut fields = Fields(response);
+    while let Some(field) = fields.next().map_err(|Malformed| MALFORMED)? {
         match field {
             (2, Field::Number(id)) => granted.id = id.cast_signed(),
             (3, Field::Number(ttl)) => granted.ttl = ttl.cast_signed(),
@@ -366,17 +369,17 @@ fn granted(answer: &[u8]) -> Result<Granted, Wrong> {
     Ok(granted)
 }
 
-fn revision(answer: &[u8]) -> Result<i64, Wrong> {
-    match answer::revision(answer).map_err(|_| GARBLED)? {
+fn revision(response: &[u8]) -> Result<i64, Violation> {
+    match response::revision(response).map_err(|_| MALFORMED)? {
         ..=0 => Err(NO_REVISION),
         revision => Ok(revision),
     }
 }
 
-/// Somewhere else in each run: leases of one that was killed may still be there, and other runs may be under way.
+/// Differs between runs, to avoid the leases of a killed or concurrent run.
 fn first_id(thread: usize) -> i64 {
     let nanos = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
-    // Threads, of which there are at most 256, have 2^54 numbers each; the sum stays positive.
+    // Each of at most 256 threads gets 2^54 ids, so the result stays positive.
     let scattered = nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 10;
     ((thread as u64) << 54 | scattered).cast_signed()
 }

@@ -1,16 +1,16 @@
-//! One stream of keep-alives for each connection, opened when it is first used.
+//! One keep-alive stream per connection, opened on first use.
 
 use std::collections::VecDeque;
 
 use crate::client::{Client, Method, StreamId};
 
-/// Above every client's number.
-const TAGS: u64 = 1 << 40;
+/// Above every client index.
+const FIRST_TAG: u64 = 1 << 40;
 
 /// The streams of one thread's connections.
 pub(super) struct Streams {
     open: Vec<Option<StreamId>>,
-    /// Clients that wait for an answer on it, in the order in which they asked.
+    /// The clients that wait for a response on each stream, in request order.
     waiting: Vec<VecDeque<usize>>,
 }
 
@@ -19,38 +19,40 @@ impl Streams {
         Streams { open: vec![None; connections], waiting: vec![VecDeque::new(); connections] }
     }
 
-    /// Whether an event with this tag is of a stream.
+    /// Whether an event with this tag belongs to a stream.
     pub(super) fn owns(tag: u64) -> bool {
-        tag >= TAGS
+        tag >= FIRST_TAG
     }
 
-    /// Sends a client's request.
-    pub(super) fn send(&mut self, wire: &mut Client, connection: usize, client: usize, message: &[u8]) {
-        let stream = *self.open[connection]
-            .get_or_insert_with(|| wire.open(connection, Method::LeaseKeepAlive, TAGS + connection as u64));
+    /// Sends a client's keep-alive.
+    pub(super) fn send(&mut self, grpc: &mut Client, connection: usize, client: usize, message: &[u8]) {
+        let stream = *self.open[connection].get_or_insert_with(|| {
+            grpc.open(connection, Method::LeaseKeepAlive, FIRST_TAG + connection as u64)
+        });
         self.waiting[connection].push_back(client);
-        wire.send(stream, message);
+        grpc.send(stream, message);
     }
 
-    /// The client whose answer has come: the first for which `is_its` holds, or else the first of all; and whether it held.
-    pub(super) fn answered(
+    /// Removes the first waiting client that satisfies `is_match`, or else the first one. Also returns whether it
+    /// matched.
+    pub(super) fn pop_waiter(
         &mut self,
         connection: usize,
-        is_its: impl Fn(usize) -> bool,
+        is_match: impl Fn(usize) -> bool,
     ) -> Option<(usize, bool)> {
         let waiting = &mut self.waiting[connection];
-        let at = waiting.iter().position(|client| is_its(*client));
+        let at = waiting.iter().position(|client| is_match(*client));
         Some((waiting.remove(at.unwrap_or(0))?, at.is_some()))
     }
 
-    /// The stream has ended; who waited in vain.
+    /// Handles a closed stream, and returns the clients that were still waiting.
     pub(super) fn ended(&mut self, connection: usize) -> impl Iterator<Item = usize> + use<> {
         self.open[connection] = None;
         std::mem::take(&mut self.waiting[connection]).into_iter()
     }
 
-    /// Nothing more will be sent.
-    pub(super) fn finish(&mut self, wire: &mut Client) {
-        self.open.iter_mut().filter_map(Option::take).for_each(|stream| wire.finish(stream));
+    /// Half-closes all streams.
+    pub(super) fn finish(&mut self, grpc: &mut Client) {
+        self.open.iter_mut().filter_map(Option::take).for_each(|stream| grpc.finish(stream));
     }
 }

@@ -1,34 +1,34 @@
-//! Is what arrives a whole snapshot? After the database come the 32 bytes of its SHA-256; every message says how many bytes of the
-//! database are left behind it.
+//! Verifies a snapshot stream. The database is followed by its 32-byte SHA-256, and each message states how many
+//! database bytes remain.
 
 use sha2::{Digest, Sha256};
 
-use super::super::answer::{Field, Fields, Garbled};
-use super::super::workload::{GARBLED, Wrong};
+use super::super::response::{Field, Fields, Malformed};
+use super::super::workload::{MALFORMED, Violation};
 
-/// Of SHA-256.
+/// The size of a SHA-256.
 const HASH_BYTES: usize = 32;
 
-const REMAINING: Wrong = "wrong snapshot: remaining_bytes does not go with the bytes that came";
+const REMAINING: Violation = "wrong snapshot: remaining_bytes does not go with the bytes that came";
 
-/// What has come of one snapshot.
+/// The state of one snapshot stream.
 #[derive(Default)]
-pub(super) struct Check {
+pub(super) struct Verifier {
     hash: Sha256,
-    /// Of the database, as the first message says.
+    /// The size of the database, from the first message.
     total: Option<u64>,
-    /// Of the database.
+    /// The database bytes received so far.
     received: u64,
-    /// Behind it.
+    /// The bytes after the database.
     trailer: Vec<u8>,
 }
 
-impl Check {
-    /// Takes in a `SnapshotResponse` and returns how many bytes it brought.
-    pub(super) fn message(&mut self, message: &[u8]) -> Result<u64, Wrong> {
+impl Verifier {
+    /// Checks a `SnapshotResponse` and returns the size of its blob.
+    pub(super) fn message(&mut self, message: &[u8]) -> Result<u64, Violation> {
         let (mut remaining, mut blob) = (0, &[][..]);
         let mut fields = Fields(message);
-        while let Some(field) = fields.next().map_err(|Garbled| GARBLED)? {
+        while let Some(field) = fields.next().map_err(|Malformed| MALFORMED)? {
             match field {
                 (2, Field::Number(number)) => remaining = number,
                 (3, Field::Bytes(bytes)) => blob = bytes,
@@ -55,8 +55,8 @@ impl Check {
         Ok(length)
     }
 
-    /// The stream has ended.
-    pub(super) fn end(self) -> Result<(), Wrong> {
+    /// Checks the size and the hash at the end of the stream.
+    pub(super) fn end(self) -> Result<(), Violation> {
         let hash = self.hash.finalize();
         match self.total {
             None => Err("wrong snapshot: it is empty"),
@@ -77,11 +77,11 @@ mod tests {
 
     use super::*;
 
-    /// A snapshot as etcd cuts it.
-    fn messages(database: &[u8], piece: usize) -> Vec<SnapshotResponse> {
+    /// Splits a snapshot into messages as etcd does.
+    fn messages(database: &[u8], chunk_bytes: usize) -> Vec<SnapshotResponse> {
         let mut left = database.len();
         let mut messages: Vec<SnapshotResponse> = database
-            .chunks(piece)
+            .chunks(chunk_bytes)
             .map(|chunk| {
                 left -= chunk.len();
                 SnapshotResponse {
@@ -96,8 +96,8 @@ mod tests {
         messages
     }
 
-    fn check(messages: &[SnapshotResponse]) -> Result<u64, Wrong> {
-        let mut check = Check::default();
+    fn check(messages: &[SnapshotResponse]) -> Result<u64, Violation> {
+        let mut check = Verifier::default();
         let mut bytes = 0;
         for message in messages {
             bytes += check.message(&message.encode_to_vec())?;
@@ -106,24 +106,24 @@ mod tests {
     }
 
     #[test]
-    fn whole_snapshots_pass_and_every_damage_is_found() {
+    fn accepts_valid_snapshots_and_detects_corruption() {
         let database: Vec<u8> = (0..10_000u32).map(|byte| byte as u8).collect();
         let whole = messages(&database, 4096);
         assert_eq!(check(&whole), Ok(10_032));
         assert_eq!(check(&messages(&database, 5000)), Ok(10_032));
-        let damaged = |damage: fn(&mut Vec<SnapshotResponse>)| {
+        let corrupted = |corrupt: fn(&mut Vec<SnapshotResponse>)| {
             let mut messages = whole.clone();
-            damage(&mut messages);
+            corrupt(&mut messages);
             check(&messages).unwrap_err()
         };
-        assert!(damaged(|all| drop(all.remove(1))).contains("remaining_bytes"));
-        assert!(damaged(|all| all.swap(0, 1)).contains("remaining_bytes"));
-        assert!(damaged(|all| all[1].remaining_bytes += 1).contains("remaining_bytes"));
-        assert!(damaged(|all| all[1].blob = vec![0; 4096].into()).contains("is not that of the bytes"));
-        assert!(damaged(|all| all[3].blob = vec![7; 32].into()).contains("is not that of the bytes"));
-        assert!(damaged(|all| drop(all.pop())).contains("without the SHA-256"));
-        assert!(damaged(|all| all.truncate(2)).contains("before all bytes"));
-        assert!(damaged(|all| all.push(all[3].clone())).contains("more bytes"));
-        assert!(damaged(Vec::clear).contains("empty"));
+        assert!(corrupted(|all| drop(all.remove(1))).contains("remaining_bytes"));
+        assert!(corrupted(|all| all.swap(0, 1)).contains("remaining_bytes"));
+        assert!(corrupted(|all| all[1].remaining_bytes += 1).contains("remaining_bytes"));
+        assert!(corrupted(|all| all[1].blob = vec![0; 4096].into()).contains("is not that of the bytes"));
+        assert!(corrupted(|all| all[3].blob = vec![7; 32].into()).contains("is not that of the bytes"));
+        assert!(corrupted(|all| drop(all.pop())).contains("without the SHA-256"));
+        assert!(corrupted(|all| all.truncate(2)).contains("before all bytes"));
+        assert!(corrupted(|all| all.push(all[3].clone())).contains("more bytes"));
+        assert!(corrupted(Vec::clear).contains("empty"));
     }
 }

@@ -1,19 +1,19 @@
-//! `snapshot`: the whole database as `Maintenance.Snapshot` streams it: how fast, is it whole, and what do puts suffer meanwhile?
+//! `snapshot`: measures the speed and integrity of `Maintenance.Snapshot` streams, and their effect on concurrent puts.
 //!
 //! ```text
-//! warm-up      --alone                                        the end: streams under way are read to theirs
+//! warm-up      --alone                                        end: streams in progress are read to completion
 //! |------------|----------------|-----------------------------|
-//! puts ....................................................... (open loop, threads and connections of their own)
+//! puts ....................................................... (open loop, on a separate thread and connections)
 //!                               snapshot snapshot snapshot sna|pshot
 //! ```
 //!
-//! What arrives is hashed and let go: memory does not grow with the database. A snapshot counts only when it is as long as was said at
-//! its begin, each message says how much is left, and the SHA-256 behind it is that of what came.
+//! The data is hashed and discarded, so memory does not grow with the database. A snapshot counts only if its length,
+//! the `remaining_bytes` of each message, and the final SHA-256 are all correct.
 
 mod arguments;
-mod beside;
 mod check;
 mod probe;
+mod puts;
 mod streams;
 
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use measure::units;
 use super::plan::End;
 
 pub(crate) use arguments::SnapshotArguments;
-pub(super) use beside::Beside;
 pub(super) use probe::probe;
+pub(super) use puts::BackgroundPuts;
 pub(super) use streams::Streams;
 
-/// What is streamed, and beside what.
+/// The parameters of the snapshot load.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotLoad {
     pub(crate) streams: usize,
-    /// A second.
+    /// Puts per second.
     pub(crate) puts: Option<f64>,
-    /// Puts only, for so long.
+    /// How long the puts run before the first snapshot.
     pub(crate) alone: Duration,
-    /// How many snapshots are under way.
+    /// The number of snapshots in progress.
     pub(super) running: Arc<AtomicUsize>,
 }
 
@@ -51,30 +51,30 @@ impl SnapshotLoad {
         }
     }
 
-    /// In words.
+    /// A description for the report.
     pub(super) fn details(&self) -> Vec<String> {
-        let mut words =
+        let mut text =
             vec![if self.streams == 1 { "1 stream".to_owned() } else { format!("{} streams", self.streams) }];
         if let Some(puts) = self.puts {
-            words.push(format!("beside {} puts/s", units::number(puts)));
-            words.push(format!("which are alone for the first {:?}", self.alone));
+            text.push(format!("beside {} puts/s", units::number(puts)));
+            text.push(format!("which are alone for the first {:?}", self.alone));
         }
-        words
+        text
     }
 
-    /// Of the seconds that count, those of one of the parts; none where there is only one.
+    /// The share of the measured `seconds` that belongs to one phase. `None` if there is only one phase.
     pub(super) fn part_seconds(&self, part: SnapshotPart, seconds: f64, end: End) -> Option<f64> {
         self.puts?;
         let alone = self.alone.as_secs_f64().min(seconds);
-        // Behind the end streams are read to theirs, but no put is due.
+        // Streams are read to completion after the end of the load, but no more puts are due.
         let puts = match end {
             End::After(duration) => duration.as_secs_f64().min(seconds),
             End::Total(_) => seconds,
         };
         Some(match part {
             SnapshotPart::Streams => seconds - alone,
-            SnapshotPart::Alone => alone,
-            SnapshotPart::Beside => (puts - alone).max(0.0),
+            SnapshotPart::PutsAlone => alone,
+            SnapshotPart::PutsDuring => (puts - alone).max(0.0),
         })
     }
 
@@ -83,20 +83,20 @@ impl SnapshotLoad {
     }
 }
 
-/// What a row is about.
+/// The phase that a row of the results covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SnapshotPart {
     Streams,
-    Alone,
-    Beside,
+    PutsAlone,
+    PutsDuring,
 }
 
 impl SnapshotPart {
-    /// Of a kind's name.
+    /// The phase of the kind with this name.
     pub(super) fn of(kind: &str) -> SnapshotPart {
         match KINDS.iter().position(|name| *name == kind) {
-            Some(PUT_ALONE) => SnapshotPart::Alone,
-            Some(PUT_BESIDE) => SnapshotPart::Beside,
+            Some(PUT_ALONE) => SnapshotPart::PutsAlone,
+            Some(PUT_DURING) => SnapshotPart::PutsDuring,
             _ => SnapshotPart::Streams,
         }
     }
@@ -112,15 +112,15 @@ static KINDS: [&str; 4] = ["snapshot", "first byte of one", "put alone", "put be
 const SNAPSHOT: usize = 0;
 const FIRST_BYTE: usize = 1;
 const PUT_ALONE: usize = 2;
-const PUT_BESIDE: usize = 3;
+const PUT_DURING: usize = 3;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// 500 puts a second of which 1,480 were made in the three seconds alone are 493 a second, not 184.
+    /// For example, 1,480 puts in the three seconds before the snapshots are 493 per second, not 184.
     #[test]
-    fn each_row_has_the_time_that_was_its_own() {
+    fn each_row_uses_the_duration_of_its_phase() {
         let alone = Duration::from_secs(3);
         let load = SnapshotLoad { streams: 1, puts: Some(500.0), alone, running: Arc::default() };
         let end = End::After(Duration::from_secs(8));

@@ -1,17 +1,17 @@
-//! Before anything is loaded: does the server stream snapshots at all?
+//! Checks before the load that the server streams snapshots.
 
 use std::time::{Duration, Instant};
 
 use crate::client::{Client, Events, Method, Outcome, Target, Until};
 use crate::error::{Error, Result};
 
-/// How long the first bytes may take; a load waits longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for the first bytes. After that, the load starts anyway.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks every endpoint for the first bytes of one.
+/// Requests the first bytes of a snapshot from each endpoint.
 ///
 /// # Errors
-/// [`Error::Usage`] with the words of a server that has none to give.
+/// [`Error::Usage`] with the server's message if the request fails.
 pub(in crate::load) fn probe(target: &Target) -> Result<()> {
     let mut client = Client::connect(target, target.endpoints.len())?;
     let mut events = Events::new();
@@ -19,10 +19,10 @@ pub(in crate::load) fn probe(target: &Target) -> Result<()> {
         let stream = client.open(connection, Method::Snapshot, connection as u64);
         client.send(stream, &[]);
         client.finish(stream);
-        let by = Instant::now() + PATIENCE;
-        while Instant::now() < by {
-            let turned = client.turn(Until::Time(by), &mut events);
-            turned.map_err(|error| Error::Wrong(format!("cannot wait for answers: {error}")))?;
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            let polled = client.poll(Until::Time(deadline), &mut events);
+            polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))?;
             match events.iter().find(|event| event.connection == connection).map(|event| event.outcome) {
                 None => {}
                 Some(Outcome::Failed(failure)) => {

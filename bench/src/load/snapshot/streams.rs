@@ -1,26 +1,26 @@
-//! Reads snapshots on one thread, as many at a time as were asked for.
+//! Reads concurrent snapshot streams on one thread.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use measure::{Stop, cpu};
 
-use super::super::driver::{Clock, Ending, Found};
-use super::super::live::Live;
+use super::super::driver::{Clock, Ending, ThreadResult};
+use super::super::live::LiveLatencies;
 use super::super::plan::End;
-use super::super::tally::{Streamed, Tally};
-use super::super::workload::Wrong;
-use super::check::Check;
+use super::super::stats::{Stats, Streamed};
+use super::super::workload::Violation;
+use super::check::Verifier;
 use super::{FIRST_BYTE, SNAPSHOT, SnapshotLoad};
 use crate::client::{Client, Event, Events, Method, Outcome, StreamId, Until};
 use crate::error::{Error, Result};
 
-/// How often Ctrl-C and the end are looked at.
-const TICK: Duration = Duration::from_millis(50);
-/// A server that sends nothing for so long is given up.
-const SILENCE: Duration = Duration::from_secs(60);
+/// How often the loop checks for Ctrl-C and the end of the load.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The server counts as lost if it sends nothing for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The streams, each on a connection of its own.
+/// The streams, each on its own connection.
 pub(in crate::load) struct Streams<'a> {
     client: &'a mut Client,
     load: &'a SnapshotLoad,
@@ -28,47 +28,47 @@ pub(in crate::load) struct Streams<'a> {
     end: End,
     readers: Vec<Option<Reader>>,
     left: u64,
-    tally: Tally,
+    stats: Stats,
     streamed: Streamed,
     lost: Option<String>,
 }
 
-/// One snapshot under way.
+/// One snapshot in progress.
 struct Reader {
     stream: StreamId,
     begun: Instant,
-    has_begun: bool,
-    check: Check,
+    has_first_byte: bool,
+    check: Verifier,
 }
 
 impl<'a> Streams<'a> {
-    /// `client` has a connection for each stream.
+    /// `client` must have one connection per stream.
     pub(in crate::load) fn new(
         client: &'a mut Client,
         load: &'a SnapshotLoad,
         end: End,
         clock: Clock,
     ) -> Streams<'a> {
-        let mut tally = Tally::new(load.kinds());
-        tally.headline = Some(SNAPSHOT);
+        let mut stats = Stats::new(load.kinds());
+        stats.headline = Some(SNAPSHOT);
         let left = match end {
             End::Total(total) => total,
             End::After(_) => u64::MAX,
         };
         let readers = (0..load.streams).map(|_| None).collect();
         let streamed = Streamed::default();
-        Streams { client, load, clock, end, readers, left, tally, streamed, lost: None }
+        Streams { client, load, clock, end, readers, left, stats, streamed, lost: None }
     }
 
-    /// Reads until the end, and then what is under way.
-    pub(in crate::load) fn run(mut self, stop: &Stop, shown: &Live) -> Result<Found> {
+    /// Starts snapshots until the end of the load, and reads each to completion.
+    pub(in crate::load) fn run(mut self, stop: &Stop, shown: &LiveLatencies) -> Result<ThreadResult> {
         let first = self.clock.start + self.load.alone;
         let mut events = Events::new();
         while Instant::now() < first && stop.check().is_ok() {
-            self.turn(first.min(Instant::now() + TICK), &mut events)?;
+            self.poll(first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
         }
         let cpu_before = cpu::of_thread();
-        let mut last_word = Instant::now();
+        let mut last_response_at = Instant::now();
         let ending = loop {
             if stop.check().is_err() {
                 break Ending::Interrupted;
@@ -77,41 +77,41 @@ impl<'a> Streams<'a> {
             if self.readers.iter().all(Option::is_none) {
                 break self.lost.take().map_or(Ending::Done, Ending::Lost);
             }
-            if last_word.elapsed() > SILENCE {
-                break Ending::Lost(format!("nothing came for {SILENCE:?}"));
+            if last_response_at.elapsed() > IDLE_TIMEOUT {
+                break Ending::Lost(format!("nothing came for {IDLE_TIMEOUT:?}"));
             }
-            self.turn(Instant::now() + TICK, &mut events)?;
+            self.poll(Instant::now() + POLL_INTERVAL, &mut events)?;
             for event in events.iter() {
-                last_word = event.at;
-                self.heard(&event);
+                last_response_at = event.at;
+                self.on_event(&event);
             }
-            self.tally.show(shown);
+            self.stats.show(shown);
         };
         for reader in self.readers.iter_mut().filter_map(Option::take) {
             self.client.cancel(reader.stream);
         }
         self.load.running.store(0, Ordering::Relaxed);
-        self.streamed.lasted = last_word.saturating_duration_since(first);
-        self.tally.streamed = Some(self.streamed);
+        self.streamed.duration = last_response_at.saturating_duration_since(first);
+        self.stats.streamed = Some(self.streamed);
         let connections = 0..self.client.connections();
-        self.tally.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
-        Ok(Found { tally: self.tally, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
+        self.stats.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
+        Ok(ThreadResult { stats: self.stats, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
     }
 
-    fn turn(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        let turned = self.client.turn(Until::Time(until), events);
-        turned.map_err(|error| Error::Wrong(format!("cannot wait for answers: {error}")))
+    fn poll(&mut self, until: Instant, events: &mut Events) -> Result<()> {
+        let polled = self.client.poll(Until::Time(until), events);
+        polled.map_err(|error| Error::Runtime(format!("cannot wait for responses: {error}")))
     }
 
-    /// Where nothing is under way and more is asked for, the next begins.
+    /// Starts a snapshot on each idle connection, unless the load has ended.
     fn begin_all(&mut self) {
         for (connection, reader) in self.readers.iter_mut().enumerate() {
             let now = Instant::now();
-            let is_over = match self.end {
+            let is_ending = match self.end {
                 End::Total(_) => self.left == 0,
                 End::After(duration) => now >= self.clock.start + duration,
             };
-            if reader.is_some() || is_over || !self.client.is_alive(connection) {
+            if reader.is_some() || is_ending || !self.client.is_alive(connection) {
                 continue;
             }
             self.left -= 1;
@@ -120,21 +120,21 @@ impl<'a> Streams<'a> {
             // A `SnapshotRequest` has no fields.
             self.client.send(stream, &[]);
             self.client.finish(stream);
-            *reader = Some(Reader { stream, begun: now, has_begun: false, check: Check::default() });
+            *reader = Some(Reader { stream, begun: now, has_first_byte: false, check: Verifier::default() });
         }
     }
 
-    fn heard(&mut self, event: &Event<'_>) {
+    fn on_event(&mut self, event: &Event<'_>) {
         let since = |at: Instant| at.saturating_duration_since(self.clock.start);
         let at = event.tag as usize;
-        // What was on its way when it was given up.
+        // Ignore data that was in flight when the stream was canceled.
         let Some(reader) = &mut self.readers[at] else { return };
         let (begun, now) = (since(reader.begun), since(event.at));
-        let how: std::result::Result<(), Wrong> = match event.outcome {
+        let result: std::result::Result<(), Violation> = match event.outcome {
             Outcome::Message(message) => {
-                if !reader.has_begun {
-                    reader.has_begun = true;
-                    self.tally.success(FIRST_BYTE, begun, now);
+                if !reader.has_first_byte {
+                    reader.has_first_byte = true;
+                    self.stats.success(FIRST_BYTE, begun, now);
                 }
                 match reader.check.message(message) {
                     Ok(bytes) => {
@@ -146,26 +146,26 @@ impl<'a> Streams<'a> {
             }
             Outcome::Ended => std::mem::take(&mut reader.check).end(),
             Outcome::Failed(failure) => {
-                self.tally.failure(&failure.to_string(), now);
+                self.stats.failure(&failure.to_string(), now);
                 if failure.is_lost() {
                     self.lost = Some(failure.to_string());
                 }
-                return self.over(at);
+                return self.finish_stream(at);
             }
-            Outcome::Answer(_) => unreachable!("only streams are opened"),
+            Outcome::Response(_) => unreachable!("only streams are opened"),
         };
-        match how {
-            Ok(()) => self.tally.success(SNAPSHOT, begun, now),
+        match result {
+            Ok(()) => self.stats.success(SNAPSHOT, begun, now),
             Err(why) => {
                 self.client.cancel(reader.stream);
-                self.tally.failure(why, now);
-                self.tally.wrong += 1;
+                self.stats.failure(why, now);
+                self.stats.wrong += 1;
             }
         }
-        self.over(at);
+        self.finish_stream(at);
     }
 
-    fn over(&mut self, at: usize) {
+    fn finish_stream(&mut self, at: usize) {
         self.readers[at] = None;
         self.load.running.fetch_sub(1, Ordering::Relaxed);
     }

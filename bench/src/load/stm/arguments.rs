@@ -1,43 +1,44 @@
-//! What only `stm` is asked.
+//! The flags of `stm`.
 
 use clap::{Args, ValueEnum};
 
 /// Optimistic transactions.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StmArguments {
-    /// What a transaction may rely on.
+    /// The isolation level.
     #[arg(long, value_enum, default_value_t = Isolation::SerializableSnapshots)]
     pub(crate) isolation: Isolation,
-    /// Keys that each transaction reads and writes.
+    /// The number of keys that each transaction reads and writes.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=40))]
     pub(crate) keys_per_txn: u64,
-    /// How many keys there are; the fewer, the more transactions meet.
+    /// The number of keys. Fewer keys cause more conflicts.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1 << 40))]
     pub(crate) txn_keyspace: u64,
-    /// Keys are counters (set to zero first), each transaction adds one to each of its keys, and in the end nothing may be missing.
+    /// Use the keys as counters: set them to zero, increment them in each transaction, and check at the end that no
+    /// increment was lost.
     #[arg(long)]
     pub(crate) verify: bool,
 }
 
-/// What a transaction may rely on; names and meaning are those of etcd's client.
+/// The isolation levels of etcd's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Isolation {
-    /// Reads are of one revision, and neither what was read nor what is written has changed since.
+    /// All reads use one revision, and the commit fails if a read or written key has changed since.
     #[value(alias = "ss")]
     SerializableSnapshots,
-    /// Reads are of one revision, and what was read has not changed since.
+    /// All reads use one revision, and the commit fails if a read key has changed since.
     #[value(alias = "s")]
     Serializable,
-    /// What was read has not changed since, but may be of several revisions.
+    /// Reads may use different revisions, and the commit fails if a read key has changed since.
     #[value(alias = "r")]
     RepeatableReads,
-    /// Nothing: transactions never conflict, and updates get lost.
+    /// No compares: transactions never conflict, and updates may be lost.
     #[value(alias = "c")]
     ReadCommitted,
 }
 
 impl Isolation {
-    /// As the command line knows it.
+    /// The name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Isolation::SerializableSnapshots => "serializable-snapshots",
@@ -47,7 +48,7 @@ impl Isolation {
         }
     }
 
-    /// All reads of a transaction are of the revision of the first.
+    /// Whether all reads of a transaction use the revision of its first read.
     pub(super) fn has_one_revision(self) -> bool {
         matches!(self, Isolation::SerializableSnapshots | Isolation::Serializable)
     }

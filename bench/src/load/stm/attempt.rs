@@ -1,41 +1,41 @@
-//! One transaction: what it has read so far, and its messages.
+//! One transaction: its reads so far, and the encoding of its requests.
 
 use std::io::Write;
 
-use super::super::workload::{OLD, Source, Wrong, encode};
-use super::answer::{self, Commit, Found};
+use super::super::workload::{RequestSource, STALE_REVISION, Violation, encode};
 use super::arguments::Isolation;
+use super::response::{self, Commit, KeyState};
 
-/// Digits of a counter, which never change in number.
+/// Counters are zero-padded to this width, so their size is constant.
 const DIGITS: usize = 20;
-/// Fields of `Compare`, and values of its enumerations.
+/// Enum values of `Compare`.
 const EQUAL: u64 = 0;
 const LESS: u64 = 2;
 const MOD: u64 = 2;
 
-/// A transaction of one client.
+/// The current transaction of one client.
 #[derive(Default)]
 pub(super) struct Attempt {
     pub(super) keys: Vec<Vec<u8>>,
-    /// Of as many of the keys, in their order.
+    /// The results for the first keys, in key order.
     reads: Vec<Read>,
-    /// The writes are on their way: if no answer comes, their fate is unknown.
+    /// The commit is in flight. Without a response its outcome is unknown.
     pub(super) is_committing: bool,
-    /// The highest revision that was answered to anybody when the last call was sent.
-    pub(super) seen: i64,
+    /// The highest revision that any client had received when the last call was sent.
+    pub(super) max_revision: i64,
     scratch: Scratch,
 }
 
-/// What was read of a key.
+/// The result of reading one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Read {
-    /// In the answer's header.
+    /// The revision in the response header.
     revision: i64,
     mod_revision: i64,
     counter: u64,
 }
 
-/// Messages within messages are written here first, because their length stands before them.
+/// Buffers for nested messages, whose length must be known before they are appended.
 #[derive(Default)]
 struct Scratch {
     outer: Vec<u8>,
@@ -43,16 +43,16 @@ struct Scratch {
     value: Vec<u8>,
 }
 
-/// What is written.
+/// The values that a commit writes.
 pub(super) enum Writes<'a> {
-    /// One more than was read.
+    /// The value that was read, plus one.
     Increments,
-    /// Whatever comes next.
-    Values(&'a mut Source),
+    /// Random values.
+    Values(&'a mut RequestSource),
 }
 
 impl Attempt {
-    /// Nothing read yet.
+    /// Discards the reads and starts again.
     pub(super) fn begin(&mut self) {
         self.reads.clear();
         self.is_committing = false;
@@ -62,7 +62,7 @@ impl Attempt {
         self.reads.len() == self.keys.len()
     }
 
-    /// The revision that all further reads are of, if so.
+    /// The revision for all further reads, if the isolation level fixes one.
     fn base(&self, isolation: Isolation) -> Option<i64> {
         self.reads.first().filter(|_| isolation.has_one_revision()).map(|first| first.revision)
     }
@@ -76,17 +76,17 @@ impl Attempt {
         encode::number(7, serializable.into(), message);
     }
 
-    /// Takes in its answer, and returns the revision in the header.
+    /// Checks and stores the response to a read. Returns its header revision.
     pub(super) fn take_read(
         &mut self,
         isolation: Isolation,
         is_counter: bool,
-        answer: &[u8],
-    ) -> Result<i64, Wrong> {
+        response: &[u8],
+    ) -> Result<i64, Violation> {
         let base = self.base(isolation);
-        let (revision, found) = answer::read(answer, &self.keys[self.reads.len()])?;
-        if isolation.has_one_revision() && base.is_none() && revision < self.seen {
-            return Err(OLD);
+        let (revision, found) = response::read(response, &self.keys[self.reads.len()])?;
+        if isolation.has_one_revision() && base.is_none() && revision < self.max_revision {
+            return Err(STALE_REVISION);
         }
         if found.mod_revision > base.unwrap_or(revision) {
             return Err("wrong answer: it shows what was written after the revision it is of");
@@ -95,7 +95,7 @@ impl Attempt {
         Ok(revision)
     }
 
-    /// Appends the `TxnRequest` that writes all keys if nothing it relies on has changed.
+    /// Appends the `TxnRequest` that writes all keys if the compares of the isolation level succeed.
     pub(super) fn encode_commit(
         &mut self,
         isolation: Isolation,
@@ -121,7 +121,7 @@ impl Attempt {
                     write_counter(read.counter + 1, &mut scratch.value);
                     encode::put(key, &scratch.value, &mut scratch.inner);
                 }
-                Writes::Values(Source { random, values, .. }) => {
+                Writes::Values(RequestSource { random, values, .. }) => {
                     encode::put(key, values.next(random), &mut scratch.inner);
                 }
             }
@@ -136,13 +136,13 @@ impl Attempt {
         }
     }
 
-    /// Takes in a conflict: the next attempt begins with what came with it, or from the beginning.
+    /// Handles a conflict. The next attempt uses the reads of the failure branch, or reads again if there are none.
     pub(super) fn conflict(
         &mut self,
         isolation: Isolation,
         is_counter: bool,
         commit: Commit<'_>,
-    ) -> Result<(), Wrong> {
+    ) -> Result<(), Violation> {
         if !isolation.has_one_revision() {
             self.begin();
             return Ok(());
@@ -163,7 +163,7 @@ impl Attempt {
 }
 
 impl Read {
-    fn of(revision: i64, found: Found<'_>, is_counter: bool) -> Result<Read, Wrong> {
+    fn of(revision: i64, found: KeyState<'_>, is_counter: bool) -> Result<Read, Violation> {
         let counter = if is_counter { counter(found.value)? } else { 0 };
         Ok(Read { revision, mod_revision: found.mod_revision, counter })
     }
@@ -180,7 +180,7 @@ impl Scratch {
         encode::bytes(1, &self.inner, message);
     }
 
-    /// Appends the inner message as an operation of that field to a branch of the transaction.
+    /// Wraps `inner` as a `RequestOp` in `field`, and appends it to `branch` of the transaction.
     fn operation(&mut self, branch: u8, field: u8, message: &mut Vec<u8>) {
         self.outer.clear();
         encode::bytes(field, &self.inner, &mut self.outer);
@@ -188,14 +188,14 @@ impl Scratch {
     }
 }
 
-/// Writes a counter's value in place of what was there.
+/// Replaces the contents of `into` with a counter's value.
 pub(super) fn write_counter(counter: u64, into: &mut Vec<u8>) {
     into.clear();
-    write!(into, "{counter:0DIGITS$}").expect("memory takes everything");
+    write!(into, "{counter:0DIGITS$}").expect("writing to a Vec cannot fail");
 }
 
-/// Reads a counter's value; a key that is not there counts as 0.
-pub(super) fn counter(value: &[u8]) -> Result<u64, Wrong> {
+/// Parses a counter's value. A missing key counts as 0.
+pub(super) fn counter(value: &[u8]) -> Result<u64, Violation> {
     if value.is_empty() {
         return Ok(0);
     }
@@ -221,8 +221,8 @@ mod tests {
 
     fn attempt(isolation: Isolation) -> Attempt {
         let mut attempt = Attempt { keys: vec![b"a".to_vec(), b"b".to_vec()], ..Attempt::default() };
-        let answers = [("a", 7, 3, "41"), ("b", 9, 5, "")];
-        for (key, header, mod_revision, value) in answers {
+        let responses = [("a", 7, 3, "41"), ("b", 9, 5, "")];
+        for (key, header, mod_revision, value) in responses {
             let mut message = Vec::new();
             attempt.encode_read(isolation, &mut message);
             let request = RangeRequest::decode(&message[..]).unwrap();
@@ -231,15 +231,15 @@ mod tests {
             let base = if isolation.has_one_revision() && !is_first { 7 } else { 0 };
             assert_eq!(request.revision, base, "{isolation:?}");
             assert_eq!(request.serializable, !(isolation.has_one_revision() && is_first));
-            let answer = read(key, header, mod_revision, value);
-            assert_eq!(attempt.take_read(isolation, true, &answer), Ok(header));
+            let response = read(key, header, mod_revision, value);
+            assert_eq!(attempt.take_read(isolation, true, &response), Ok(header));
         }
         assert!(attempt.has_read_all());
         attempt
     }
 
     #[test]
-    fn writes_have_the_conditions_of_etcds_client() {
+    fn commits_use_the_compares_of_etcds_client() {
         let mod_is = |revision| Some(TargetUnion::ModRevision(revision));
         for isolation in [
             Isolation::SerializableSnapshots,
@@ -263,7 +263,7 @@ mod tests {
                 expected.push((&b"b"[..], CompareResult::Equal, mod_is(5)));
             }
             if isolation == Isolation::SerializableSnapshots {
-                // One after the lowest revision that was read at.
+                // The lowest revision of the reads, plus one.
                 expected.push((&b"a"[..], CompareResult::Less, mod_is(8)));
                 expected.push((&b"b"[..], CompareResult::Less, mod_is(8)));
             }
@@ -281,16 +281,16 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_cannot_be_are_wrong() {
-        let fresh = || Attempt { keys: vec![b"a".to_vec()], seen: 5, ..Attempt::default() };
-        let take = |isolation, answer: &[u8]| fresh().take_read(isolation, true, answer).unwrap_err();
-        assert_eq!(take(Isolation::Serializable, &read("a", 4, 1, "1")), OLD);
+    fn rejects_impossible_reads() {
+        let fresh = || Attempt { keys: vec![b"a".to_vec()], max_revision: 5, ..Attempt::default() };
+        let take = |isolation, response: &[u8]| fresh().take_read(isolation, true, response).unwrap_err();
+        assert_eq!(take(Isolation::Serializable, &read("a", 4, 1, "1")), STALE_REVISION);
         assert!(fresh().take_read(Isolation::RepeatableReads, true, &read("a", 4, 1, "1")).is_ok());
-        let words = take(Isolation::Serializable, &read("a", 6, 7, "1"));
-        assert!(words.contains("after the revision"), "{words}");
-        let words = take(Isolation::Serializable, &read("b", 6, 6, "1"));
-        assert!(words.contains("another key"), "{words}");
-        let words = take(Isolation::Serializable, &read("a", 6, 6, "x"));
-        assert!(words.contains("no transaction has written"), "{words}");
+        let text = take(Isolation::Serializable, &read("a", 6, 7, "1"));
+        assert!(text.contains("after the revision"), "{text}");
+        let text = take(Isolation::Serializable, &read("b", 6, 6, "1"));
+        assert!(text.contains("another key"), "{text}");
+        let text = take(Isolation::Serializable, &read("a", 6, 6, "x"));
+        assert!(text.contains("no transaction has written"), "{text}");
     }
 }

@@ -1,25 +1,25 @@
-//! What can be asked of watches on the command line.
+//! The flags of the watch loads.
 
 use clap::Args;
 
-use super::super::arguments::HowToRead;
+use super::super::arguments::ReadArguments;
 use super::super::plan::Plan;
 use super::stamp;
 use crate::error::{Error, Result};
 
-/// Watches: how many, on what.
+/// The number of watches, streams and watched keys.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Watching {
-    /// Streams that carry the watches, spread over the connections.
+pub(crate) struct WatchOptions {
+    /// The number of watch streams, spread over the connections.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) streams: u32,
-    /// Watches in all, spread over the streams.
+    /// The total number of watches, spread over the streams.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) watchers: u32,
-    /// Keys that are watched, and put to; in place of --key-space. Each watch has one of them.
+    /// The number of keys that are watched and written, instead of --key-space. Each watch covers one key.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) watched_keys: u32,
-    /// Events bring what the key held before.
+    /// Request the previous key-value pair in each event.
     #[arg(long)]
     pub(crate) prev_kv: bool,
 }
@@ -28,54 +28,53 @@ pub(crate) struct Watching {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WatchArguments {
     #[command(flatten)]
-    pub(crate) watching: Watching,
+    pub(crate) watching: WatchOptions,
 }
 
 /// One watch or a few.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WatchLatencyArguments {
-    /// Streams that carry the watches, spread over the connections.
+    /// The number of watch streams, spread over the connections.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     streams: u32,
-    /// Watches in all, spread over the streams.
+    /// The total number of watches, spread over the streams.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     watchers: u32,
-    /// Keys that are watched, and put to; in place of --key-space. Each watch has one of them.
+    /// The number of keys that are watched and written, instead of --key-space. Each watch covers one key.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     watched_keys: u32,
-    /// Events bring what the key held before.
+    /// Request the previous key-value pair in each event.
     #[arg(long)]
     prev_kv: bool,
 }
 
 impl WatchLatencyArguments {
-    /// Puts a second, where nothing else is asked for: few enough to see a single event's way.
+    /// The default rate of puts. It is low, so that events do not queue behind each other.
     pub(crate) const RATE: f64 = 100.0;
 
-    /// The same as for many.
-    pub(crate) fn watching(&self) -> Watching {
+    pub(crate) fn watching(&self) -> WatchOptions {
         let WatchLatencyArguments { streams, watchers, watched_keys, prev_kv } = *self;
-        Watching { streams, watchers, watched_keys, prev_kv }
+        WatchOptions { streams, watchers, watched_keys, prev_kv }
     }
 }
 
-/// Reads, with watches beside them.
+/// Reads with concurrent watches.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WatchGetArguments {
     #[command(flatten)]
-    pub(crate) watching: Watching,
-    /// First put so many events to each watched key. Watches then begin before them all, and begin again when they have caught
-    /// up; without, they see nothing.
+    pub(crate) watching: WatchOptions,
+    /// First write this many events to each watched key. The watches then start at the first event, and restart when
+    /// they have caught up. Without history they stay idle.
     #[arg(long, value_name = "EVENTS", default_value_t = 0)]
     pub(crate) history: u32,
     #[command(flatten)]
-    pub(crate) how: HowToRead,
+    pub(crate) read_flags: ReadArguments,
 }
 
-impl Watching {
-    /// In words.
+impl WatchOptions {
+    /// A description for the report.
     pub(crate) fn details(&self) -> String {
-        let Watching { streams, watchers, watched_keys, prev_kv } = self;
+        let WatchOptions { streams, watchers, watched_keys, prev_kv } = self;
         let prev_kv = if *prev_kv { ", with prev-kv" } else { "" };
         let some = |count: u32, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
         let (watchers, streams) = (some(*watchers, "watcher"), some(*streams, "stream"));
@@ -83,11 +82,11 @@ impl Watching {
     }
 
     /// # Errors
-    /// [`Error::Usage`] when they contradict each other or the rest of the plan.
+    /// [`Error::Usage`] if the flags conflict with each other or with the plan.
     pub(crate) fn check(&self, plan: &Plan) -> Result<()> {
-        let Watching { streams, watchers, watched_keys, .. } = *self;
+        let WatchOptions { streams, watchers, watched_keys, .. } = *self;
         let threads = plan.threads as u32;
-        let complaint = if streams > watchers {
+        let message = if streams > watchers {
             format!(
                 "--streams {streams} is more than --watchers {watchers}: some would carry nothing; give fewer"
             )
@@ -101,7 +100,7 @@ impl Watching {
                 "--threads {threads} is more than there are streams or watched keys: each thread has its own; give at \
                  least as many"
             )
-        } else if plan.value_sizes.least < stamp::BYTES {
+        } else if plan.value_sizes.min < stamp::BYTES {
             format!(
                 "--value-size {} can't tell puts apart at the watches: give at least {}",
                 plan.value_sizes,
@@ -110,6 +109,6 @@ impl Watching {
         } else {
             return Ok(());
         };
-        Err(Error::Usage(complaint))
+        Err(Error::Usage(message))
     }
 }

@@ -7,66 +7,67 @@ use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use measure::Stop;
 use prost::Message;
 
-use super::super::answer::Garbled;
-use super::super::streams::STREAM;
-use super::super::tally::Tally;
-use super::super::workload::{GARBLED, Wrong};
+use super::super::response::Malformed;
+use super::super::stats::Stats;
+use super::super::streams::STREAM_TAG;
+use super::super::workload::{MALFORMED, Violation};
 use super::Response;
 use crate::client::{Client, Event, Events, Method, Outcome, StreamId, Until};
 use crate::error::{Error, Result};
 
-/// How often Ctrl-C is looked at.
-const NAP: Duration = Duration::from_millis(50);
-/// A server that creates none of the watches for so long has failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How often the loop checks for Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The server counts as failed if it creates no watch for this long.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Streams with watches.
+/// The open watch streams.
 #[derive(Debug, Default)]
 pub(crate) struct Created {
     pub(super) streams: Vec<StreamId>,
-    /// When each watch was asked for, since the first was, and how long it took.
+    /// For each watch: the time of its request relative to the first, and the latency of its creation.
     took: Vec<(Duration, Duration)>,
 }
 
 impl Created {
-    /// Tells how long each took, once.
-    pub(crate) fn tell(&mut self, kind: usize, tally: &mut Tally) {
-        self.took.drain(..).for_each(|(since, latency)| tally.before(kind, since, latency));
+    /// Moves the creation latencies into `stats`.
+    pub(crate) fn flush_to(&mut self, kind: usize, stats: &mut Stats) {
+        self.took.drain(..).for_each(|(since, latency)| stats.before(kind, since, latency));
     }
 }
 
-/// What a message or the end of a watch stream means.
-pub(crate) enum Heard<'e> {
-    /// Perhaps with events.
+/// A decoded event on a watch stream.
+pub(crate) enum WatchMessage<'e> {
+    /// A response, possibly with events.
     Watch(Response<'e>),
-    /// A watch has come to its end.
+    /// A watch was canceled.
     Canceled(Response<'e>),
-    /// It is not what it should be.
-    Wrong(Wrong),
-    /// There is nothing more to come, and why.
+    /// The message is malformed.
+    Wrong(Violation),
+    /// The stream was closed, for this reason.
     End(String),
 }
 
-/// Reads what came on a watch stream.
-pub(crate) fn heard<'e>(event: &Event<'e>) -> Heard<'e> {
+pub(crate) fn parse_event<'e>(event: &Event<'e>) -> WatchMessage<'e> {
     match event.outcome {
         Outcome::Message(message) => match Response::read(message) {
-            Ok(response) if response.canceled => Heard::Canceled(response),
-            Ok(response) => Heard::Watch(response),
-            Err(Garbled) => Heard::Wrong(GARBLED),
+            Ok(response) if response.canceled => WatchMessage::Canceled(response),
+            Ok(response) => WatchMessage::Watch(response),
+            Err(Malformed) => WatchMessage::Wrong(MALFORMED),
         },
-        Outcome::Failed(failure) => Heard::End(failure.to_string()),
-        Outcome::Ended | Outcome::Answer(_) => Heard::End("the server ended a watch stream".to_owned()),
+        Outcome::Failed(failure) => WatchMessage::End(failure.to_string()),
+        Outcome::Ended | Outcome::Response(_) => {
+            WatchMessage::End("the server ended a watch stream".to_owned())
+        }
     }
 }
 
-/// Opens so many streams on the connections in turn, and creates the watches: the first on the first stream and so on. On each
-/// stream one watch is created after the other, as etcd's own client does it.
+/// Opens `streams` streams and creates the watches, both round-robin. As in etcd's client, each stream creates one
+/// watch at a time.
 ///
-/// Watch `n` gets `watch_id` `n + 1`, so that what comes on any stream tells by itself which watch it is for.
+/// Watch `n` gets `watch_id` `n + 1`, so the id identifies the watch across all streams.
 ///
 /// # Errors
-/// [`Error::Usage`] with the server's words where it refuses one; Ctrl-C.
+/// [`Error::Usage`] with the server's message if it rejects a watch, or Ctrl-C.
 pub(crate) fn create(
     client: &mut Client,
     streams: usize,
@@ -79,10 +80,10 @@ pub(crate) fn create(
     let connections = client.connections();
     let mut created = Created::default();
     let began = Instant::now();
-    // The watch each stream is asked for now.
+    // The watch that each stream is creating now, and when its request was sent.
     let mut current: Vec<(usize, Instant)> = Vec::with_capacity(streams);
     for number in 0..streams {
-        let stream = client.open(number % connections, Method::Watch, STREAM | number as u64);
+        let stream = client.open(number % connections, Method::Watch, STREAM_TAG | number as u64);
         created.streams.push(stream);
         current.push((number, Instant::now()));
         if let Some(request) = requests.get(number) {
@@ -90,35 +91,35 @@ pub(crate) fn create(
         }
     }
     let mut events = Events::new();
-    let mut heard = Instant::now();
+    let mut last_response_at = Instant::now();
     while created.took.len() < requests.len() {
         stop.check()?;
         client
-            .turn(Until::Time(Instant::now() + NAP), &mut events)
-            .map_err(|error| Error::Wrong(format!("cannot wait for watches: {error}")))?;
+            .poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events)
+            .map_err(|error| Error::Runtime(format!("cannot wait for watches: {error}")))?;
         for event in events.iter() {
-            heard = event.at;
-            let refused = |why: String| Error::Usage(format!("cannot watch: {why}"));
+            last_response_at = event.at;
+            let rejected = |why: String| Error::Usage(format!("cannot watch: {why}"));
             let message = match event.outcome {
                 Outcome::Message(message) => message,
-                Outcome::Failed(failure) => return Err(refused(failure.to_string())),
-                Outcome::Ended | Outcome::Answer(_) => {
-                    return Err(refused("the server ended the stream".to_owned()));
+                Outcome::Failed(failure) => return Err(rejected(failure.to_string())),
+                Outcome::Ended | Outcome::Response(_) => {
+                    return Err(rejected("the server ended the stream".to_owned()));
                 }
             };
             let response =
-                Response::read(message).map_err(|_| refused("its answer is garbled".to_owned()))?;
+                Response::read(message).map_err(|_| rejected("its response is malformed".to_owned()))?;
             if response.canceled {
-                return Err(refused(response.why()));
+                return Err(rejected(response.why()));
             }
             if !response.created {
-                // Of a watch that is there already.
+                // An event for a watch that already exists.
                 continue;
             }
-            let number = (event.tag & !STREAM) as usize;
+            let number = (event.tag & !STREAM_TAG) as usize;
             let (watch, sent) = &mut current[number];
             if response.watch_id != *watch as i64 + 1 {
-                return Err(refused(format!("watch {} was answered as {}", *watch + 1, response.watch_id)));
+                return Err(rejected(format!("watch {} was answered as {}", *watch + 1, response.watch_id)));
             }
             created.took.push((sent.duration_since(began), event.at.saturating_duration_since(*sent)));
             *watch += streams;
@@ -127,17 +128,17 @@ pub(crate) fn create(
                 client.send(created.streams[number], request);
             }
         }
-        if heard.elapsed() > PATIENCE {
+        if last_response_at.elapsed() > TIMEOUT {
             let (there, all) = (created.took.len(), requests.len());
             return Err(Error::Usage(format!(
-                "cannot watch: the server has created {there} of {all} watches and then none for {PATIENCE:?}"
+                "cannot watch: the server has created {there} of {all} watches and then none for {TIMEOUT:?}"
             )));
         }
     }
     Ok(created)
 }
 
-/// A request for a watch with an id.
+/// Encodes a create request with this id.
 pub(super) fn create_request(request: WatchCreateRequest, watch_id: i64) -> Vec<u8> {
     let create = RequestUnion::CreateRequest(WatchCreateRequest { watch_id, ..request });
     WatchRequest { request_union: Some(create) }.encode_to_vec()

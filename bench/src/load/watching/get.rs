@@ -1,4 +1,4 @@
-//! `watch-get`: reads, while watches are open beside them that see nothing, or that catch up with what was before they began.
+//! `watch-get`: reads with concurrent watches that are idle or catching up on history.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -13,54 +13,54 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::driver::Clock;
 use super::super::plan::Plan;
-use super::super::streams::{Notes, STREAM, Streams};
-use super::super::tally::Tally;
+use super::super::scenario::{FinishedOp, Scenario, SingleCalls};
+use super::super::stats::Stats;
+use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
-use super::super::work::{Over, Single, Work};
-use super::super::workload::{GARBLED, Range, Source, What, Wrong};
+use super::super::workload::{MALFORMED, Range, ReadOptions, RequestSource, Violation};
 use super::create::create_request;
-use super::ledger::{MISSING, OTHER_KEY, STRANGER};
-use super::{Created, Event, Heard, Response, Watching, create, heard, history, run_number};
+use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
+use super::{Created, Event, Response, WatchMessage, WatchOptions, create, history, parse_event, run_number};
 use crate::client::{self, Client};
 use crate::error::Result;
 
-/// What the watched keys begin with: no read asks for them.
+/// The prefix of the watched keys, which the reads never use.
 const PREFIX: &str = "watched";
 
 const CATCH_UP: usize = 1;
 
-const SKIPPED: Wrong = "wrong answer: a watch of the past skipped an event";
-const BACK: Wrong = "wrong answer: a watch of the past told of an event twice, or after a later one";
+const SKIPPED: Violation = "wrong answer: a watch of the past skipped an event";
+const REPEATED: Violation = "wrong answer: a watch of the past told of an event twice, or after a later one";
 
 /// Reads and watches of one thread.
 pub(crate) struct WatchGet {
-    reads: Single,
+    reads: SingleCalls,
     /// The thread's share.
-    watching: Watching,
-    /// Events for each key before watches begin.
+    watching: WatchOptions,
+    /// The events written to each key before the watches start.
     history: usize,
     names: Vec<Bytes>,
     values: Values,
     random: ChaCha8Rng,
-    /// Of each key's events.
+    /// The revisions of each key's events.
     revisions: Vec<Vec<i64>>,
     created: Created,
     watches: Vec<CatchingUp>,
-    /// Those that have not caught up.
+    /// The number of watches that have not caught up.
     behind: usize,
-    notes: Notes,
+    samples: StreamSamples,
     lost: Option<String>,
-    /// Nobody begins again.
-    is_over: bool,
+    /// Watches are no longer restarted.
+    is_ending: bool,
 }
 
-/// A watch on its way through the history.
+/// A watch that is replaying the history.
 #[derive(Clone, Debug)]
 struct CatchingUp {
-    /// Changes with every beginning.
+    /// Changes with each restart.
     watch_id: i64,
     began: Instant,
-    /// How many of the events it has seen.
+    /// The number of events received.
     seen: usize,
 }
 
@@ -68,20 +68,20 @@ impl WatchGet {
     pub(crate) fn new(
         plan: &Plan,
         thread: usize,
-        watching: &Watching,
+        watching: &WatchOptions,
         history: u32,
-        what: What,
+        read_options: ReadOptions,
         counter: &Arc<AtomicU64>,
     ) -> WatchGet {
         let share = |all: u32| plan.share(thread, all as usize) as u32;
         let keys = share(watching.watched_keys);
         let run = run_number();
         let name = |key: u32| format!("{PREFIX}-{run:016x}-{thread}-{key:08}").into();
-        let Source { random, values, .. } = Source::new(plan, thread, counter);
-        let range = Range::new(Source::new(plan, thread, counter), what);
+        let RequestSource { random, values, .. } = RequestSource::new(plan, thread, counter);
+        let range = Range::new(RequestSource::new(plan, thread, counter), read_options);
         WatchGet {
-            reads: Single::new(Box::new(range), plan.share(thread, plan.clients)),
-            watching: Watching {
+            reads: SingleCalls::new(Box::new(range), plan.share(thread, plan.clients)),
+            watching: WatchOptions {
                 streams: share(watching.streams),
                 watchers: share(watching.watchers),
                 watched_keys: keys,
@@ -95,9 +95,9 @@ impl WatchGet {
             created: Created::default(),
             watches: Vec::new(),
             behind: 0,
-            notes: Notes::new(),
+            samples: StreamSamples::new(),
             lost: None,
-            is_over: false,
+            is_ending: false,
         }
     }
 
@@ -110,23 +110,23 @@ impl WatchGet {
         }
     }
 
-    /// Cancels a watch, and creates it anew at the beginning of its key's history.
-    fn begin_again(&mut self, watch: usize, wire: &mut Client) {
+    /// Cancels a watch and recreates it at the start of its key's history.
+    fn restart(&mut self, watch: usize, grpc: &mut Client) {
         let stream = self.created.streams[watch % self.created.streams.len()];
         let cancel = WatchCancelRequest { watch_id: self.watches[watch].watch_id };
         let request = WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) };
-        wire.send(stream, &request.encode_to_vec());
+        grpc.send(stream, &request.encode_to_vec());
         let watching = &mut self.watches[watch];
         watching.watch_id += i64::from(self.watching.watchers);
         (watching.seen, watching.began) = (0, Instant::now());
         let watch_id = watching.watch_id;
         let first = self.revisions[watch % self.names.len()][0];
-        wire.send(stream, &create_request(self.request(watch, first), watch_id));
+        grpc.send(stream, &create_request(self.request(watch, first), watch_id));
         self.behind += 1;
     }
 
-    /// What is wrong with the next event of a watch, if anything.
-    fn event(&mut self, watch: usize, event: Event<'_>) -> std::result::Result<(), Wrong> {
+    /// Checks the next event of a watch.
+    fn event(&mut self, watch: usize, event: Event<'_>) -> std::result::Result<(), Violation> {
         let key = watch % self.names.len();
         let Event { is_delete, kv, .. } = event;
         if kv.key != self.names[key] {
@@ -136,34 +136,34 @@ impl WatchGet {
         let revisions = self.revisions.get(key).unwrap_or(&empty);
         let watching = &mut self.watches[watch];
         match revisions.binary_search(&kv.mod_revision) {
-            Ok(place) if !is_delete && place >= watching.seen => {
-                let skipped = place - watching.seen;
-                watching.seen = place + 1;
+            Ok(position) if !is_delete && position >= watching.seen => {
+                let skipped = position - watching.seen;
+                watching.seen = position + 1;
                 if skipped == 0 { Ok(()) } else { Err(SKIPPED) }
             }
-            Ok(_) if !is_delete => Err(BACK),
-            _ => Err(STRANGER),
+            Ok(_) if !is_delete => Err(REPEATED),
+            _ => Err(UNEXPECTED_EVENT),
         }
     }
 
-    fn response(&mut self, response: Response<'_>, at: Instant, wire: &mut Client) {
-        // What was canceled here may still have been on its way.
+    fn response(&mut self, response: Response<'_>, at: Instant, grpc: &mut Client) {
+        // Events of a watch that was canceled here may still be in flight.
         let Some(watch) = self.find(response.watch_id) else { return };
         let was_behind = self.is_behind(watch);
         let read = response.events(|event| {
             if let Err(why) = self.event(watch, event) {
-                self.notes.wrong(why, at);
+                self.samples.wrong(why, at);
             }
         });
         if read.is_err() {
-            self.notes.wrong(GARBLED, at);
+            self.samples.wrong(MALFORMED, at);
         }
         if was_behind && !self.is_behind(watch) {
             self.behind -= 1;
-            if !self.is_over {
+            if !self.is_ending {
                 let began = self.watches[watch].began;
-                self.notes.success(CATCH_UP, began, began, at);
-                self.begin_again(watch, wire);
+                self.samples.success(CATCH_UP, began, began, at);
+                self.restart(watch, grpc);
             }
         }
     }
@@ -172,35 +172,35 @@ impl WatchGet {
         self.watches[watch].seen < self.history
     }
 
-    /// Of the watches, which one it is now; none for one that was canceled here.
+    /// The index of the watch with this id. `None` if it was canceled here.
     fn find(&self, watch_id: i64) -> Option<usize> {
         let watch = usize::try_from(watch_id - 1).ok()? % self.watches.len();
         (self.watches[watch].watch_id == watch_id).then_some(watch)
     }
 }
 
-impl Work for WatchGet {
+impl Scenario for WatchGet {
     fn kinds(&self) -> &'static [&'static str] {
         if self.history > 0 { &["range", "catch up", "watch"] } else { &["range", "watch"] }
     }
 
-    fn begin(&mut self, wire: &mut Client, connection: usize, client: usize) {
-        self.reads.begin(wire, connection, client);
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+        self.reads.begin(grpc, connection, client);
     }
 
-    fn heard(&mut self, wire: &mut Client, event: &client::Event<'_>, over: &mut Vec<Over>) {
-        if event.tag & STREAM == 0 {
-            return self.reads.heard(wire, event, over);
+    fn on_event(&mut self, grpc: &mut Client, event: &client::Event<'_>, finished: &mut Vec<FinishedOp>) {
+        if event.tag & STREAM_TAG == 0 {
+            return self.reads.on_event(grpc, event, finished);
         }
-        match heard(event) {
-            Heard::Watch(response) => self.response(response, event.at, wire),
-            Heard::Wrong(why) => self.notes.wrong(why, event.at),
-            Heard::Canceled(response) if self.find(response.watch_id).is_some() => {
+        match parse_event(event) {
+            WatchMessage::Watch(response) => self.response(response, event.at, grpc),
+            WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
+            WatchMessage::Canceled(response) if self.find(response.watch_id).is_some() => {
                 self.lost = Some(response.why());
             }
-            // It was canceled here.
-            Heard::Canceled(_) => {}
-            Heard::End(why) => self.lost = Some(why),
+            // The response to a cancellation from `restart`.
+            WatchMessage::Canceled(_) => {}
+            WatchMessage::End(why) => self.lost = Some(why),
         }
     }
 
@@ -210,44 +210,44 @@ impl Work for WatchGet {
 }
 
 impl Streams for WatchGet {
-    fn prepare(&mut self, wire: &mut Client, stop: &Stop) -> Result<()> {
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
         if self.history > 0 {
             let WatchGet { names, history, values, random, .. } = self;
-            self.revisions = history::put(wire, names, *history, values, random, stop)?;
+            self.revisions = history::put(grpc, names, *history, values, random, stop)?;
         }
-        // Watches of what is to come; those of what was begin with the load.
-        let Watching { streams, watchers, .. } = self.watching;
+        // These watches start at the current revision. `start` restarts them in the history.
+        let WatchOptions { streams, watchers, .. } = self.watching;
         let watches = (0..watchers as usize).map(|watch| self.request(watch, 0)).collect();
-        self.created = create(wire, streams as usize, watches, stop)?;
+        self.created = create(grpc, streams as usize, watches, stop)?;
         let watching = |watch| CatchingUp { watch_id: i64::from(watch) + 1, began: Instant::now(), seen: 0 };
         self.watches = (0..watchers).map(watching).collect();
         Ok(())
     }
 
-    fn start(&mut self, wire: &mut Client, clock: Clock) {
-        self.notes.start(clock);
+    fn start(&mut self, grpc: &mut Client, clock: Clock) {
+        self.samples.start(clock);
         if self.history > 0 {
-            (0..self.watches.len()).for_each(|watch| self.begin_again(watch, wire));
+            (0..self.watches.len()).for_each(|watch| self.restart(watch, grpc));
         }
     }
 
     fn due(&mut self, _: Instant) {}
 
-    fn tell(&mut self, tally: &mut Tally) {
-        tally.aside = if self.history > 0 { &[CATCH_UP, 2] } else { &[1] };
-        self.created.tell(self.kinds().len() - 1, tally);
-        self.notes.tell(tally);
+    fn flush_to(&mut self, stats: &mut Stats) {
+        stats.secondary = if self.history > 0 { &[CATCH_UP, 2] } else { &[1] };
+        self.created.flush_to(self.kinds().len() - 1, stats);
+        self.samples.flush_to(stats);
     }
 
-    fn awaited(&mut self, is_over: bool) -> usize {
-        self.is_over |= is_over;
+    fn pending(&mut self, is_ending: bool) -> usize {
+        self.is_ending |= is_ending;
         self.behind
     }
 
-    fn give_up(&mut self, before: Instant) {
+    fn expire(&mut self, before: Instant) {
         for watch in 0..self.watches.len() {
             if self.is_behind(watch) && self.watches[watch].began < before {
-                self.notes.wrong(MISSING, Instant::now());
+                self.samples.wrong(MISSING_EVENT, Instant::now());
                 self.behind -= 1;
                 self.watches[watch].seen = self.history;
             }

@@ -1,23 +1,23 @@
-//! Events that are there before a watch begins.
+//! Writes the history that the watches catch up on.
 
 use bytes::Bytes;
 use measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::answer;
+use super::super::response;
 use super::super::values::Values;
 use super::super::workload::encode;
-use crate::calls::{Calls, Done, Next, drive};
+use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
 
-/// Requests outstanding meanwhile.
+/// The number of requests in flight.
 const CLIENTS: usize = 256;
 
-/// Puts so many events to each of the keys. Returns their revisions, in order, key by key.
+/// Puts each key `events` times. Returns the sorted revisions of each key.
 ///
 /// # Errors
-/// [`Error::Usage`] when the server refuses one; Ctrl-C.
+/// [`Error::Usage`] if the server rejects a put, or Ctrl-C.
 pub(super) fn put(
     client: &mut Client,
     keys: &[Bytes],
@@ -29,7 +29,7 @@ pub(super) fn put(
     let mut puts = Puts {
         keys,
         left: events * keys.len(),
-        under_way: [0; CLIENTS],
+        in_flight: [0; CLIENTS],
         revisions: vec![Vec::with_capacity(events); keys.len()],
         values,
         random,
@@ -42,32 +42,32 @@ pub(super) fn put(
 struct Puts<'a> {
     keys: &'a [Bytes],
     left: usize,
-    /// Which key each client puts to.
-    under_way: [usize; CLIENTS],
+    /// The key of each client's current put.
+    in_flight: [usize; CLIENTS],
     revisions: Vec<Vec<i64>>,
     values: &'a mut Values,
     random: &'a mut ChaCha8Rng,
 }
 
-impl Calls for Puts<'_> {
-    fn next(&mut self, client: usize, _: std::time::Instant, message: &mut Vec<u8>) -> Result<Next> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(Next::End) };
+impl CallSource for Puts<'_> {
+    fn next(&mut self, client: usize, _: std::time::Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        let Some(left) = self.left.checked_sub(1) else { return Ok(NextCall::End) };
         self.left = left;
         let key = left % self.keys.len();
-        self.under_way[client] = key;
+        self.in_flight[client] = key;
         encode::put(&self.keys[key], self.values.next(self.random), message);
-        Ok(Next::Call(Method::Put))
+        Ok(NextCall::Call(Method::Put))
     }
 
-    fn done(&mut self, done: Done<'_>) -> Result<()> {
-        let refused = |why: String| Error::Usage(format!("--history: the events could not be put: {why}"));
-        let answer = done.answer.map_err(|failure| refused(failure.to_string()))?;
-        match answer::revision(answer) {
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        let rejected = |why: String| Error::Usage(format!("--history: the events could not be put: {why}"));
+        let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
+        match response::revision(response) {
             Ok(revision @ 1..) => {
-                self.revisions[self.under_way[done.client]].push(revision);
+                self.revisions[self.in_flight[done.client]].push(revision);
                 Ok(())
             }
-            _ => Err(refused("an answer has no revision".to_owned())),
+            _ => Err(rejected("a response has no revision".to_owned())),
         }
     }
 }

@@ -1,36 +1,35 @@
-//! Loads of watches: `watch`, `watch-latency` and `watch-get`.
+//! The watch loads: `watch`, `watch-latency` and `watch-get`.
 //!
-//! A watch is right when every event of its key comes, each once, in ascending order of `mod_revision`; a server that forgets one
-//! or tells it twice is fast for nothing. So each put's value begins with a [`stamp`] that says which put of which run it
-//! is, and a [`ledger`] knows which puts each watch has yet to see. The watch of a put need not wait for the put's answer: an
-//! event may come first.
+//! A watch must deliver every event of its key exactly once, in ascending order of `mod_revision`. Speed means nothing
+//! otherwise. So each value starts with a [`stamp`] that identifies its run and put, and a [`tracker`] knows which puts
+//! each watch still has to receive. An event may arrive before the response to its put.
 //!
 //! ```text
-//! put 7 to key 2, due at t0 --------> answer: revision 40      kind "put": from t0
+//! put 7 to key 2, due at t0 --------> response: revision 40    kind "put": from t0
 //!                           \-------> event at watch 2          kind "event": from t0; its mod_revision must be 40
 //!                            \------> event at watch 12         one more "event"
 //! ```
 //!
-//! Every thread has keys, watches and puts of its own, so what comes back on its connections is all it has to know.
+//! Each thread has its own keys, watches and puts, so the threads share no state.
 
 mod arguments;
 mod create;
 mod get;
 mod history;
-mod ledger;
 mod response;
 mod stamp;
+mod tracker;
 mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub(crate) use arguments::{WatchArguments, WatchGetArguments, WatchLatencyArguments, Watching};
-pub(super) use create::{Created, Heard, create, heard};
+pub(crate) use arguments::{WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions};
+pub(super) use create::{Created, WatchMessage, create, parse_event};
 pub(super) use get::WatchGet;
 pub(super) use response::{Event, Response};
-pub(super) use watch::{Measures, Watch};
+pub(super) use watch::{Watch, WatchMode};
 
-/// Which run this is: no other has the same stamps.
+/// A number that distinguishes the stamps of this run from those of others.
 fn run_number() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_nanos() as u64 ^ u64::from(std::process::id()) << 48

@@ -1,8 +1,8 @@
-//! As much of a `WatchResponse` as a load has to look at, read without copying.
+//! Decodes the `WatchResponse` fields that the loads check, without copying.
 
-use super::super::answer::{Field, Fields, Garbled, header_revision};
+use super::super::response::{Field, Fields, Malformed, header_revision};
 
-/// All but the events.
+/// A `WatchResponse` whose events are decoded on demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Response<'b> {
     pub(crate) revision: i64,
@@ -14,7 +14,6 @@ pub(crate) struct Response<'b> {
     message: &'b [u8],
 }
 
-/// One event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Event<'b> {
     pub(crate) is_delete: bool,
@@ -22,7 +21,7 @@ pub(crate) struct Event<'b> {
     pub(crate) prev_kv: Option<Kv<'b>>,
 }
 
-/// A key's record.
+/// A `KeyValue`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kv<'b> {
     pub(crate) key: &'b [u8],
@@ -34,7 +33,7 @@ pub(crate) struct Kv<'b> {
 const EVENTS: u64 = 11;
 
 impl<'b> Response<'b> {
-    pub(crate) fn read(message: &'b [u8]) -> Result<Response<'b>, Garbled> {
+    pub(crate) fn read(message: &'b [u8]) -> Result<Response<'b>, Malformed> {
         let mut response = Response { message, ..Response::default() };
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {
@@ -51,7 +50,7 @@ impl<'b> Response<'b> {
         Ok(response)
     }
 
-    /// Why it was canceled, in a line.
+    /// The reason for the cancellation, as one line.
     pub(crate) fn why(&self) -> String {
         let reason = String::from_utf8_lossy(self.cancel_reason);
         match (self.compact_revision, &reason[..]) {
@@ -63,8 +62,8 @@ impl<'b> Response<'b> {
         }
     }
 
-    /// Hands over its events, in their order.
-    pub(crate) fn events(&self, mut each: impl FnMut(Event<'b>)) -> Result<(), Garbled> {
+    /// Calls `each` for every event, in order.
+    pub(crate) fn events(&self, mut each: impl FnMut(Event<'b>)) -> Result<(), Malformed> {
         let mut fields = Fields(self.message);
         while let Some(field) = fields.next()? {
             if let (EVENTS, Field::Bytes(event)) = field {
@@ -76,7 +75,7 @@ impl<'b> Response<'b> {
 }
 
 impl<'b> Event<'b> {
-    fn read(message: &'b [u8]) -> Result<Event<'b>, Garbled> {
+    fn read(message: &'b [u8]) -> Result<Event<'b>, Malformed> {
         let mut event = Event::default();
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {
@@ -92,7 +91,7 @@ impl<'b> Event<'b> {
 }
 
 impl<'b> Kv<'b> {
-    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Garbled> {
+    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Malformed> {
         let mut kv = Kv::default();
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {
@@ -117,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_the_generated_types_write() {
+    fn decodes_messages_encoded_by_prost() {
         let kv = |revision, value: &'static str| mvccpb::KeyValue {
             key: "k".into(),
             create_revision: 2,
@@ -148,7 +147,7 @@ mod tests {
         ];
         assert_eq!(events, expected);
         for length in 0..message.len() {
-            // Cut short it is garbled or says less.
+            // Truncated input may fail or decode partially, but must not panic.
             let _ = Response::read(&message[..length]).and_then(|cut| cut.events(|_| {}));
         }
         let end = WatchResponse { canceled: true, compact_revision: 6, ..WatchResponse::default() };

@@ -1,22 +1,21 @@
-//! What a watched put's value begins with: which put it is.
+//! The stamp at the start of a watched value, which identifies its put.
 
-/// Length of a stamp: the run's number and the put's.
+/// The size of a stamp: the run number and the put number.
 pub(crate) const BYTES: usize = 16;
 
-/// Writes a stamp over the beginning of a value.
+/// Overwrites the start of `value` with a stamp.
 ///
 /// # Panics
-/// When the value is shorter than a stamp; plans allow no such values.
+/// If `value` is shorter than a stamp. The plan rejects such sizes.
 pub(super) fn write(run: u64, number: u64, value: &mut [u8]) {
     value[..8].copy_from_slice(&run.to_le_bytes());
     value[8..BYTES].copy_from_slice(&number.to_le_bytes());
 }
 
-/// The number of the put whose value this is, if it is one of this run.
+/// The put number in `value`, if its stamp belongs to this run.
 pub(super) fn read(run: u64, value: &[u8]) -> Option<u64> {
     let (head, number) = value.get(..BYTES)?.split_at(8);
-    (head == run.to_le_bytes())
-        .then(|| u64::from_le_bytes(number.try_into().expect("the second half of sixteen")))
+    (head == run.to_le_bytes()).then(|| u64::from_le_bytes(number.try_into().expect("the slice has 8 bytes")))
 }
 
 #[cfg(test)]
@@ -24,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ones_of_the_same_run_are_read() {
+    fn reads_only_stamps_of_the_same_run() {
         let mut value = vec![9; 20];
         write(5, 77, &mut value);
         assert_eq!((read(5, &value), read(6, &value), read(5, &value[..15])), (Some(77), None, None));

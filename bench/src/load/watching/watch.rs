@@ -1,4 +1,4 @@
-//! `watch` and `watch-latency`: puts, and watches that have to see them.
+//! `watch` and `watch-latency`: puts, and watches that must receive their events.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,49 +8,49 @@ use bytes::Bytes;
 use measure::Stop;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::answer;
 use super::super::driver::Clock;
 use super::super::keys::Keys;
 use super::super::plan::Plan;
-use super::super::streams::{Notes, STREAM, Streams};
-use super::super::tally::Tally;
+use super::super::response;
+use super::super::scenario::{FinishedOp, OpResult, Scenario};
+use super::super::stats::Stats;
+use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
-use super::super::work::{How, Over, Work};
-use super::super::workload::{GARBLED, Source, Wrong, encode, written};
-use super::ledger::{Ledger, MISSING, OTHER_KEY, STRANGER};
-use super::{Created, Event, Heard, Watching, create, heard, run_number, stamp};
+use super::super::workload::{MALFORMED, RequestSource, Violation, check_write_revision, encode};
+use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
+use super::{Created, Event, WatchMessage, WatchOptions, create, parse_event, run_number, stamp};
 use crate::client::{self, Client, Method, Outcome};
 use crate::error::Result;
 
-const NO_PREV_KV: Wrong = "wrong answer: an event does not bring what the key held before";
-const ODD_PREV_KV: Wrong = "wrong answer: an event brings something else than what the key held before";
+const NO_PREV_KV: Violation = "wrong answer: an event does not bring what the key held before";
+const WRONG_PREV_KV: Violation = "wrong answer: an event brings something else than what the key held before";
 
-/// What is to be found out.
+/// What the load measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Measures {
-    /// How much a server delivers: creation of watches, puts, events.
+pub(crate) enum WatchMode {
+    /// The rates of watch creations, puts and events.
     Throughput,
-    /// How long an event takes, from its put's beginning and from its put's answer.
+    /// The latency of an event, from the start of its put and from the put's response.
     Latency,
 }
 
-impl Measures {
+impl WatchMode {
     fn kinds(self) -> &'static [&'static str] {
         match self {
-            Measures::Throughput => &["put", "event", "watch"],
-            Measures::Latency => &["put", "event", "event after answer", "watch"],
+            WatchMode::Throughput => &["put", "event", "watch"],
+            WatchMode::Latency => &["put", "event", "event after answer", "watch"],
         }
     }
 
-    /// All but the events themselves.
-    fn aside(self) -> &'static [usize] {
+    /// All kinds except the events themselves.
+    fn secondary(self) -> &'static [usize] {
         match self {
-            Measures::Throughput => &[PUT, 2],
-            Measures::Latency => &[PUT, AFTER_ANSWER, 3],
+            WatchMode::Throughput => &[PUT, 2],
+            WatchMode::Latency => &[PUT, AFTER_RESPONSE, 3],
         }
     }
 
-    /// Where creations of watches go.
+    /// The kind of watch creations.
     fn creation(self) -> usize {
         self.kinds().len() - 1
     }
@@ -58,27 +58,27 @@ impl Measures {
 
 const PUT: usize = 0;
 const EVENT: usize = 1;
-const AFTER_ANSWER: usize = 2;
+const AFTER_RESPONSE: usize = 2;
 
 /// Puts and watches of one thread.
 pub(crate) struct Watch {
-    measures: Measures,
-    watching: Watching,
-    /// Of its keys.
+    mode: WatchMode,
+    watching: WatchOptions,
+    /// The keys.
     names: Vec<Bytes>,
     random: ChaCha8Rng,
     values: Values,
     keys: Keys,
     run: u64,
-    ledger: Ledger,
+    tracker: EventTracker,
     created: Created,
-    notes: Notes,
-    /// Of the clients that have one outstanding.
+    samples: StreamSamples,
+    /// The current put of each client.
     puts: Vec<Put>,
-    /// When the next is due.
+    /// The due time of the next put.
     due: Instant,
-    /// The highest revision answered so far.
-    seen: i64,
+    /// The highest revision received so far.
+    max_revision: i64,
     lost: Option<String>,
     message: Vec<u8>,
     value: Vec<u8>,
@@ -87,148 +87,149 @@ pub(crate) struct Watch {
 #[derive(Clone, Copy, Default)]
 struct Put {
     number: u64,
-    seen: i64,
+    max_revision: i64,
 }
 
 impl Watch {
-    pub(crate) fn new(plan: &Plan, thread: usize, watching: &Watching, measures: Measures) -> Watch {
+    pub(crate) fn new(plan: &Plan, thread: usize, watching: &WatchOptions, mode: WatchMode) -> Watch {
         let share = |all: u32| plan.share(thread, all as usize);
         let keys = share(watching.watched_keys);
-        let Source { random, values, .. } = Source::new(plan, thread, &Arc::default());
+        let RequestSource { random, values, .. } = RequestSource::new(plan, thread, &Arc::default());
         Watch {
-            measures,
-            // What the thread has of them.
-            watching: Watching {
+            mode,
+            // This thread's share.
+            watching: WatchOptions {
                 streams: share(watching.streams) as u32,
                 watchers: share(watching.watchers) as u32,
                 watched_keys: keys as u32,
                 ..watching.clone()
             },
-            // Keys of different threads differ.
+            // Each thread uses different keys.
             names: (0..keys).map(|key| name(plan, key * plan.threads + thread)).collect(),
             random,
             values,
-            keys: Keys::new(plan.shape, plan.key_size, keys as u64, plan.spread, &Arc::default()),
+            keys: Keys::new(plan.key_format, plan.key_size, keys as u64, plan.distribution, &Arc::default()),
             run: run_number(),
-            ledger: Ledger::new(keys, share(watching.watchers)),
+            tracker: EventTracker::new(keys, share(watching.watchers)),
             created: Created::default(),
-            notes: Notes::new(),
+            samples: StreamSamples::new(),
             puts: vec![Put::default(); plan.share(thread, plan.clients)],
             due: Instant::now(),
-            seen: 0,
+            max_revision: 0,
             lost: None,
             message: Vec::new(),
             value: Vec::new(),
         }
     }
 
-    /// Something happened on a stream.
+    /// Handles an event on a watch stream.
     fn stream(&mut self, event: &client::Event<'_>) {
-        match heard(event) {
-            Heard::Watch(response) => {
+        match parse_event(event) {
+            WatchMessage::Watch(response) => {
                 let watch = usize::try_from(response.watch_id - 1).ok();
                 let watch = watch.filter(|watch| *watch < self.watching.watchers as usize);
-                let read = response.events(|told| match watch {
-                    Some(watch) => self.event(watch, told, response.revision, event.at),
-                    None => self.notes.wrong(OTHER_KEY, event.at),
+                let read = response.events(|times| match watch {
+                    Some(watch) => self.event(watch, times, response.revision, event.at),
+                    None => self.samples.wrong(OTHER_KEY, event.at),
                 });
                 if read.is_err() {
-                    self.notes.wrong(GARBLED, event.at);
+                    self.samples.wrong(MALFORMED, event.at);
                 }
             }
-            Heard::Wrong(why) => self.notes.wrong(why, event.at),
-            Heard::Canceled(response) => self.lost = Some(response.why()),
-            Heard::End(why) => self.lost = Some(why),
+            WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
+            WatchMessage::Canceled(response) => self.lost = Some(response.why()),
+            WatchMessage::End(why) => self.lost = Some(why),
         }
     }
 
-    fn event(&mut self, watch: usize, event: Event<'_>, newest: i64, at: Instant) {
-        let told = self.number(watch, event).and_then(|number| {
-            let told = self.ledger.event(watch, number, event.kv.mod_revision, newest)?;
-            self.check_before(event).map(|()| told)
+    fn event(&mut self, watch: usize, event: Event<'_>, header_revision: i64, at: Instant) {
+        let times = self.number(watch, event).and_then(|number| {
+            let times = self.tracker.event(watch, number, event.kv.mod_revision, header_revision)?;
+            self.check_prev_kv(event).map(|()| times)
         });
-        match told {
-            Err(why) => self.notes.wrong(why, at),
-            Ok(told) => {
-                self.notes.success(EVENT, told.intended, told.intended, at);
-                if self.measures == Measures::Latency {
-                    // One that comes before the answer has not taken any time after it.
-                    let answered = told.answered.unwrap_or(at).min(at);
-                    self.notes.success(AFTER_ANSWER, told.intended, answered, at);
+        match times {
+            Err(why) => self.samples.wrong(why, at),
+            Ok(times) => {
+                self.samples.success(EVENT, times.intended, times.intended, at);
+                if self.mode == WatchMode::Latency {
+                    // An event that arrives before the response has zero latency after it.
+                    let acknowledged = times.acknowledged.unwrap_or(at).min(at);
+                    self.samples.success(AFTER_RESPONSE, times.intended, acknowledged, at);
                 }
             }
         }
     }
 
-    /// The put an event tells of.
-    fn number(&self, watch: usize, event: Event<'_>) -> std::result::Result<u64, Wrong> {
+    /// The number of the put that caused an event.
+    fn number(&self, watch: usize, event: Event<'_>) -> std::result::Result<u64, Violation> {
         let Event { is_delete, kv, .. } = event;
         if kv.key != self.names[watch % self.names.len()] {
             return Err(OTHER_KEY);
         }
         match stamp::read(self.run, kv.value) {
             Some(number) if !is_delete => Ok(number),
-            _ => Err(STRANGER),
+            _ => Err(UNEXPECTED_EVENT),
         }
     }
 
-    /// What the key held before, where that was asked for.
-    fn check_before(&self, event: Event<'_>) -> std::result::Result<(), Wrong> {
+    fn check_prev_kv(&self, event: Event<'_>) -> std::result::Result<(), Violation> {
         let Event { kv, prev_kv, .. } = event;
         match prev_kv {
             None if self.watching.prev_kv && kv.version > 1 => Err(NO_PREV_KV),
-            Some(prev) if prev.key != kv.key || prev.version + 1 != kv.version => Err(ODD_PREV_KV),
+            Some(prev) if prev.key != kv.key || prev.version + 1 != kv.version => Err(WRONG_PREV_KV),
             _ => Ok(()),
         }
     }
 }
 
-impl Work for Watch {
+impl Scenario for Watch {
     fn kinds(&self) -> &'static [&'static str] {
-        self.measures.kinds()
+        self.mode.kinds()
     }
 
-    fn begin(&mut self, wire: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
         let chosen = self.keys.number(&mut self.random) as usize;
-        let number = self.ledger.put(chosen, self.due);
+        let number = self.tracker.put(chosen, self.due);
         self.value.clear();
         self.value.extend_from_slice(self.values.next(&mut self.random));
         stamp::write(self.run, number, &mut self.value);
         self.message.clear();
         encode::put(&self.names[chosen], &self.value, &mut self.message);
-        self.puts[client] = Put { number, seen: self.seen };
-        wire.call(connection, Method::Put, &self.message, client as u64);
+        self.puts[client] = Put { number, max_revision: self.max_revision };
+        grpc.call(connection, Method::Put, &self.message, client as u64);
     }
 
-    fn heard(&mut self, _: &mut Client, event: &client::Event<'_>, over: &mut Vec<Over>) {
-        if event.tag & STREAM != 0 {
+    fn on_event(&mut self, _: &mut Client, event: &client::Event<'_>, finished: &mut Vec<FinishedOp>) {
+        if event.tag & STREAM_TAG != 0 {
             return self.stream(event);
         }
         let client = event.tag as usize;
-        let Put { number, seen } = self.puts[client];
-        let answer = match event.outcome {
-            Outcome::Answer(answer) => Ok(answer),
-            Outcome::Failed(failure) => Err(How::Failed(failure.clone())),
+        let Put { number, max_revision } = self.puts[client];
+        let response = match event.outcome {
+            Outcome::Response(response) => Ok(response),
+            Outcome::Failed(failure) => Err(OpResult::Failed(failure.clone())),
             Outcome::Message(_) | Outcome::Ended => unreachable!("a put is a single call"),
         };
-        let revision = answer.and_then(|answer| {
-            let revision = answer::revision(answer).map_err(|_| GARBLED);
-            revision.and_then(|revision| written(revision, seen)).map_err(How::Wrong)
+        let revision = response.and_then(|response| {
+            let revision = response::revision(response).map_err(|_| MALFORMED);
+            revision
+                .and_then(|revision| check_write_revision(revision, max_revision))
+                .map_err(OpResult::Wrong)
         });
-        let how = match revision {
+        let result = match revision {
             Ok(revision) => {
-                self.seen = self.seen.max(revision);
-                match self.ledger.answered(number, revision, event.at) {
-                    Ok(()) => How::Right(PUT),
-                    Err(why) => How::Wrong(why),
+                self.max_revision = self.max_revision.max(revision);
+                match self.tracker.acknowledged(number, revision, event.at) {
+                    Ok(()) => OpResult::Success(PUT),
+                    Err(why) => OpResult::Wrong(why),
                 }
             }
-            Err(how) => {
-                self.ledger.failed(number);
-                how
+            Err(result) => {
+                self.tracker.failed(number);
+                result
             }
         };
-        over.push(Over { client, how });
+        finished.push(FinishedOp { client, result });
     }
 
     fn streams(&mut self) -> Option<&mut dyn Streams> {
@@ -237,36 +238,36 @@ impl Work for Watch {
 }
 
 impl Streams for Watch {
-    fn prepare(&mut self, wire: &mut Client, stop: &Stop) -> Result<()> {
-        let Watching { streams, watchers, prev_kv, .. } = self.watching;
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
+        let WatchOptions { streams, watchers, prev_kv, .. } = self.watching;
         let names = self.names.iter().cycle().take(watchers as usize);
         let request =
             |key: &Bytes| WatchCreateRequest { key: key.clone(), prev_kv, ..WatchCreateRequest::default() };
-        self.created = create(wire, streams as usize, names.map(request).collect(), stop)?;
+        self.created = create(grpc, streams as usize, names.map(request).collect(), stop)?;
         Ok(())
     }
 
     fn start(&mut self, _: &mut Client, clock: Clock) {
-        self.notes.start(clock);
+        self.samples.start(clock);
     }
 
     fn due(&mut self, intended: Instant) {
         self.due = intended;
     }
 
-    fn tell(&mut self, tally: &mut Tally) {
-        tally.aside = self.measures.aside();
-        self.created.tell(self.measures.creation(), tally);
-        self.notes.tell(tally);
+    fn flush_to(&mut self, stats: &mut Stats) {
+        stats.secondary = self.mode.secondary();
+        self.created.flush_to(self.mode.creation(), stats);
+        self.samples.flush_to(stats);
     }
 
-    fn awaited(&mut self, _: bool) -> usize {
-        self.ledger.awaited()
+    fn pending(&mut self, _: bool) -> usize {
+        self.tracker.pending()
     }
 
-    fn give_up(&mut self, before: Instant) {
+    fn expire(&mut self, before: Instant) {
         let at = Instant::now();
-        (0..self.ledger.give_up(before)).for_each(|_| self.notes.wrong(MISSING, at));
+        (0..self.tracker.expire(before)).for_each(|_| self.samples.wrong(MISSING_EVENT, at));
     }
 
     fn lost(&self) -> Option<String> {
@@ -276,6 +277,6 @@ impl Streams for Watch {
 
 fn name(plan: &Plan, number: usize) -> Bytes {
     let mut name = Vec::new();
-    plan.shape.write(number as u64, plan.key_size, &mut name);
+    plan.key_format.write(number as u64, plan.key_size, &mut name);
     name.into()
 }

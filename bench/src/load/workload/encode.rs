@@ -1,6 +1,5 @@
-//! Requests of `rpc.proto`, written field by field: a load generator must not spend its time on building messages.
+//! Encodes requests of `rpc.proto` field by field, which is cheaper than building prost messages.
 
-/// Appends a number without its field.
 fn varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -9,14 +8,14 @@ fn varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Appends a field that holds bytes or another message.
+/// Appends a bytes or message field.
 pub(in crate::load) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
     out.push(field << 3 | 2);
     varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
-/// Appends a field that holds a number; 0 is not written.
+/// Appends a varint field, unless its value is 0.
 pub(in crate::load) fn number(field: u8, value: u64, out: &mut Vec<u8>) {
     if value != 0 {
         out.push(field << 3);
@@ -24,7 +23,7 @@ pub(in crate::load) fn number(field: u8, value: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a field that holds a number, 0 as well: one of several of which exactly one has to be there.
+/// Appends a varint field of a `oneof`, which must be written even if it is 0.
 pub(in crate::load) fn choice(field: u8, value: u64, out: &mut Vec<u8>) {
     out.push(field << 3);
     varint(value, out);
@@ -46,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn puts_are_as_the_generated_type_writes_them() {
+    fn encodes_puts_like_prost() {
         for value in [&b""[..], b"v", &[7; 300]] {
             let mut out = Vec::new();
             put(b"key", value, &mut out);

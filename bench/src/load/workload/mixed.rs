@@ -1,18 +1,20 @@
-//! Single puts and single reads, mixed at random.
+//! A random mix of single puts and single reads.
 
 use rand::RngExt;
 
-use super::super::answer;
-use super::range::What;
-use super::{Asked, Expected, GARBLED, Right, Source, Workload, Wrong, encode, written};
+use super::super::response;
+use super::range::ReadOptions;
+use super::{
+    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write_revision,
+    encode,
+};
 use crate::client::Method;
 
-/// Reads and writes.
 pub(crate) struct Mixed {
-    source: Source,
-    /// 0 to 1.
+    source: RequestSource,
+    /// The fraction of reads, from 0 to 1.
     reads: f64,
-    what: What,
+    read_options: ReadOptions,
     name: Vec<u8>,
 }
 
@@ -20,8 +22,8 @@ const READ: usize = 0;
 const WRITE: usize = 1;
 
 impl Mixed {
-    pub(crate) fn new(source: Source, reads: f64, what: What) -> Mixed {
-        Mixed { source, reads, what, name: Vec::new() }
+    pub(crate) fn new(source: RequestSource, reads: f64, read_options: ReadOptions) -> Mixed {
+        Mixed { source, reads, read_options, name: Vec::new() }
     }
 }
 
@@ -30,21 +32,25 @@ impl Workload for Mixed {
         &["range", "put"]
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> Asked {
+    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
         if self.source.random.random::<f64>() < self.reads {
-            self.what.encode(&mut self.source, key, message);
-            return Asked { method: Method::Range, kind: READ };
+            self.read_options.encode(&mut self.source, key, message);
+            return RequestInfo { method: Method::Range, kind: READ };
         }
-        let Source { random, keys, values } = &mut self.source;
+        let RequestSource { random, keys, values } = &mut self.source;
         keys.write(keys.number(random), &mut self.name);
         encode::put(&self.name, values.next(random), message);
-        Asked { method: Method::Put, kind: WRITE }
+        RequestInfo { method: Method::Put, kind: WRITE }
     }
 
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         match expected.kind {
-            READ => self.what.check(expected, answer),
-            _ => written(answer::revision(answer).map_err(|_| GARBLED)?, expected.seen).map(Right::of),
+            READ => self.read_options.check(expected, response),
+            _ => check_write_revision(
+                response::revision(response).map_err(|_| MALFORMED)?,
+                expected.max_revision,
+            )
+            .map(Success::of),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is asked, and whether the answer is right.
+//! Workloads: they generate single requests and check the responses.
 
 pub(super) mod encode;
 mod mixed;
@@ -13,112 +13,112 @@ use rand_chacha::ChaCha8Rng;
 
 use super::keys::Keys;
 use super::plan::{Kind, Plan};
-use super::schedule::{self, Draw};
+use super::schedule::{self, RngPurpose};
 use super::values::Values;
 use crate::client::Method;
 
 pub(crate) use mixed::Mixed;
 pub(crate) use put::Put;
-pub(crate) use range::{Range, What};
+pub(crate) use range::{Range, ReadOptions};
 pub(crate) use txn::{TxnMixed, TxnPut};
 
-/// A request: its method, and which of the workload's kinds it is.
+/// The method of a request, and the index of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct RequestInfo {
     pub(crate) method: Method,
     pub(crate) kind: usize,
 }
 
-/// What an answer is checked against.
+/// The data that a response is checked against.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expected<'a> {
-    /// Of the workload's kinds.
+    /// An index into [`Workload::kinds`].
     pub(crate) kind: usize,
-    /// What [`Workload::next`] left to be remembered.
+    /// The key that [`Workload::next`] stored.
     pub(crate) key: &'a [u8],
-    /// The highest revision that had been answered when the request was sent: later writes have higher ones.
-    pub(crate) seen: i64,
+    /// The highest revision received before the request was sent. A write must return a higher one.
+    pub(crate) max_revision: i64,
 }
 
-/// What a load needs to know of an answer that is right.
+/// The result of a valid response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Right {
+pub(crate) struct Success {
     pub(crate) revision: i64,
-    /// It was a read, and there is no such key: a server has less to do for it.
+    /// A read found no key, which is cheaper for the server.
     pub(crate) is_empty: bool,
 }
 
-impl Right {
-    /// Of a write, or of what is not looked into.
-    pub(crate) fn of(revision: i64) -> Right {
-        Right { revision, is_empty: false }
+impl Success {
+    /// For a write, or a response whose keys are not inspected.
+    pub(crate) fn of(revision: i64) -> Success {
+        Success { revision, is_empty: false }
     }
 }
 
-/// Why an answer is wrong, in words that can be counted by.
-pub(crate) type Wrong = &'static str;
+/// Why a response is wrong. Violations are counted by this text.
+pub(crate) type Violation = &'static str;
 
-pub(super) const GARBLED: Wrong = "wrong answer: it is not the message it should be";
-pub(super) const NO_REVISION: Wrong = "wrong answer: its header has no revision";
-pub(super) const OLD: Wrong =
+pub(super) const MALFORMED: Violation = "wrong answer: it is not the message it should be";
+pub(super) const NO_REVISION: Violation = "wrong answer: its header has no revision";
+pub(super) const STALE_REVISION: Violation =
     "wrong answer: its revision is older than one that was answered before it was asked for";
 
-/// A source of requests; one for each thread.
+/// A source of requests. Each thread has its own.
 pub(crate) trait Workload {
-    /// What the kinds of requests are called.
+    /// The names of the kinds of requests.
     fn kinds(&self) -> &'static [&'static str];
 
-    /// Writes the next request into `message` and what its answer will be checked against into `key`; both come empty.
-    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> Asked;
+    /// Encodes the next request into `message`, and stores in `key` what the check needs. Both are empty on entry.
+    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo;
 
-    /// What a right answer says.
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong>;
+    /// Checks a response.
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation>;
 }
 
-/// What workloads draw from.
-pub(crate) struct Source {
+/// The generators of keys and values.
+pub(crate) struct RequestSource {
     pub(crate) random: ChaCha8Rng,
     pub(crate) keys: Keys,
     pub(crate) values: Values,
 }
 
-impl Source {
-    /// For one of the plan's threads; `counter` is shared by all of them.
-    pub(crate) fn new(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Source {
-        let random = |draw| schedule::random(plan.seed, thread, draw);
-        Source {
-            random: random(Draw::Requests),
-            keys: Keys::new(plan.shape, plan.key_size, plan.key_space, plan.spread, counter),
-            values: Values::new(plan.value_sizes, random(Draw::Values)),
+impl RequestSource {
+    /// For one thread of the plan. All threads share `counter`.
+    pub(crate) fn new(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> RequestSource {
+        let random = |purpose| schedule::random(plan.seed, thread, purpose);
+        RequestSource {
+            random: random(RngPurpose::Requests),
+            keys: Keys::new(plan.key_format, plan.key_size, plan.key_space, plan.distribution, counter),
+            values: Values::new(plan.value_sizes, random(RngPurpose::Values)),
         }
     }
 }
 
 /// The workload of a plan for one of its threads.
 pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<dyn Workload> {
-    let source = Source::new(plan, thread, counter);
+    let source = RequestSource::new(plan, thread, counter);
     match &plan.kind {
         Kind::Put => Box::new(Put::new(source)),
-        Kind::Range(what) => Box::new(Range::new(source, what.clone())),
+        Kind::Range(read_options) => Box::new(Range::new(source, read_options.clone())),
         Kind::TxnPut { operations } => Box::new(TxnPut::new(source, *operations)),
-        Kind::TxnMixed { operations, reads, what } => {
-            Box::new(TxnMixed::new(source, *operations, *reads, what.clone()))
+        Kind::TxnMixed { operations, reads, read_options } => {
+            Box::new(TxnMixed::new(source, *operations, *reads, read_options.clone()))
         }
-        Kind::Mixed { reads, what } => Box::new(Mixed::new(source, *reads, what.clone())),
+        Kind::Mixed { reads, read_options } => Box::new(Mixed::new(source, *reads, read_options.clone())),
         Kind::Lease(_) | Kind::Login { .. } | Kind::Stm(_) | Kind::Snapshot(_) => {
-            unreachable!("these have work of their own")
+            unreachable!("these loads have their own scenario")
         }
         Kind::Watch(_) | Kind::WatchLatency(_) | Kind::WatchGet { .. } | Kind::Kubernetes(_) => {
-            unreachable!("these have streams")
+            unreachable!("these loads have their own scenario with streams")
         }
     }
 }
 
-/// The revision of a write's answer: later than all that were answered before it was sent.
-pub(super) fn written(revision: i64, seen: i64) -> Result<i64, Wrong> {
+/// Checks that a write's revision is higher than any that was received before the write was sent.
+pub(super) fn check_write_revision(revision: i64, max_revision: i64) -> Result<i64, Violation> {
     match revision {
         ..=0 => Err(NO_REVISION),
-        revision if revision <= seen => Err(OLD),
+        revision if revision <= max_revision => Err(STALE_REVISION),
         revision => Ok(revision),
     }
 }

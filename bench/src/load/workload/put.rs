@@ -1,17 +1,19 @@
 //! Single puts.
 
-use super::super::answer;
-use super::{Asked, Expected, GARBLED, Right, Source, Workload, Wrong, encode, written};
+use super::super::response;
+use super::{
+    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write_revision,
+    encode,
+};
 use crate::client::Method;
 
-/// One put after the other.
 pub(crate) struct Put {
-    source: Source,
+    source: RequestSource,
     name: Vec<u8>,
 }
 
 impl Put {
-    pub(crate) fn new(source: Source) -> Put {
+    pub(crate) fn new(source: RequestSource) -> Put {
         Put { source, name: Vec::new() }
     }
 }
@@ -21,14 +23,15 @@ impl Workload for Put {
         &["put"]
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> Asked {
-        let Source { random, keys, values } = &mut self.source;
+    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
+        let RequestSource { random, keys, values } = &mut self.source;
         keys.write(keys.number(random), &mut self.name);
         encode::put(&self.name, values.next(random), message);
-        Asked { method: Method::Put, kind: 0 }
+        RequestInfo { method: Method::Put, kind: 0 }
     }
 
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
-        written(answer::revision(answer).map_err(|_| GARBLED)?, expected.seen).map(Right::of)
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        check_write_revision(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
+            .map(Success::of)
     }
 }

@@ -1,27 +1,26 @@
 //! Reads of one key or of many.
 
-use super::super::answer;
-use super::{Asked, Expected, GARBLED, NO_REVISION, OLD, Right, Source, Workload, Wrong, encode};
+use super::super::response;
+use super::{
+    Expected, MALFORMED, NO_REVISION, RequestInfo, RequestSource, STALE_REVISION, Success, Violation,
+    Workload, encode,
+};
 use crate::client::Method;
 
-/// What is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct What {
-    /// Always these; without, single keys out of the key space.
+pub(crate) struct ReadOptions {
+    /// A fixed key and range end. If `None`, single keys from the key space are read.
     pub(crate) fixed: Option<(Vec<u8>, Vec<u8>)>,
-    /// At most so many keys; 0 is no limit.
+    /// 0 means no limit.
     pub(crate) limit: u64,
-    /// Without asking the other members.
     pub(crate) serializable: bool,
-    /// Only how many there are.
     pub(crate) count_only: bool,
-    /// Without values.
     pub(crate) keys_only: bool,
 }
 
-impl What {
-    /// Appends a `RangeRequest`, and to `name` what [`What::check`] is to be told.
-    pub(super) fn encode(&self, source: &mut Source, name: &mut Vec<u8>, message: &mut Vec<u8>) {
+impl ReadOptions {
+    /// Appends a `RangeRequest` to `message`, and its key to `name` for [`ReadOptions::check`].
+    pub(super) fn encode(&self, source: &mut RequestSource, name: &mut Vec<u8>, message: &mut Vec<u8>) {
         let (key, end) = match &self.fixed {
             Some((key, end)) => {
                 name.extend_from_slice(key);
@@ -43,17 +42,17 @@ impl What {
         encode::number(9, self.count_only.into(), message);
     }
 
-    /// Whether a `RangeResponse` can be an answer to what was asked.
-    pub(super) fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
-        let range = answer::range(answer).map_err(|_| GARBLED)?;
+    /// Checks that a `RangeResponse` is consistent with the request.
+    pub(super) fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        let range = response::range(response).map_err(|_| MALFORMED)?;
         let many = self.fixed.as_ref().is_some_and(|(_, end)| !end.is_empty());
         let kvs = range.kvs.cast_signed();
         if range.revision <= 0 {
             return Err(NO_REVISION);
         }
-        // A serializable read may be answered by a member that lags behind.
-        if !self.serializable && range.revision < expected.seen {
-            return Err(OLD);
+        // A serializable read may be served by a member that lags behind.
+        if !self.serializable && range.revision < expected.max_revision {
+            return Err(STALE_REVISION);
         }
         if !range.is_sorted || kvs > 0 && range.first < expected.key {
             return Err("wrong answer: its keys are not the ones asked for, in order");
@@ -70,22 +69,21 @@ impl What {
             () => kvs == range.count,
         };
         if right {
-            Ok(Right { revision: range.revision, is_empty: range.count == 0 })
+            Ok(Success { revision: range.revision, is_empty: range.count == 0 })
         } else {
             Err("wrong answer: keys, count and `more` contradict each other")
         }
     }
 }
 
-/// One read after the other.
 pub(crate) struct Range {
-    source: Source,
-    what: What,
+    source: RequestSource,
+    read_options: ReadOptions,
 }
 
 impl Range {
-    pub(crate) fn new(source: Source, what: What) -> Range {
-        Range { source, what }
+    pub(crate) fn new(source: RequestSource, read_options: ReadOptions) -> Range {
+        Range { source, read_options }
     }
 }
 
@@ -94,13 +92,13 @@ impl Workload for Range {
         &["range"]
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> Asked {
-        self.what.encode(&mut self.source, key, message);
-        Asked { method: Method::Range, kind: 0 }
+    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
+        self.read_options.encode(&mut self.source, key, message);
+        RequestInfo { method: Method::Range, kind: 0 }
     }
 
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
-        self.what.check(expected, answer)
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        self.read_options.check(expected, response)
     }
 }
 
@@ -112,43 +110,52 @@ mod tests {
 
     use super::*;
 
-    fn answer(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
+    fn response(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
         let kvs = keys.iter().map(|key| KeyValue { key: (*key).into(), ..KeyValue::default() }).collect();
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
         RangeResponse { header, kvs, more, count }.encode_to_vec()
     }
 
     #[test]
-    fn every_lie_is_found() {
-        let one = What::default();
-        let many = What { fixed: Some((b"b".to_vec(), b"z".to_vec())), limit: 2, ..What::default() };
-        let count = What { count_only: true, ..many.clone() };
-        let check = |what: &What, answer: &[u8]| what.check(Expected { kind: 0, key: b"b", seen: 5 }, answer);
-        let said = |what: &What, answer: &[u8]| check(what, answer).map(|right| right.revision);
-        let is_empty = |answer: &[u8]| check(&one, answer).unwrap().is_empty;
-        assert!(is_empty(&answer(5, &[], 0, false)) && !is_empty(&answer(5, &["b"], 1, false)));
-        assert_eq!(said(&one, &answer(5, &["b"], 1, false)), Ok(5));
-        assert_eq!(said(&one, &answer(5, &[], 0, false)), Ok(5));
-        assert_eq!(said(&many, &answer(6, &["b", "c"], 3, true)), Ok(6));
-        assert_eq!(said(&count, &answer(6, &[], 3, false)), Ok(6));
-        let lies: &[(&What, Vec<u8>, &str)] = &[
-            (&one, answer(0, &["b"], 1, false), "no revision"),
-            (&one, answer(4, &["b"], 1, false), "older"),
-            (&one, answer(5, &["c"], 1, false), "another key"),
-            (&one, answer(5, &["b"], 2, false), "another key"),
-            (&one, answer(5, &[], 1, false), "contradict"),
-            (&many, answer(5, &["a"], 1, false), "not the ones"),
-            (&many, answer(5, &["d", "c"], 2, false), "not the ones"),
-            (&many, answer(5, &["b", "c", "d"], 3, false), "limit"),
-            (&many, answer(5, &["b"], 3, true), "contradict"),
-            (&many, answer(5, &["b", "c"], 2, true), "contradict"),
-            (&count, answer(5, &["b"], 1, false), "contradict"),
+    fn detects_every_violation() {
+        let one = ReadOptions::default();
+        let many =
+            ReadOptions { fixed: Some((b"b".to_vec(), b"z".to_vec())), limit: 2, ..ReadOptions::default() };
+        let count = ReadOptions { count_only: true, ..many.clone() };
+        let check = |read_options: &ReadOptions, response: &[u8]| {
+            read_options.check(Expected { kind: 0, key: b"b", max_revision: 5 }, response)
+        };
+        let revision_of = |read_options: &ReadOptions, response: &[u8]| {
+            check(read_options, response).map(|right| right.revision)
+        };
+        let is_empty = |response: &[u8]| check(&one, response).unwrap().is_empty;
+        assert!(is_empty(&response(5, &[], 0, false)) && !is_empty(&response(5, &["b"], 1, false)));
+        assert_eq!(revision_of(&one, &response(5, &["b"], 1, false)), Ok(5));
+        assert_eq!(revision_of(&one, &response(5, &[], 0, false)), Ok(5));
+        assert_eq!(revision_of(&many, &response(6, &["b", "c"], 3, true)), Ok(6));
+        assert_eq!(revision_of(&count, &response(6, &[], 3, false)), Ok(6));
+        let violations: &[(&ReadOptions, Vec<u8>, &str)] = &[
+            (&one, response(0, &["b"], 1, false), "no revision"),
+            (&one, response(4, &["b"], 1, false), "older"),
+            (&one, response(5, &["c"], 1, false), "another key"),
+            (&one, response(5, &["b"], 2, false), "another key"),
+            (&one, response(5, &[], 1, false), "contradict"),
+            (&many, response(5, &["a"], 1, false), "not the ones"),
+            (&many, response(5, &["d", "c"], 2, false), "not the ones"),
+            (&many, response(5, &["b", "c", "d"], 3, false), "limit"),
+            (&many, response(5, &["b"], 3, true), "contradict"),
+            (&many, response(5, &["b", "c"], 2, true), "contradict"),
+            (&count, response(5, &["b"], 1, false), "contradict"),
             (&one, vec![0xff], "not the message"),
         ];
-        for (what, lie, why) in lies {
-            assert!(said(what, lie).is_err_and(|words| words.contains(why)), "{why}: {:?}", said(what, lie));
+        for (read_options, violation, why) in violations {
+            assert!(
+                revision_of(read_options, violation).is_err_and(|text| text.contains(why)),
+                "{why}: {:?}",
+                revision_of(read_options, violation)
+            );
         }
-        let lagging = What { serializable: true, ..What::default() };
-        assert_eq!(said(&lagging, &answer(4, &["b"], 1, false)), Ok(4));
+        let lagging = ReadOptions { serializable: true, ..ReadOptions::default() };
+        assert_eq!(revision_of(&lagging, &response(4, &["b"], 1, false)), Ok(4));
     }
 }

@@ -1,20 +1,23 @@
-//! Transactions: of puts only, or now of puts and now of reads.
+//! Transactions of puts, optionally mixed with transactions of reads.
 
 use rand::RngExt;
 
-use super::super::answer;
-use super::range::What;
-use super::{Asked, Expected, GARBLED, NO_REVISION, OLD, Right, Source, Workload, Wrong, encode, written};
+use super::super::response;
+use super::range::ReadOptions;
+use super::{
+    Expected, MALFORMED, NO_REVISION, RequestInfo, RequestSource, STALE_REVISION, Success, Violation,
+    Workload, check_write_revision, encode,
+};
 use crate::client::Method;
 
-/// Transactions of as many puts each.
+/// Transactions with a fixed number of puts.
 pub(crate) struct TxnPut {
-    source: Source,
+    source: RequestSource,
     operations: u64,
     scratch: Scratch,
 }
 
-/// Messages within messages are written here first, because their length stands before them.
+/// Buffers for nested messages, whose length must be known before they are appended.
 #[derive(Default)]
 struct Scratch {
     name: Vec<u8>,
@@ -23,7 +26,7 @@ struct Scratch {
 }
 
 impl TxnPut {
-    pub(crate) fn new(source: Source, operations: u64) -> TxnPut {
+    pub(crate) fn new(source: RequestSource, operations: u64) -> TxnPut {
         TxnPut { source, operations, scratch: Scratch::default() }
     }
 }
@@ -33,20 +36,21 @@ impl Workload for TxnPut {
         &["txn put"]
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> Asked {
+    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
         self.scratch.puts(&mut self.source, self.operations, message);
-        Asked { method: Method::Txn, kind: 0 }
+        RequestInfo { method: Method::Txn, kind: 0 }
     }
 
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
-        written(complete(answer, self.operations)?.revision, expected.seen).map(Right::of)
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        check_write_revision(complete(response, self.operations)?.revision, expected.max_revision)
+            .map(Success::of)
     }
 }
 
 impl Scratch {
-    /// A `TxnRequest` of puts. A transaction may not put a key twice, so they are neighbors.
-    fn puts(&mut self, source: &mut Source, operations: u64, message: &mut Vec<u8>) {
-        let Source { random, keys, values } = source;
+    /// Encodes a `TxnRequest` of puts. The keys are consecutive, because a transaction must not put a key twice.
+    fn puts(&mut self, source: &mut RequestSource, operations: u64, message: &mut Vec<u8>) {
+        let RequestSource { random, keys, values } = source;
         let first = keys.number(random);
         for number in first..first + operations {
             keys.write(number, &mut self.name);
@@ -56,17 +60,23 @@ impl Scratch {
         }
     }
 
-    /// A `TxnRequest` of reads.
-    fn ranges(&mut self, source: &mut Source, operations: u64, what: &What, message: &mut Vec<u8>) {
+    /// Encodes a `TxnRequest` of reads.
+    fn ranges(
+        &mut self,
+        source: &mut RequestSource,
+        operations: u64,
+        read_options: &ReadOptions,
+        message: &mut Vec<u8>,
+    ) {
         for _ in 0..operations {
             self.name.clear();
             self.request.clear();
-            what.encode(source, &mut self.name, &mut self.request);
+            read_options.encode(source, &mut self.name, &mut self.request);
             self.add(1, message);
         }
     }
 
-    /// Appends the request as an operation of that field to the branch that is taken.
+    /// Wraps `request` as a `RequestOp` in `field`, and appends it to the success branch.
     fn add(&mut self, field: u8, message: &mut Vec<u8>) {
         self.operation.clear();
         encode::bytes(field, &self.request, &mut self.operation);
@@ -74,28 +84,28 @@ impl Scratch {
     }
 }
 
-/// A `TxnResponse` that succeeded with all its operations.
-fn complete(answer: &[u8], operations: u64) -> Result<answer::Txn, Wrong> {
-    let txn = answer::txn(answer).map_err(|_| GARBLED)?;
+/// Checks that a transaction succeeded and has a response for each operation.
+fn complete(response: &[u8], operations: u64) -> Result<response::Txn, Violation> {
+    let txn = response::txn(response).map_err(|_| MALFORMED)?;
     match txn {
-        answer::Txn { succeeded: false, .. } => {
+        response::Txn { succeeded: false, .. } => {
             Err("wrong answer: a transaction without conditions did not succeed")
         }
-        answer::Txn { responses, .. } if responses != operations => {
+        response::Txn { responses, .. } if responses != operations => {
             Err("wrong answer: a transaction has fewer or more answers than operations")
         }
-        answer::Txn { revision: ..=0, .. } => Err(NO_REVISION),
+        response::Txn { revision: ..=0, .. } => Err(NO_REVISION),
         txn => Ok(txn),
     }
 }
 
-/// Transactions of puts and transactions of reads.
+/// A random mix of put transactions and read transactions.
 pub(crate) struct TxnMixed {
-    source: Source,
+    source: RequestSource,
     operations: u64,
-    /// 0 to 1.
+    /// The fraction of reads, from 0 to 1.
     reads: f64,
-    what: What,
+    read_options: ReadOptions,
     scratch: Scratch,
 }
 
@@ -103,8 +113,13 @@ const READ: usize = 0;
 const WRITE: usize = 1;
 
 impl TxnMixed {
-    pub(crate) fn new(source: Source, operations: u64, reads: f64, what: What) -> TxnMixed {
-        TxnMixed { source, operations, reads, what, scratch: Scratch::default() }
+    pub(crate) fn new(
+        source: RequestSource,
+        operations: u64,
+        reads: f64,
+        read_options: ReadOptions,
+    ) -> TxnMixed {
+        TxnMixed { source, operations, reads, read_options, scratch: Scratch::default() }
     }
 }
 
@@ -113,21 +128,21 @@ impl Workload for TxnMixed {
         &["txn range", "txn put"]
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> Asked {
+    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
         let kind = if self.source.random.random::<f64>() < self.reads { READ } else { WRITE };
         match kind {
-            READ => self.scratch.ranges(&mut self.source, self.operations, &self.what, message),
+            READ => self.scratch.ranges(&mut self.source, self.operations, &self.read_options, message),
             _ => self.scratch.puts(&mut self.source, self.operations, message),
         }
-        Asked { method: Method::Txn, kind }
+        RequestInfo { method: Method::Txn, kind }
     }
 
-    fn check(&self, expected: Expected<'_>, answer: &[u8]) -> Result<Right, Wrong> {
-        let answer::Txn { revision, has_found, .. } = complete(answer, self.operations)?;
+    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
+        let response::Txn { revision, has_found, .. } = complete(response, self.operations)?;
         match expected.kind {
-            WRITE => written(revision, expected.seen).map(Right::of),
-            _ if !self.what.serializable && revision < expected.seen => Err(OLD),
-            _ => Ok(Right { revision, is_empty: !has_found }),
+            WRITE => check_write_revision(revision, expected.max_revision).map(Success::of),
+            _ if !self.read_options.serializable && revision < expected.max_revision => Err(STALE_REVISION),
+            _ => Ok(Success { revision, is_empty: !has_found }),
         }
     }
 }
@@ -143,16 +158,16 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::super::super::{
-        keys::{Keys, Shape, Spread},
-        values::{Sizes, Values},
+        keys::{Distribution, KeyFormat, Keys},
+        values::{ValueSizes, Values},
     };
     use super::*;
 
-    fn source() -> Source {
-        Source {
+    fn source() -> RequestSource {
+        RequestSource {
             random: ChaCha8Rng::seed_from_u64(3),
-            keys: Keys::new(Shape::Plain, 8, 5, Spread::Sequential, &Arc::default()),
-            values: Values::new(Sizes { least: 3, most: 3 }, ChaCha8Rng::seed_from_u64(4)),
+            keys: Keys::new(KeyFormat::Plain, 8, 5, Distribution::Sequential, &Arc::default()),
+            values: Values::new(ValueSizes { min: 3, max: 3 }, ChaCha8Rng::seed_from_u64(4)),
         }
     }
 
@@ -163,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_generated_types_read_what_is_written() {
+    fn prost_decodes_the_encoded_txns() {
         let mut message = Vec::new();
         TxnPut::new(source(), 5).next(&mut message, &mut Vec::new());
         let keys: Vec<_> = decoded(&message)
@@ -175,8 +190,9 @@ mod tests {
             .collect();
         let expected: Vec<_> = (0..5).map(|number| (3, format!("{number:08}"))).collect();
         assert_eq!(keys, expected, "five different keys");
-        let what = What { limit: 7, serializable: true, keys_only: true, ..What::default() };
-        let mut mixed = TxnMixed::new(source(), 2, 1.0, what);
+        let read_options =
+            ReadOptions { limit: 7, serializable: true, keys_only: true, ..ReadOptions::default() };
+        let mut mixed = TxnMixed::new(source(), 2, 1.0, read_options);
         message.clear();
         assert_eq!(mixed.next(&mut message, &mut Vec::new()).kind, READ);
         for request in decoded(&message) {

@@ -1,24 +1,24 @@
-//! What a put costs the device in bytes: log, checkpoints and what the file system adds.
+//! The bytes written to the device per put: WAL, checkpoints and file system overhead.
 
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, Progress, drive};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 use measure::machine::own_written_bytes;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "bytes",
     title: "device bytes per put: 256 B values at 64 clients; 1 KiB values",
     minutes: 7.0,
     space: |sizes| {
-        // Twice, of two lengths.
+        // Two phases for each of two value sizes.
         let puts =
             (sizes.long_rounds as f64 * 4.0 * PART_ROUNDS * sizes.round.as_secs_f64() * 150_000.0) as u64;
         Space {
@@ -30,8 +30,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 const CALLERS: usize = 64;
-/// A part is as long as so many rounds, so that it has several checkpoints, which come the less often the more there is to
-/// write.
+/// The length of a phase in rounds. It must span several checkpoints, which become rarer as they grow.
 const PART_ROUNDS: f64 = 10.0;
 
 const SPECS: [Spec; 8] = [
@@ -45,10 +44,10 @@ const SPECS: [Spec; 8] = [
     Spec::shown("1 KiB values: puts to a checkpoint", ""),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, keys) = (bench.sizes.long_rounds, bench.sizes.million);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(rounds, Repeat::Yes, |bench| {
         let small = written(bench, scratch.path(), 256)?;
         let large = written(bench, scratch.path(), 1024)?;
@@ -81,23 +80,23 @@ struct Written {
     puts_to_a_checkpoint: f64,
 }
 
-/// For [`drive`]: so long, and on until a checkpoint has ended.
-fn until_checkpoint(least: Duration) -> impl FnMut(&Progress<'_>) -> bool {
+/// For [`drive`]: stops at the first checkpoint that completes after `min_duration`.
+fn until_checkpoint(min_duration: Duration) -> impl FnMut(&Progress<'_>) -> bool {
     let mut at_least = None;
     move |progress| {
         let checkpoints = progress.member.counters().checkpoints;
-        progress.elapsed >= least && checkpoints > *at_least.get_or_insert(checkpoints)
+        progress.elapsed >= min_duration && checkpoints > *at_least.get_or_insert(checkpoints)
     }
 }
 
 fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
-    let dir = measure::Scratch::create(dir.join("member"))?;
+    let dir = measure::ScratchDir::create(dir.join("member"))?;
     let keys = bench.sizes.million;
     let mut member = Member::create(dir.path(), bench.sizes.member(bench.method))?;
     fill(&bench.stop, &mut member, 0, keys, value_bytes)?;
-    member.settle()?;
-    // Until the log has the length that it keeps: the segments for that are written with zeros once. From then on whole
-    // intervals count, from the end of a checkpoint to the end of another: no put is charged with more of one than its share.
+    member.flush_all()?;
+    // Warm up until the WAL has its steady length, because each new segment is first filled with zeros. Then measure
+    // from the end of one checkpoint to the end of another, so that each put pays only its share of a checkpoint.
     let part = Duration::from_secs_f64(bench.sizes.round.as_secs_f64() * PART_ROUNDS);
     let next = random_puts(keys, value_bytes, 8);
     drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(part))?;
@@ -107,12 +106,12 @@ fn written(bench: &Bench, dir: &Path, value_bytes: usize) -> Result<Written> {
     };
     let (before, log_before, checkpoints) = (count(), member.log_bytes(), member.counters().checkpoints);
     let next = random_puts(keys, value_bytes, 9);
-    let driven = drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(part))?;
+    let load_result = drive(&mut member, Pace::Callers(CALLERS), &bench.stop, next, until_checkpoint(part))?;
     let (after, log) = (count(), member.log_bytes() - log_before);
     let checkpoints = member.counters().checkpoints - checkpoints;
     member.close()?;
-    let each = |place: usize| (after[place] - before[place]) / driven.requests as f64;
-    let requests = driven.requests as f64;
+    let each = |position: usize| (after[position] - before[position]) / load_result.requests as f64;
+    let requests = load_result.requests as f64;
     Ok(Written {
         device: each(0),
         process: each(1),

@@ -1,20 +1,20 @@
-//! Compaction while requests come in: does anybody notice?
+//! The effect of a compaction on put latency.
 
 use std::time::Duration;
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use measure::Latencies;
 
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, for_duration};
 use crate::storage::fill::{fill, random_puts};
+use crate::storage::maintenance::Counters;
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
-use crate::storage::upkeep::Counters;
+use crate::storage::rounds::{Repeat, RowBuilder};
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "compaction",
     title: "compaction of 1 M revisions under 50 % load",
     minutes: 6.0,
@@ -45,28 +45,28 @@ const SPECS: [Spec; 12] = [
     Spec::shown("load, half of the peak", "1/s"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (rounds, keys, minute) = (bench.sizes.long_rounds, bench.sizes.million, bench.sizes.minute);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 20;
     let mut slices = Counters::default();
     rows.measure(rounds, Repeat::No, |bench| {
-        let scratch = bench.dir.fresh(kind.name)?;
+        let scratch = bench.dir.scratch_dir(kind.name)?;
         let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
         let (stop, round) = (&bench.stop, bench.sizes.round);
-        // Every key twice: so many records are useless from here on.
+        // Write each key twice, so that the compaction has one obsolete record per key.
         fill(stop, &mut member, 0, keys, VALUE)?;
         fill(stop, &mut member, 0, keys, VALUE)?;
         let compact_to = member.revision();
-        member.settle()?;
+        member.flush_all()?;
         seed += 1;
         let mut next = random_puts(keys, VALUE, seed);
         let peak = drive(&mut member, Pace::Callers(64), stop, &mut next, for_duration(round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
-        member.forget_longest();
+        member.reset_max_times();
         let before = drive(&mut member, load, stop, &mut next, for_duration(minute))?;
-        let (dropped, calm) = (member.counters().dropped, member.longest());
-        member.forget_longest();
+        let (dropped, longest_before) = (member.counters().dropped, member.longest());
+        member.reset_max_times();
         member.compact(compact_to)?;
         let during = drive(&mut member, load, stop, &mut next, |progress| !progress.member.is_compacting())?;
         let (ended, longest) = (member.counters(), member.longest());
@@ -78,12 +78,12 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
             p99(&during.latencies) / p99(&before.latencies),
             p99(&before.latencies),
             p99(&during.latencies),
-            micros(before.latencies.longest()),
-            micros(during.latencies.longest()),
-            micros(calm.append),
+            micros(before.latencies.max()),
+            micros(during.latencies.max()),
+            micros(longest_before.append),
             micros(longest.append),
-            micros(calm.upkeep),
-            micros(longest.upkeep),
+            micros(longest_before.maintenance),
+            micros(longest.maintenance),
             (ended.dropped - dropped) as f64,
             during.took.as_secs_f64(),
             peak.per_second() / 2.0,

@@ -1,4 +1,4 @@
-//! Counting and paging a million keys, at the latest revision and some way back.
+//! Counts and pages over a million keys, at the latest revision and at an older one.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::read::{page, warm};
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::{Error, Result};
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, for_requests};
@@ -16,9 +16,9 @@ use crate::storage::fill::fill;
 use crate::storage::load::{self, Values};
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "count",
     title: "count of a prefix of 1 M keys; page of 500 with exact count; the same 3,000 revisions back",
     minutes: 1.0,
@@ -40,21 +40,21 @@ const SPECS: [Spec; 4] = [
     Spec::at_most("page of 500 with exact count, 3,000 revisions back", "us", 1_000.0),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
     let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
     fill(&bench.stop, &mut member, 0, keys, VALUE)?;
-    member.settle()?;
+    member.flush_all()?;
     let then = member.revision();
     change(bench, &mut member, keys)?;
     let view = member.reader().view();
     let back = view.revision() - BACK;
-    assert!(back >= then && back < view.revision(), "the changes fill the revisions looked back at");
+    assert!(back >= then && back < view.revision(), "the changes cover the past revision");
     warm(&view)?;
     let prefix = KeyRange::prefix(load::PREFIX);
     let mut rng = ChaCha8Rng::seed_from_u64(6);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(rounds, Repeat::Yes, |bench| {
         let each = round / 4;
         let latest = time(bench, each, || counted(&view, &prefix, 0).map(drop))?;
@@ -74,7 +74,7 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// Puts on existing keys, and some that create and delete, as a cluster at work makes them.
+/// Updates, creates and deletes keys, as a live cluster does.
 fn change(bench: &Bench, member: &mut Member, keys: u64) -> Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut values = Values::new(8);
@@ -87,7 +87,7 @@ fn change(bench: &Bench, member: &mut Member, keys: u64) -> Result<()> {
                 batch.put(&key, values.next(VALUE));
             }
             5 => {
-                // Each at most once, so that every deletion finds its key and takes a revision.
+                // Delete each key at most once, so that every delete finds its key and creates a revision.
                 load::key(number / 10, &mut key);
                 batch.delete(&key);
             }
@@ -105,19 +105,19 @@ fn counted(view: &View, range: &KeyRange, at: i64) -> Result<u64> {
 }
 
 fn paged(view: &View, prefix: &KeyRange, at: i64, keys: u64, rng: &mut ChaCha8Rng) -> Result<()> {
-    let (mut key, mut answer) = (Vec::new(), Vec::with_capacity(PAGE * 400));
+    let (mut key, mut response) = (Vec::new(), Vec::with_capacity(PAGE * 400));
     load::key(rng.random_range(0..keys), &mut key);
     let End::Before(end) = prefix.end.clone() else {
-        return Err(Error::Wrong("the prefix has no end".to_owned()));
+        return Err(Error::Runtime("the prefix has no end".to_owned()));
     };
     let rest = KeyRange { start: key.into(), end: End::Before(end) };
-    page(view, &rest, at, PAGE, &mut answer)?;
+    page(view, &rest, at, PAGE, &mut response)?;
     counted(view, &rest, at)?;
-    black_box(&answer);
+    black_box(&response);
     Ok(())
 }
 
-/// Microseconds of one, the median.
+/// The median duration of `operation`, in microseconds.
 fn time(bench: &Bench, duration: Duration, mut operation: impl FnMut() -> Result<()>) -> Result<f64> {
     let mut all = Vec::new();
     let begun = Instant::now();

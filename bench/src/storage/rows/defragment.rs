@@ -1,44 +1,44 @@
-//! Defragmentation while requests come in: does anybody notice, and what does it take of the disk?
+//! The effect of a defragmentation on put latency, and the disk space that it needs.
 
 use std::time::Duration;
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::drive::{Pace, drive, for_duration, for_requests};
 use crate::storage::entry::Batch;
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 use crate::storage::{Bench, load};
 use measure::fio;
 use measure::machine::own_written_bytes;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "defragment",
     title: "defragment 4 GB with 75 % free under 50 % load",
     minutes: 5.0,
     space: |sizes| {
         let puts = (sizes.minute * 2 + sizes.round).as_secs_f64() * 150_000.0;
         Space {
-            // fio writes as much as the member did while it was defragmented.
+            // fio writes as much as the member did during the defragmentation.
             written: sizes.defragment_bytes * 9 / 2 + puts as u64 * 1800 + sizes.log_bytes(),
             at_once: sizes.defragment_bytes * 5 / 4
                 + puts as u64 * 400
                 + sizes.log_bytes()
-                + 2 * FIO_FLOORS * sizes.floor_bytes,
+                + 2 * FIO_FILE_FACTOR * sizes.baseline_bytes,
         }
     },
     run,
 };
 
-/// Of the values that fill the file, and of those that are put meanwhile.
+/// The size of the values that fill the file, and of those in the concurrent puts.
 const LARGE_VALUE: usize = 4096;
 const VALUE: usize = 256;
-/// Either file of fio's is so many times the probe's.
-const FIO_FLOORS: u64 = 8;
-/// Of so many keys one is kept.
-const KEPT: u64 = 4;
+/// The size of each fio file, as a multiple of the baseline file.
+const FIO_FILE_FACTOR: u64 = 8;
+/// Every nth key is kept.
+const KEEP_EVERY: u64 = 4;
 
 const SPECS: [Spec; 17] = [
     Spec::at_most("longest request while it runs, more than the p99.9 of the minute before", "us", 5_000.0),
@@ -60,26 +60,26 @@ const SPECS: [Spec; 17] = [
     Spec::shown("longest slice meanwhile, by the clock", "us"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
-    let keys = (bench.sizes.defragment_bytes / LARGE_VALUE as u64).max(KEPT);
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
+    let keys = (bench.sizes.defragment_bytes / LARGE_VALUE as u64).max(KEEP_EVERY);
     let minute = bench.sizes.minute;
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
         let stop = &bench.stop;
         let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
         fill(stop, &mut member, 0, keys, LARGE_VALUE)?;
         delete_most(bench, &mut member, keys)?;
         member.compact(member.revision())?;
-        member.settle()?;
+        member.flush_all()?;
 
-        let mut next = random_puts(keys / KEPT, VALUE, 61);
+        let mut next = random_puts(keys / KEEP_EVERY, VALUE, 61);
         let peak = drive(&mut member, Pace::Callers(64), stop, &mut next, for_duration(bench.sizes.round))?;
         let load = Pace::PerSecond(peak.per_second() / 2.0);
-        member.forget_longest();
+        member.reset_max_times();
         let before = drive(&mut member, load, stop, &mut next, for_duration(minute))?;
         let (at_first, longest_before) = (member.sizes(), member.longest());
-        member.forget_longest();
+        member.reset_max_times();
         let written = Written::by(&member);
         member.defragment();
         let mut largest = at_first.file_bytes;
@@ -92,17 +92,22 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
         let steady = Written::by(&member).since(&written, during.took);
         member.close()?;
         let fio = match fio::is_installed() {
-            true => fio::steady(scratch.path(), FIO_FLOORS * bench.sizes.floor_bytes, &steady, during.took)?,
-            false => fio::Waits { p999_us: f64::NAN, longest_us: f64::NAN },
+            true => fio::steady(
+                scratch.path(),
+                FIO_FILE_FACTOR * bench.sizes.baseline_bytes,
+                &steady,
+                during.took,
+            )?,
+            false => fio::TailLatency { p999_us: f64::NAN, longest_us: f64::NAN },
         };
         let micros = |time: Duration| time.as_nanos() as f64 / 1e3;
         let p999 = before.latencies.micros(0.999);
-        let longest = micros(during.latencies.longest());
+        let longest = micros(during.latencies.max());
         Ok([
             longest - p999,
             largest as f64 / at_first.file_bytes as f64,
             p999,
-            micros(before.latencies.longest()),
+            micros(before.latencies.max()),
             during.latencies.micros(0.999),
             longest,
             during.took.as_secs_f64(),
@@ -113,7 +118,7 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
             micros(longest_parts.append),
             fio.longest_us,
             fio.p999_us,
-            micros(longest_parts.upkeep),
+            micros(longest_parts.maintenance),
             micros(counters.defragment.cpu.max(counters.swap.cpu)),
             micros(counters.defragment.time.max(counters.swap.time)),
         ])
@@ -128,7 +133,7 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// What a member has written since its log was opened.
+/// The bytes and appends that a member has written since its WAL was opened.
 struct Written {
     appends: u64,
     log: u64,
@@ -144,11 +149,11 @@ impl Written {
         }
     }
 
-    /// As a load for fio.
-    fn since(&self, before: &Written, took: Duration) -> fio::Steady {
+    /// The writes since `before`, as a load for fio.
+    fn since(&self, before: &Written, took: Duration) -> fio::SteadyLoad {
         let (appends, log) = ((self.appends - before.appends) as f64, (self.log - before.log) as f64);
         let all = self.all.saturating_sub(before.all) as f64;
-        fio::Steady {
+        fio::SteadyLoad {
             write_bytes: log / appends.max(1.0),
             per_second: appends / took.as_secs_f64(),
             beside: (all - log).max(0.0) / took.as_secs_f64(),
@@ -157,14 +162,14 @@ impl Written {
 }
 
 fn delete_most(bench: &Bench, member: &mut Member, keys: u64) -> Result<()> {
-    let deleted = keys - keys.div_ceil(KEPT);
+    let deleted = keys - keys.div_ceil(KEEP_EVERY);
     let (mut number, mut key) = (0, Vec::new());
     let next = |batch: &mut Batch| {
         number += 1;
-        if number % KEPT == 0 {
+        if number % KEEP_EVERY == 0 {
             number += 1;
         }
-        // Beyond the last one to delete there is nothing to find: the last batch is a whole one.
+        // The last batch may run past the last key. Those deletes find nothing.
         load::key(number, &mut key);
         batch.delete(&key);
     };

@@ -1,19 +1,19 @@
-//! What the file keeps of overwritten values, when nobody asks for a defragmentation.
+//! The file size after many overwrites, without a manual defragmentation.
 
 use std::time::{Duration, Instant};
 
 use engine::AutoDefragment;
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::drive::{Pace, drive, for_requests};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "file-size",
     title: "file after 10 M overwrites of 100 k keys and a compaction, no manual defragmentation",
     minutes: 2.5,
@@ -26,11 +26,11 @@ pub(super) const KIND: Kind = Kind {
 
 const KEY: usize = 48;
 const VALUE: usize = 256;
-/// Between two turns of a member that nobody asks anything.
-const NAP: Duration = Duration::from_millis(1);
+/// The sleep between two maintenance iterations of an idle member.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long the automatic mode may find nothing to do before this ends: longer than it waits before it does anything.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The row ends when automatic defragmentation has been idle for this long. It exceeds that mode's initial delay.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 const SPECS: [Spec; 5] = [
     Spec::at_most("file, times live data", "", 1.3),
@@ -40,20 +40,20 @@ const SPECS: [Spec; 5] = [
     Spec::shown("file before the compaction", "MB"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (overwrites, keys) = (bench.sizes.overwrites, bench.sizes.overwritten_keys);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
         let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
         fill(&bench.stop, &mut member, 0, keys, VALUE)?;
         let next = random_puts(keys, VALUE, 41);
         drive(&mut member, Pace::Callers(256), &bench.stop, next, for_requests(overwrites))?;
-        member.settle()?;
+        member.flush_all()?;
         let before = member.sizes();
         member.compact(member.revision())?;
-        member.settle()?;
-        keep_small(bench, &mut member)?;
+        member.flush_all()?;
+        auto_defragment(bench, &mut member)?;
         let after = member.sizes();
         member.close()?;
         let (file, live) = (after.file_bytes as f64, after.live_bytes as f64);
@@ -68,12 +68,12 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// The automatic mode as the server has it, until there is nothing more that it would do.
-fn keep_small(bench: &Bench, member: &mut Member) -> Result<()> {
+/// Runs automatic defragmentation as the server does, until it has nothing more to do.
+fn auto_defragment(bench: &Bench, member: &mut Member) -> Result<()> {
     let mut idle_since = Instant::now();
     let mut auto = AutoDefragment::new(idle_since);
     let mut run = None;
-    while idle_since.elapsed() < PATIENCE {
+    while idle_since.elapsed() < IDLE_TIMEOUT {
         bench.stop.check()?;
         let (now, sizes) = (Instant::now(), member.sizes());
         if member.is_defragmenting() {
@@ -84,8 +84,8 @@ fn keep_small(bench: &Bench, member: &mut Member) -> Result<()> {
             run = Some(sizes);
             member.defragment();
         }
-        if !member.upkeep()? {
-            std::thread::sleep(NAP);
+        if !member.maintenance()? {
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(())

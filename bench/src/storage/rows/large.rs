@@ -1,21 +1,21 @@
-//! Thirty times the data: do puts get slower, does memory grow?
+//! Put latency and memory use with 30 times the data.
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Driven, Pace, drive, for_duration};
+use crate::storage::drive::{LoadResult, Pace, drive, for_duration};
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::member::Member;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 use measure::machine::status_bytes;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "large",
     title: "30 GB of 4 KiB values: put p99 against that at 1 GB; anonymous memory",
     minutes: 11.0,
     space: |sizes| {
-        // Three halves of a minute, one of them at up to 40,000 puts a second, the others at half; nothing is compacted.
+        // Three phases of half a minute: one at up to 40,000 puts per second, two at half that. Nothing is compacted.
         let puts = sizes.minute.as_secs_f64() * 40_000.0 * 4300.0;
         Space {
             written: sizes.large_set_bytes * 5 / 2 + puts as u64 * 2 + sizes.log_bytes(),
@@ -26,7 +26,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 const VALUE: usize = 4096;
-/// What may come and go with the load, in MB.
+/// The normal variation of memory use under load.
 const MEMORY_NOISE_MB: f64 = 32.0;
 
 const SPECS: [Spec; 7] = [
@@ -39,25 +39,25 @@ const SPECS: [Spec; 7] = [
     Spec::shown("load, half of what the small set takes for so long", "1/s"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let small = (bench.sizes.small_set_bytes / VALUE as u64).max(1);
     let large = (bench.sizes.large_set_bytes / VALUE as u64).max(small + 1);
     let each = bench.sizes.minute / 2;
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
         let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
         fill(&bench.stop, &mut member, 0, small, VALUE)?;
         let next = random_puts(small, VALUE, 50);
-        // For as long as the parts: the first seconds of a burst go into memory, and half of such a peak may be more than the
-        // disk keeps up with.
+        // Measure the peak for as long as the other phases. A short burst goes only to memory, and half of that peak
+        // could exceed what the disk sustains.
         let peak = drive(&mut member, Pace::Callers(64), &bench.stop, next, for_duration(each))?;
         let load = peak.per_second() / 2.0;
         let (at_small, small_memory) = part(bench, &mut member, small, load)?;
         fill(&bench.stop, &mut member, small, large - small, VALUE)?;
         let (at_large, large_memory) = part(bench, &mut member, large, load)?;
         member.close()?;
-        let p99 = |driven: &Driven| driven.latencies.micros(0.99);
+        let p99 = |load_result: &LoadResult| load_result.latencies.micros(0.99);
         Ok([
             p99(&at_large) / p99(&at_small),
             large_memory - small_memory,
@@ -78,13 +78,13 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// The load on so many keys, and megabytes of anonymous memory once it has settled.
-fn part(bench: &Bench, member: &mut Member, keys: u64, load: f64) -> Result<(Driven, f64)> {
-    member.settle()?;
+/// Runs the load on `keys` keys. Also returns the anonymous memory in MB after a flush.
+fn part(bench: &Bench, member: &mut Member, keys: u64, load: f64) -> Result<(LoadResult, f64)> {
+    member.flush_all()?;
     let next = random_puts(keys, VALUE, 51);
-    let driven =
+    let load_result =
         drive(member, Pace::PerSecond(load), &bench.stop, next, for_duration(bench.sizes.minute / 2))?;
-    member.settle()?;
+    member.flush_all()?;
     let memory = status_bytes("self", "RssAnon").map_or(f64::NAN, |bytes| bytes as f64 / 1e6);
-    Ok((driven, memory))
+    Ok((load_result, memory))
 }

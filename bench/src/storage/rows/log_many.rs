@@ -1,4 +1,4 @@
-//! Many writers: whatever queued up during one durable write becomes durable with the next.
+//! Group commit with many writers: all requests that queue during one durable write go into the next.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use bytes::{BufMut, BytesMut};
 use wal::{Entry, Metadata, OsIo, Start, Wal};
 
 use super::log_one::RECORD;
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
-use crate::storage::writers::{Written, gathered, handed_over};
-use measure::Scratch;
+use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::writers::{Written, inline, with_handoff};
+use measure::ScratchDir;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "wal-64",
     title: "WAL alone, 64 writers",
     minutes: 1.0,
     space: |sizes| Space {
-        // Batches of at most 24 KiB, at most 20,000 a second.
+        // Batches of at most 24 KiB, at most 20,000 per second.
         written: sizes.log_bytes()
             + (sizes.rounds as f64 * sizes.round.as_secs_f64() * 2.0 * 20_000.0 * 24_576.0) as u64,
         at_once: sizes.log_bytes(),
@@ -30,7 +30,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 const WRITERS: usize = 64;
-/// After so many batches the log is told that what is older is not needed, as after a checkpoint.
+/// Old segments are released after this many batches, as after a checkpoint.
 const RELEASE_AFTER: u64 = 2_000;
 
 const SPECS: [Spec; 5] = [
@@ -41,14 +41,14 @@ const SPECS: [Spec; 5] = [
     Spec::at_most("p99 of these", "us", 2_000.0),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round) = (bench.sizes.rounds, bench.sizes.round);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(rounds, Repeat::Yes, |bench| {
-        let own = with_log(bench, scratch.path(), |commit| gathered(WRITERS, round, &bench.stop, commit))?;
+        let own = with_log(bench, scratch.path(), |commit| inline(WRITERS, round, &bench.stop, commit))?;
         let other =
-            with_log(bench, scratch.path(), |commit| handed_over(WRITERS, round, &bench.stop, commit))?;
+            with_log(bench, scratch.path(), |commit| with_handoff(WRITERS, round, &bench.stop, commit))?;
         Ok([
             own.per_second(),
             own.latencies.micros(0.99),
@@ -64,13 +64,13 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// Runs writers on a new log. A batch is one entry, as the server makes it.
+/// Runs `writers` on a new WAL. Each batch is one entry, as in the server.
 fn with_log(
     bench: &Bench,
     dir: &Path,
     writers: impl FnOnce(&mut dyn FnMut(usize) -> Result<()>) -> Result<Written>,
 ) -> Result<Written> {
-    let dir = Scratch::create(dir.join("log"))?;
+    let dir = ScratchDir::create(dir.join("log"))?;
     let options = bench.sizes.wal(bench.method);
     let mut log = Wal::create(
         dir.path(),

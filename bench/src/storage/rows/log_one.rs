@@ -1,5 +1,5 @@
-//! One writer: every record waits for its own durable write, so the log can be no faster than the device. How close it
-//! comes, against an own probe and, where it is installed, fio on the same layout of file.
+//! A single writer. Each record waits for its own durable write, so the device limits the rate. The row compares the
+//! WAL with the baseline probe and, if it is installed, with fio.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,32 +9,32 @@ use bytes::Bytes;
 use measure::Latencies;
 use wal::{Entry, Metadata, OsIo, Start, Wal};
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 use measure::Probe;
-use measure::Scratch;
+use measure::ScratchDir;
 use measure::fio;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "wal-1",
     title: "WAL alone, 1 writer, 300-byte records",
     minutes: 1.0,
     space: |sizes| Space {
-        // A block a record, of at most 20,000 a second; fio writes its file and as much over it.
+        // One block per record, at most 20,000 per second. fio writes its file and then overwrites as much.
         written: sizes.log_bytes()
             + (sizes.rounds as f64 * sizes.round.as_secs_f64() * 3.0 * 20_000.0 * 4096.0) as u64,
-        at_once: sizes.log_bytes() + sizes.floor_bytes,
+        at_once: sizes.log_bytes() + sizes.baseline_bytes,
     },
     run,
 };
 
-/// Parts of a round.
-const PIECES: u32 = 6;
-/// Bytes of a record.
+/// The number of slices in a round.
+const SLICES: u32 = 6;
+/// The size of a record.
 pub(super) const RECORD: usize = 300;
 
 const SPECS: [Spec; 9] = [
@@ -49,22 +49,22 @@ const SPECS: [Spec; 9] = [
     Spec::shown("fio, 4 KiB durable writes/s", "1/s"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let has_fio = fio::is_installed();
     let (rounds, round) = (bench.sizes.rounds, bench.sizes.round);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(rounds, Repeat::Yes, |bench| {
         let mut log = Log::create(bench, scratch.path())?;
-        let mut floor = Side::default();
-        // In turn and in short pieces: what disturbs the machine disturbs both.
-        for _ in 0..PIECES {
-            floor.add(bench.floor.overwrite(round / PIECES, &bench.stop)?);
-            log.append(bench, round / PIECES)?;
+        let mut floor = Samples::default();
+        // Alternate in short slices, so that a disturbance affects both sides.
+        for _ in 0..SLICES {
+            floor.add(bench.baseline.overwrite(round / SLICES, &bench.stop)?);
+            log.append(bench, round / SLICES)?;
         }
         let (floor, log) = (floor.probe(), log.close()?);
         let fio = match has_fio {
-            true => Some(fio::durable_writes(scratch.path(), bench.sizes.floor_bytes, round)?),
+            true => Some(fio::durable_writes(scratch.path(), bench.sizes.baseline_bytes, round)?),
             false => None,
         };
         let fio = fio.unwrap_or(Probe { per_second: f64::NAN, p50_us: f64::NAN, p99_us: f64::NAN });
@@ -88,19 +88,19 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-/// What one of the two has done in its pieces of a round.
-struct Side {
+/// The samples of one side over all slices of a round.
+struct Samples {
     latencies: Latencies,
     took: Duration,
 }
 
-impl Default for Side {
-    fn default() -> Side {
-        Side { latencies: Latencies::new(), took: Duration::ZERO }
+impl Default for Samples {
+    fn default() -> Samples {
+        Samples { latencies: Latencies::new(), took: Duration::ZERO }
     }
 }
 
-impl Side {
+impl Samples {
     fn add(&mut self, (latencies, took): (Latencies, Duration)) {
         self.latencies.merge(&latencies);
         self.took += took;
@@ -112,19 +112,19 @@ impl Side {
 }
 
 struct Log {
-    dir: Scratch,
+    dir: ScratchDir,
     wal: Wal,
     values: Values,
-    side: Side,
+    side: Samples,
 }
 
 impl Log {
     fn create(bench: &Bench, dir: &Path) -> Result<Log> {
-        let dir = Scratch::create(dir.join("log"))?;
+        let dir = ScratchDir::create(dir.join("log"))?;
         let options = bench.sizes.wal(bench.method);
         let metadata = Metadata("graven-bench".into());
         let wal = Wal::create(dir.path(), Arc::new(OsIo::new()), metadata, Start::default(), options)?;
-        Ok(Log { dir, wal, values: Values::new(1), side: Side::default() })
+        Ok(Log { dir, wal, values: Values::new(1), side: Samples::default() })
     }
 
     fn append(&mut self, bench: &Bench, duration: Duration) -> Result<()> {

@@ -4,18 +4,18 @@ use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::client::Target;
 use crate::error::{Error, Result};
 use crate::process::usage_of_all;
-use crate::server::{Cluster, Heir, Seat, Server};
+use crate::server::{Cluster, MemberAddresses, Reaper, Server};
 use crate::storage::Bench;
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows, skipped};
+use crate::storage::rounds::{Repeat, RowBuilder, skipped};
 use crate::{load, put_load};
-use measure::{Progress, Scratch, Stop};
+use measure::{Progress, ScratchDir, Stop};
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "memory",
     title: "anonymous memory of the server, 1 M keys (48 B, 256 B values), idle after a checkpoint",
     minutes: 3.0,
@@ -27,7 +27,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 const CALLERS: &str = "64";
-/// The quota of etcd's default would not hold a million keys with their history.
+/// etcd's default quota is too small for a million keys with their history.
 const QUOTA: &str = "8589934592";
 
 const SPECS: [Spec; 3] = [
@@ -36,15 +36,15 @@ const SPECS: [Spec; 3] = [
     Spec::shown("puts/s of the load", "1/s"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let Some(program) = bench.arguments.server.clone() else {
         return Ok(skipped(kind.name, kind.title, "no server given: --server PATH names a graven program"));
     };
-    let scratch = bench.dir.fresh(kind.name)?;
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (keys, idle) = (bench.sizes.million, bench.sizes.idle);
-    let mut rows = Rows::begin(bench, SPECS)?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(1, Repeat::No, |bench| {
-        let server = start(&program, Scratch::create(scratch.path().join("server"))?, &bench.stop)?;
+        let server = start(&program, ScratchDir::create(scratch.path().join("server"))?, &bench.stop)?;
         let memory = || usage_of_all(&server.processes()).rss_anon_bytes as f64 / 1e6;
         let per_second = fill(&server, keys, &bench.stop)?;
         let loaded = memory();
@@ -58,23 +58,23 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
     ))
 }
 
-fn start(program: &Path, dir: Scratch, stop: &Stop) -> Result<Cluster> {
-    let seat = &Seat::free(1)?[0];
+fn start(program: &Path, dir: ScratchDir, stop: &Stop) -> Result<Cluster> {
+    let addresses = &MemberAddresses::free(1)?[0];
     let mut command = Command::new(program);
-    command.args(seat.flags(dir.path())).args(["--quota-backend-bytes", QUOTA]);
+    command.args(addresses.flags(dir.path())).args(["--quota-backend-bytes", QUOTA]);
     let flag = format!("--server {}", program.display());
     let server = Server::spawn(
         command,
         &flag,
         "graven",
-        Target::local(seat.client, None),
+        Target::local(addresses.client, None),
         dir,
-        &Rc::new(Heir::start()?),
+        &Rc::new(Reaper::start()?),
     )?;
     Cluster::form(vec![server], stop)
 }
 
-/// Puts every key once; returns how many a second.
+/// Puts every key once, and returns the puts per second.
 fn fill(server: &Cluster, keys: u64, stop: &Stop) -> Result<f64> {
     let (endpoint, keys) = (server.first().target.name(0), keys.to_string());
     let plan = put_load::plan(
@@ -95,8 +95,8 @@ fn fill(server: &Cluster, keys: u64, stop: &Stop) -> Result<f64> {
     )?;
     let found = load::measure(&plan, stop, &mut Progress::silent())?;
     stop.check()?;
-    match found.complaint().or_else(|| Some(found.results.failures.first()?.what.clone())) {
-        Some(complaint) => Err(Error::Wrong(format!("a put: {complaint}"))),
+    match found.error_text().or_else(|| Some(found.results.failures.first()?.what.clone())) {
+        Some(error_text) => Err(Error::Runtime(format!("a put: {error_text}"))),
         None => Ok(found.results.per_second),
     }
 }

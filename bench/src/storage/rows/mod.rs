@@ -1,4 +1,4 @@
-//! The rows of the goals, in their order: what each is called, how long it takes, how much it writes, and how it is run.
+//! The rows of the goals, in report order.
 
 mod bytes;
 mod compaction;
@@ -18,30 +18,28 @@ use super::arguments::Sizes;
 use super::report::Row;
 use crate::error::Result;
 
-/// A row of the goals.
-pub(crate) struct Kind {
-    /// For `--only`.
+/// The definition of a row.
+pub(crate) struct RowKind {
+    /// The name for `--only`.
     pub(crate) name: &'static str,
-    /// In words.
     pub(crate) title: &'static str,
-    /// At full size, on a disk with 10,000 durable writes a second.
+    /// The duration at full size, on a disk with 10,000 durable writes per second.
     pub(crate) minutes: f64,
-    /// What it takes of the disk.
+    /// Estimates the disk usage.
     pub(crate) space: fn(&Sizes) -> Space,
-    /// Measures it.
-    pub(crate) run: fn(&Kind, &mut Bench) -> Result<Row>,
+    pub(crate) run: fn(&RowKind, &mut Bench) -> Result<Row>,
 }
 
-/// Bytes on the disk; estimates, on the safe side.
+/// Conservative estimates of the disk usage, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
-    /// Written in all.
+    /// The total written.
     pub(crate) written: u64,
-    /// There at one time.
+    /// The peak on disk.
     pub(crate) at_once: u64,
 }
 
-pub(crate) const ALL: &[Kind] = &[
+pub(crate) const ALL: &[RowKind] = &[
     log_one::KIND,
     log_many::KIND,
     put::KIND,

@@ -1,13 +1,13 @@
-//! Opening after `kill -9`: the engine's file, and what the log has beyond the last checkpoint.
+//! Recovery after `kill -9`: opening the engine's file and replaying the WAL after the last checkpoint.
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::{Error, Result};
 use crate::storage::Bench;
-use crate::storage::child::{Worker, look};
+use crate::storage::child::{Worker, recover};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
+use crate::storage::rounds::{Repeat, RowBuilder};
 
-pub(super) const MILLION: Kind = Kind {
+pub(super) const MILLION: RowKind = RowKind {
     name: "open-1m",
     title: "open after kill -9, 1 M keys",
     minutes: 0.5,
@@ -15,7 +15,7 @@ pub(super) const MILLION: Kind = Kind {
     run: |kind, bench| run(kind, bench, bench.sizes.million, specs(0.2)),
 };
 
-pub(super) const TEN_MILLION: Kind = Kind {
+pub(super) const TEN_MILLION: RowKind = RowKind {
     name: "open-10m",
     title: "open after kill -9, 10 M keys",
     minutes: 2.5,
@@ -35,33 +35,33 @@ const fn specs(seconds: f64) -> [Spec; 6] {
 }
 
 fn space(keys: u64, log_bytes: u64) -> Space {
-    // Log and checkpoints of the fill, then some seconds of puts.
+    // The WAL and checkpoints of the fill, plus a few seconds of puts.
     Space { written: 3 * keys * 400 + (6 << 30) + log_bytes, at_once: 2 * keys * 400 + (2 << 30) + log_bytes }
 }
 
-fn run(kind: &Kind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, work) = (bench.sizes.long_rounds, bench.sizes.round);
     let acknowledged = Worker::start(bench, scratch.path(), keys)?.kill_after(bench, work)?;
-    // What checkpoints wrote last is not in the page cache: they go past it. The rounds find it there.
-    let first = look(bench, scratch.path(), keys)?;
+    // Checkpoints bypass the page cache, so the first recovery is cold and the measured rounds are warm.
+    let first = recover(bench, scratch.path(), keys)?;
     let first = first.engine_seconds + first.tail_seconds;
-    let mut rows = Rows::begin(bench, specs)?;
-    // Opening writes nothing into the files, so that every round opens the same.
+    let mut rows = RowBuilder::begin(bench, specs)?;
+    // Recovery does not modify the files, so every round does the same work.
     rows.measure(rounds, Repeat::Yes, |bench| {
-        let look = look(bench, scratch.path(), keys)?;
-        if look.revision < acknowledged || look.keys != keys {
-            return Err(Error::Wrong(format!(
+        let recovery = recover(bench, scratch.path(), keys)?;
+        if recovery.revision < acknowledged || recovery.keys != keys {
+            return Err(Error::Runtime(format!(
                 "acknowledged writes are lost: revision {} of {acknowledged}, {} of {keys} keys",
-                look.revision, look.keys
+                recovery.revision, recovery.keys
             )));
         }
         Ok([
-            look.engine_seconds,
-            look.changes as f64 / look.tail_seconds,
-            look.changes as f64,
-            look.tail_seconds - look.applying_seconds,
-            look.engine_seconds + look.tail_seconds,
+            recovery.engine_seconds,
+            recovery.changes as f64 / recovery.tail_seconds,
+            recovery.changes as f64,
+            recovery.tail_seconds - recovery.applying_seconds,
+            recovery.engine_seconds + recovery.tail_seconds,
             first,
         ])
     })?;

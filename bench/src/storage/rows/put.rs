@@ -1,24 +1,24 @@
-//! Engine and log together: what a put costs without network and raft, checkpoints running.
+//! The cost of a put in the engine and the WAL, with checkpoints but without network and raft.
 
-use super::{Kind, Space};
+use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
-use crate::storage::drive::{Pace, drive, for_duration, wait_for_room};
+use crate::storage::drive::{Pace, drive, for_duration, wait_for_capacity};
 use crate::storage::entry::Batch;
 use crate::storage::fill::{fill, random_puts};
 use crate::storage::member::{Apply, Member};
 use crate::storage::report::{Row, Spec};
-use crate::storage::rounds::{Repeat, Rows};
-use crate::storage::writers::handed_over;
+use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::writers::with_handoff;
 use measure::machine::own_major_faults;
 
-pub(super) const KIND: Kind = Kind {
+pub(super) const KIND: RowKind = RowKind {
     name: "put",
     title: "engine + WAL put (no network), 64 callers, 256 B",
     minutes: 1.5,
     space: |sizes| {
         let data = sizes.million * 400;
-        // At most 400,000 puts a second, 1 KiB each with log and checkpoints.
+        // At most 400,000 puts per second, each writing 1 KiB to the WAL and checkpoints.
         let puts = (sizes.rounds as f64 * 3.0 * sizes.round.as_secs_f64() * 400_000.0) as u64;
         Space {
             written: 3 * data + puts * 1024 + sizes.log_bytes(),
@@ -47,13 +47,13 @@ const SPECS: [Spec; 13] = [
     Spec::shown("p99 of these", "us"),
 ];
 
-fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
-    let scratch = bench.dir.fresh(kind.name)?;
+fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
+    let scratch = bench.dir.scratch_dir(kind.name)?;
     let (rounds, round, keys) = (bench.sizes.rounds, bench.sizes.round, bench.sizes.million);
     let mut member = Member::create(scratch.path(), bench.sizes.member(bench.method))?;
     fill(&bench.stop, &mut member, 0, keys, VALUE)?;
-    member.settle()?;
-    let mut rows = Rows::begin(bench, SPECS)?;
+    member.flush_all()?;
+    let mut rows = RowBuilder::begin(bench, SPECS)?;
     let mut seed = 0;
     rows.measure(rounds, Repeat::Yes, |bench| {
         seed += 1;
@@ -66,11 +66,11 @@ fn run(kind: &Kind, bench: &mut Bench) -> Result<Row> {
         };
         let mut next = random_puts(keys, VALUE, seed + 1000);
         let mut batch = Batch::default();
-        let other = handed_over(CALLERS, round, &bench.stop, |count| {
-            wait_for_room(&mut member, &bench.stop)?;
+        let other = with_handoff(CALLERS, round, &bench.stop, |count| {
+            wait_for_capacity(&mut member, &bench.stop)?;
             (0..count).for_each(|_| next(&mut batch));
             member.commit(&mut batch)?;
-            member.upkeep().map(drop)
+            member.maintenance().map(drop)
         })?;
         let next = random_puts(keys, VALUE, seed + 2000);
         member.set_apply(Apply::AfterWritten);

@@ -1,21 +1,21 @@
-//! From values to places, and the ticks between.
+//! Maps values to pixel positions, and chooses the ticks.
 
 use super::super::figure::Scale;
 
-/// One axis: a range of values over a range of pixels.
+/// A range of values, mapped to a range of pixels.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Axis {
     scale: Scale,
     low: f64,
     high: f64,
-    /// Where `low` is.
+    /// The position of `low`.
     from: f64,
-    /// Where `high` is; less than `from` for an axis that grows upwards.
+    /// The position of `high`. It is less than `from` on an axis that grows upwards.
     to: f64,
 }
 
 impl Axis {
-    /// Around values, with bounds that are round. Without any value the axis is of no meaning, but drawn.
+    /// An axis that covers `values`, with round bounds. Without values it has an arbitrary range.
     pub(super) fn around(scale: Scale, values: impl IntoIterator<Item = f64>, from: f64, to: f64) -> Axis {
         let usable = |value: &f64| value.is_finite() && (scale == Scale::Linear || *value > 0.0);
         let (mut low, mut high) = (f64::INFINITY, f64::NEG_INFINITY);
@@ -27,7 +27,7 @@ impl Axis {
         }
         let (low, high) = match scale {
             Scale::Linear => (low.min(0.0), if high > low.min(0.0) { high } else { low + 1.0 }),
-            // At least a decade, in steps of 1, 2, 5.
+            // At least one decade, with bounds of the form 1, 2 or 5 times a power of ten.
             Scale::Log => {
                 let low = step_below(low);
                 (low, step_above(high).max(low * 10.0))
@@ -36,13 +36,13 @@ impl Axis {
         Axis { scale, low, high, from, to }
     }
 
-    /// Of exact bounds.
+    /// An axis with exactly these bounds.
     pub(super) fn exact(scale: Scale, low: f64, high: f64, from: f64, to: f64) -> Axis {
-        assert!(low < high, "an axis has a length: {low} to {high}");
+        assert!(low < high, "an axis must not be empty: {low} to {high}");
         Axis { scale, low, high, from, to }
     }
 
-    /// Ends a linear axis at a tick.
+    /// Extends a linear axis to the next tick.
     pub(super) fn rounded(mut self, ticks: usize) -> Axis {
         if self.scale == Scale::Linear {
             let step = self.step(ticks);
@@ -51,8 +51,8 @@ impl Axis {
         self
     }
 
-    /// Where a value is; values beyond the bounds are at the bounds, what is no number is nowhere.
-    pub(super) fn place(&self, value: f64) -> f64 {
+    /// The pixel position of `value`, clamped to the axis. NaN stays NaN.
+    pub(super) fn position(&self, value: f64) -> f64 {
         let share = match self.scale {
             Scale::Linear => (value - self.low) / (self.high - self.low),
             Scale::Log => (value.max(self.low) / self.low).ln() / (self.high / self.low).ln(),
@@ -71,7 +71,7 @@ impl Axis {
         self.high
     }
 
-    /// About so many round values.
+    /// Round tick values, approximately `about` of them.
     pub(super) fn ticks(&self, about: usize) -> Vec<f64> {
         match self.scale {
             Scale::Linear => {
@@ -135,8 +135,8 @@ mod tests {
     fn linear_ticks_are_round() {
         let axis = Axis::around(Scale::Linear, [3.0, 11_700.0], 0.0, 100.0).rounded(5);
         assert_eq!(axis.ticks(5), [0.0, 5_000.0, 10_000.0, 15_000.0]);
-        assert_eq!(axis.place(0.0), 0.0);
-        assert_eq!(axis.place(15_000.0), 100.0);
+        assert_eq!(axis.position(0.0), 0.0);
+        assert_eq!(axis.position(15_000.0), 100.0);
     }
 
     #[test]
@@ -145,16 +145,16 @@ mod tests {
         assert_eq!(narrow.ticks(6), [100.0, 200.0, 500.0, 1000.0]);
         let wide = Axis::around(Scale::Log, [3.0, 2e6], 100.0, 0.0);
         assert_eq!(wide.ticks(6), [10.0, 100.0, 1e3, 1e4, 1e5, 1e6]);
-        assert_eq!(wide.place(wide.high()), 0.0, "it grows upwards");
+        assert_eq!(wide.position(wide.high()), 0.0, "the axis grows upwards");
     }
 
     #[test]
-    fn nothing_to_show_is_no_panic() {
+    fn an_empty_axis_does_not_panic() {
         for scale in [Scale::Linear, Scale::Log] {
             let axis = Axis::around(scale, [f64::NAN], 0.0, 10.0).rounded(4);
             assert!(axis.ticks(4).len() >= 2);
-            assert!(axis.place(f64::NAN).is_nan());
+            assert!(axis.position(f64::NAN).is_nan());
         }
-        assert!(Axis::around(Scale::Linear, [0.0], 0.0, 10.0).place(0.0).is_finite());
+        assert!(Axis::around(Scale::Linear, [0.0], 0.0, 10.0).position(0.0).is_finite());
     }
 }

@@ -1,27 +1,27 @@
-//! Latency over time: darker where more requests were.
+//! A heat map of latency over time. Darker cells hold more requests.
 
 use std::fmt::Write as _;
 
 use super::super::figure::{HeatMap, Scale};
-use super::Room;
+use super::Viewport;
 use super::axis::Axis;
 use super::plot::{Area, EndLabel, Plot, span_rows};
-use super::svg::{Svg, place};
+use super::svg::{Svg, coordinate};
 use crate::latencies::Latencies;
 
-/// Colors, from few to many.
+/// The number of colors.
 const LEVELS: usize = 6;
-/// Buckets of latency.
+/// The number of latency buckets.
 const ROWS: usize = 44;
 
-pub(super) fn draw(picture: &HeatMap, room: Room) -> Svg {
-    let (height, columns) = if room == Room::Wide { (340.0, 150) } else { (320.0, 60) };
-    let area = Area::new(room, height, &["p99"], span_rows(&picture.spans));
+pub(super) fn draw(picture: &HeatMap, viewport: Viewport) -> Svg {
+    let (height, columns) = if viewport == Viewport::Wide { (340.0, 150) } else { (320.0, 60) };
+    let area = Area::new(viewport, height, &["p99"], span_rows(&picture.spans));
     let columns = columns_of(picture, columns);
     let seconds = (picture.timeline.len().max(1)) as f64 * picture.timeline.interval().as_secs_f64();
     let x = Axis::exact(Scale::Linear, 0.0, seconds, area.left, area.right);
     let total = picture.timeline.total();
-    let (low, high) = (total.histogram().min_nz() as f64 / 1e3, total.longest().as_nanos() as f64 / 1e3);
+    let (low, high) = (total.histogram().min_nz() as f64 / 1e3, total.max().as_nanos() as f64 / 1e3);
     let y = Axis::around(
         Scale::Log,
         if total.count() == 0 { [f64::NAN; 2] } else { [low, high] },
@@ -29,7 +29,7 @@ pub(super) fn draw(picture: &HeatMap, room: Room) -> Svg {
         area.top,
     );
 
-    let mut plot = Plot::new(room, height, area, x, y);
+    let mut plot = Plot::new(viewport, height, area, x, y);
     plot.vertical("latency", "us");
     plot.spans(&picture.spans);
     cells(&mut plot, &columns);
@@ -41,7 +41,7 @@ pub(super) fn draw(picture: &HeatMap, room: Room) -> Svg {
             .iter()
             .map(|(at, latencies)| match latencies.count() {
                 0 => (0.0, f64::NAN),
-                _ => (plot.x.place(*at), plot.y.place(latencies.micros(share))),
+                _ => (plot.x.position(*at), plot.y.position(latencies.micros(share))),
             })
             .collect();
         let end = points.iter().rev().find(|(_, y)| y.is_finite()).map_or(f64::NAN, |(_, y)| *y);
@@ -54,21 +54,21 @@ pub(super) fn draw(picture: &HeatMap, room: Room) -> Svg {
     plot.svg
 }
 
-/// The middle of each column in seconds, and what it has seen.
-fn columns_of(picture: &HeatMap, most: usize) -> Vec<(f64, Latencies)> {
+/// The center of each column in seconds, and its latencies.
+fn columns_of(picture: &HeatMap, max: usize) -> Vec<(f64, Latencies)> {
     let interval = picture.timeline.interval().as_secs_f64();
-    let together = picture.timeline.len().div_ceil(most).max(1);
+    let group_size = picture.timeline.len().div_ceil(max).max(1);
     let mut columns: Vec<(f64, Latencies)> = Vec::new();
     for (number, latencies) in picture.timeline.intervals().enumerate() {
-        match columns.last_mut().filter(|_| !number.is_multiple_of(together)) {
+        match columns.last_mut().filter(|_| !number.is_multiple_of(group_size)) {
             Some((_, column)) => column.merge(&latencies),
-            None => columns.push(((number as f64 + together as f64 / 2.0) * interval, latencies)),
+            None => columns.push(((number as f64 + group_size as f64 / 2.0) * interval, latencies)),
         }
     }
     columns
 }
 
-/// A path for each color, rather than an element for each cell.
+/// Draws one path per color instead of one element per cell.
 fn cells(plot: &mut Plot, columns: &[(f64, Latencies)]) {
     let Area { left, right, top, bottom } = plot.area;
     let (low, high) = (plot.y.low().ln(), plot.y.high().ln());
@@ -80,18 +80,18 @@ fn cells(plot: &mut Plot, columns: &[(f64, Latencies)]) {
             column[row] += bucket.count_since_last_iteration();
         }
     }
-    let most = counts.iter().flatten().copied().max().unwrap_or(0) as f64;
+    let max = counts.iter().flatten().copied().max().unwrap_or(0) as f64;
     let mut shapes = vec![String::new(); LEVELS];
     let width = (right - left) / columns.len().max(1) as f64;
     let height = (bottom - top) / ROWS as f64;
     for (number, column) in counts.iter().enumerate() {
         for (row, count) in column.iter().enumerate().filter(|(_, count)| **count > 0) {
-            // Logarithmic: a single slow request must be seen beside thousands of fast ones.
-            let share = (*count as f64 + 1.0).ln() / (most + 1.0).ln();
+            // The scale is logarithmic, so that one slow request is visible next to thousands of fast ones.
+            let share = (*count as f64 + 1.0).ln() / (max + 1.0).ln();
             let level = ((share * LEVELS as f64).ceil() as usize).clamp(1, LEVELS) - 1;
             let (x, y) = (left + number as f64 * width, bottom - (row + 1) as f64 * height);
-            let (width, height) = (place(width + 0.3), place(height + 0.3));
-            let _ = write!(shapes[level], "M{} {}h{width}v{height}h-{width}z", place(x), place(y));
+            let (width, height) = (coordinate(width + 0.3), coordinate(height + 0.3));
+            let _ = write!(shapes[level], "M{} {}h{width}v{height}h-{width}z", coordinate(x), coordinate(y));
         }
     }
     for (level, shape) in shapes.iter().enumerate() {

@@ -1,41 +1,41 @@
-//! Throughput against latency: where more load buys only waiting.
+//! A chart of latency against throughput. Beyond the knee, more load only adds latency.
 
 use super::super::figure::{Knee, KneeSeries, Load, Scale};
-use super::Room;
+use super::Viewport;
 use super::axis::Axis;
 use super::plot::{Area, EndLabel, Plot};
 use super::svg::{Anchor, Svg, width_of};
 use crate::units;
 
-/// Throughputs that differ by more than this are drawn logarithmically: else the light loads would share a place.
-const LINEAR: f64 = 20.0;
+/// Above this ratio of throughputs the axis is logarithmic, so that the light loads do not overlap.
+const MAX_LINEAR_RATIO: f64 = 20.0;
 
-pub(super) fn draw(picture: &Knee, room: Room) -> Svg {
-    let height = if room == Room::Wide { 360.0 } else { 330.0 };
+pub(super) fn draw(picture: &Knee, viewport: Viewport) -> Svg {
+    let height = if viewport == Viewport::Wide { 360.0 } else { 330.0 };
     let curves = curves(picture);
     let names: Vec<&str> = curves.iter().map(|curve| curve.name).collect();
-    let area = Area::new(room, height, &names, 1);
+    let area = Area::new(viewport, height, &names, 1);
 
     let rates = || picture.series.iter().flat_map(|series| series.loads.iter().map(|load| load.per_second));
-    let (least, most) =
+    let (min, max) =
         rates().fold((f64::INFINITY, 0.0_f64), |(low, high), rate| (low.min(rate), high.max(rate)));
-    let scale = if least > 0.0 && most > least * LINEAR { Scale::Log } else { Scale::Linear };
+    let scale = if min > 0.0 && max > min * MAX_LINEAR_RATIO { Scale::Log } else { Scale::Linear };
     let x = Axis::around(scale, rates(), area.left, area.right).rounded(6);
     let values = curves.iter().flat_map(|curve| curve.series.loads.iter().map(|load| (curve.value)(load)));
     let y = Axis::around(Scale::Log, values, area.bottom, area.top);
 
-    let mut plot = Plot::new(room, height, area, x, y);
+    let mut plot = Plot::new(viewport, height, area, x, y);
     plot.vertical("latency", "us");
     plot.horizontal_numbers(&picture.unit);
     let mut labels = Vec::new();
     for curve in &curves {
-        let place = |load: &Load| (plot.x.place(load.per_second), plot.y.place((curve.value)(load)));
-        let places: Vec<(f64, f64)> = curve.series.loads.iter().map(place).collect();
-        plot.svg.polyline(&format!("line {}", curve.class), places.iter().copied());
-        for at in &places {
+        let position = |load: &Load| (plot.x.position(load.per_second), plot.y.position((curve.value)(load)));
+        let positions: Vec<(f64, f64)> = curve.series.loads.iter().map(position).collect();
+        plot.svg.polyline(&format!("line {}", curve.class), positions.iter().copied());
+        for at in &positions {
             plot.svg.dot(&format!("dot {}", curve.class), *at, 2.5);
         }
-        if let Some(end) = places.last() {
+        if let Some(end) = positions.last() {
             labels.push(EndLabel { name: curve.name, class: curve.class.clone(), y: end.1 });
         }
     }
@@ -57,7 +57,7 @@ struct Drawn<'a> {
     value: fn(&Load) -> f64,
 }
 
-/// One series shows how its percentiles part; several show their p99.
+/// A single series shows p50, p99 and p99.9. Several series show only p99.
 fn curves<'a>(picture: &'a Knee) -> Vec<Drawn<'a>> {
     if let [series] = &*picture.series {
         let percentile = |name, class: &str, value| Drawn { name, class: class.to_owned(), series, value };
@@ -76,10 +76,10 @@ fn curves<'a>(picture: &'a Knee) -> Vec<Drawn<'a>> {
     picture.series.iter().enumerate().map(drawn).collect()
 }
 
-/// A ring around it; for a single series also a line and words.
+/// Marks the knee with a ring. A single series also gets a line and a label.
 fn knee(plot: &mut Plot, series: &KneeSeries, unit: &str, of: usize) {
     let Some(load) = series.knee.and_then(|knee| series.loads.get(knee)) else { return };
-    let at = (plot.x.place(load.per_second), plot.y.place(load.latency.p99_us));
+    let at = (plot.x.position(load.per_second), plot.y.position(load.latency.p99_us));
     plot.svg.dot("ring", at, 7.0);
     if of > 1 {
         return;
@@ -91,17 +91,17 @@ fn knee(plot: &mut Plot, series: &KneeSeries, unit: &str, of: usize) {
         units::rounded(load.per_second),
         units::micros(load.latency.p99_us)
     );
-    // To the side that has room.
+    // Put the label on the side that has space.
     let anchor = if at.0 - plot.area.left > width_of(&text) + 8.0 { Anchor::End } else { Anchor::Start };
     let x = if anchor == Anchor::End { at.0 - 5.0 } else { at.0 + 5.0 };
     plot.svg.text("knee-name halo", (x, top - 4.0), anchor, &text);
 }
 
-/// Which load each point of the median is, where there is room under it.
+/// Labels each point of the median with its load, where there is space below it.
 fn load_names(plot: &mut Plot, series: &KneeSeries) {
     let mut free = f64::NEG_INFINITY;
     for load in &series.loads {
-        let at = (plot.x.place(load.per_second), plot.y.place(load.latency.p50_us));
+        let at = (plot.x.position(load.per_second), plot.y.position(load.latency.p50_us));
         let half = width_of(&load.label) / 2.0;
         let below = at.1 + 17.0;
         if at.0 - half < free.max(plot.area.left)

@@ -1,7 +1,7 @@
-//! Pictures as inline SVG, drawn twice: for a desk and for a phone. The page's style shows the one that fits.
+//! Draws charts as inline SVG, each in a wide and a narrow version. The style sheet shows the one that fits.
 //!
-//! Colors are classes, so that dark mode and print need no other picture. Widths of text are estimated from the widest of the
-//! usual fonts, so that nothing is cut where another one is installed.
+//! Colors are CSS classes, so dark mode and print use the same SVG. Text widths are estimated for the widest common
+//! font, so that no font is clipped.
 
 mod axis;
 mod bars;
@@ -14,45 +14,48 @@ mod svg;
 
 use super::figure::{Figure, Picture};
 
-/// How much room there is.
+/// The screen width that a chart is drawn for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Room {
-    /// A desk, and print.
+pub(super) enum Viewport {
+    /// Desktop and print.
     Wide,
-    /// A phone.
+    /// Phones.
     Narrow,
 }
 
-impl Room {
+impl Viewport {
     pub(super) fn width(self) -> f64 {
         match self {
-            Room::Wide => 760.0,
-            Room::Narrow => 350.0,
+            Viewport::Wide => 760.0,
+            Viewport::Narrow => 350.0,
         }
     }
 
     fn class(self) -> &'static str {
         match self {
-            Room::Wide => "wide",
-            Room::Narrow => "narrow",
+            Viewport::Wide => "wide",
+            Viewport::Narrow => "narrow",
         }
     }
 }
 
-/// Both pictures of a figure. A matrix has none: it is a table with colors.
+/// Both versions of a figure's chart. Empty for a matrix, which is an HTML table.
 pub(super) fn pictures(figure: &Figure, number: usize) -> String {
-    [Room::Wide, Room::Narrow].into_iter().filter_map(|room| picture(figure, room, number)).collect()
+    [Viewport::Wide, Viewport::Narrow]
+        .into_iter()
+        .filter_map(|viewport| picture(figure, viewport, number))
+        .collect()
 }
 
-fn picture(figure: &Figure, room: Room, number: usize) -> Option<String> {
+fn picture(figure: &Figure, viewport: Viewport, number: usize) -> Option<String> {
     let drawn = match &figure.picture {
-        Picture::Percentiles(picture) => percentiles::draw(picture, room),
-        Picture::HeatMap(picture) => heat_map::draw(picture, room),
-        Picture::Knee(picture) => knee::draw(picture, room),
-        Picture::Bars(picture) => bars::draw(picture, room),
-        Picture::Lines(picture) => lines::draw(picture, room),
+        Picture::Percentiles(picture) => percentiles::draw(picture, viewport),
+        Picture::HeatMap(picture) => heat_map::draw(picture, viewport),
+        Picture::Knee(picture) => knee::draw(picture, viewport),
+        Picture::Bars(picture) => bars::draw(picture, viewport),
+        Picture::Lines(picture) => lines::draw(picture, viewport),
         Picture::Matrix(_) => return None,
     };
-    let id = format!("f{number}-{}", room.class());
-    Some(drawn.finish(&id, room.class(), &figure.title, &figure.caption))
+    let id = format!("f{number}-{}", viewport.class());
+    Some(drawn.finish(&id, viewport.class(), &figure.title, &figure.caption))
 }

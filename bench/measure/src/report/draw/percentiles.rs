@@ -1,50 +1,52 @@
-//! Latency by percentile, both logarithmic: the tail takes as much room as the rest.
+//! A chart of latency by percentile. Both axes are logarithmic, so the tail gets as much space as the body.
 
 use super::super::figure::{Percentiles, Scale};
-use super::Room;
+use super::Viewport;
 use super::axis::Axis;
 use super::plot::{Area, EndLabel, Plot};
 use super::svg::Svg;
 use crate::latencies::Latencies;
 
-/// Steps from the median's side to the last nine.
+/// The number of points in a curve.
 const STEPS: u32 = 160;
-/// More nines than these nobody measures long enough for.
-const MOST_NINES: f64 = 6.0;
+/// No run has enough samples for more nines.
+const MAX_NINES: f64 = 6.0;
 
-pub(super) fn draw(picture: &Percentiles, room: Room) -> Svg {
-    let height = if room == Room::Wide { 340.0 } else { 300.0 };
+pub(super) fn draw(picture: &Percentiles, viewport: Viewport) -> Svg {
+    let height = if viewport == Viewport::Wide { 340.0 } else { 300.0 };
     let names: Vec<&str> = picture.curves.iter().map(|curve| &*curve.name).collect();
-    let area = Area::new(room, height, &names, 0);
+    let area = Area::new(viewport, height, &names, 0);
 
     let count = picture.curves.iter().map(|curve| curve.latencies.count()).max().unwrap_or(0);
-    let nines = (count.max(100) as f64).log10().min(MOST_NINES);
+    let nines = (count.max(100) as f64).log10().min(MAX_NINES);
     let x = Axis::exact(Scale::Linear, 0.0, nines, area.left, area.right);
     let points: Vec<Vec<(f64, f64)>> =
         picture.curves.iter().map(|curve| points(&curve.latencies, nines)).collect();
     let values = points.iter().flatten().map(|(_, micros)| *micros);
     let y = Axis::around(Scale::Log, values, area.bottom, area.top);
 
-    let mut plot = Plot::new(room, height, area, x, y);
+    let mut plot = Plot::new(viewport, height, area, x, y);
     plot.vertical("latency", "us");
     plot.horizontal("share of requests that were faster", &ticks(nines));
     let mut labels = Vec::new();
     for (number, (curve, points)) in picture.curves.iter().zip(&points).enumerate() {
         let class = format!("s{}", number % 6 + 1);
-        let places: Vec<(f64, f64)> =
-            points.iter().map(|(nines, micros)| (plot.x.place(*nines), plot.y.place(*micros))).collect();
-        if let Some(end) = places.last() {
+        let positions: Vec<(f64, f64)> = points
+            .iter()
+            .map(|(nines, micros)| (plot.x.position(*nines), plot.y.position(*micros)))
+            .collect();
+        if let Some(end) = positions.last() {
             plot.svg.dot(&format!("dot {class}"), *end, 3.0);
             labels.push(EndLabel { name: &curve.name, class: class.clone(), y: end.1 });
         }
-        plot.svg.polyline(&format!("line {class}"), places);
+        plot.svg.polyline(&format!("line {class}"), positions);
     }
     plot.thresholds(&picture.thresholds);
     plot.end_labels(labels);
     plot.svg
 }
 
-/// Nines and microseconds, up to the nine that the count supports; the last point is the longest.
+/// (nines, microseconds) pairs, up to the percentile that the sample count supports. The last point is the maximum.
 fn points(latencies: &Latencies, nines: f64) -> Vec<(f64, f64)> {
     if latencies.count() == 0 {
         return Vec::new();
@@ -54,7 +56,7 @@ fn points(latencies: &Latencies, nines: f64) -> Vec<(f64, f64)> {
         .map(|step| f64::from(step) / f64::from(STEPS) * own)
         .map(|nines| (nines, latencies.micros(1.0 - 10f64.powf(-nines))))
         .collect();
-    points.push((own, latencies.longest().as_nanos() as f64 / 1e3));
+    points.push((own, latencies.max().as_nanos() as f64 / 1e3));
     points
 }
 
@@ -67,6 +69,6 @@ fn ticks(nines: f64) -> Vec<(f64, String)> {
         (0.9999, "99.99 %"),
         (0.99999, "99.999 %"),
     ];
-    let places = named.map(|(share, text)| (-(1.0 - share).log10(), text.to_owned()));
-    places.into_iter().filter(|(place, _)| *place <= nines + 1e-9).collect()
+    let positions = named.map(|(share, text)| (-(1.0 - share).log10(), text.to_owned()));
+    positions.into_iter().filter(|(position, _)| *position <= nines + 1e-9).collect()
 }

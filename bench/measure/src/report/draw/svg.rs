@@ -1,19 +1,19 @@
-//! Shapes and words.
+//! SVG shapes and text.
 
 use std::fmt::Write as _;
 
 use super::super::html::{escaped, typeset};
 
-/// Of the widest usual font, at the size the style gives to words in pictures.
+/// The average character width of the widest common font, at the font size of charts.
 const CHAR: f64 = 6.9;
 
-/// Of its widest letters, which weigh in a short word: "max" is no wider than "p99.9" only on average.
+/// The width of the widest letters, which matters in a short label such as "max".
 const WIDE_CHAR: f64 = 12.5;
 
-/// Height of a line of words.
+/// The height of a line of text.
 pub(super) const LINE: f64 = 14.0;
 
-/// Where words stand relative to their place.
+/// The alignment of text relative to its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Anchor {
     Start,
@@ -21,7 +21,7 @@ pub(super) enum Anchor {
     End,
 }
 
-/// A picture in the making. Places are in pixels from the upper left corner.
+/// An SVG builder. Coordinates are pixels from the top left corner.
 pub(super) struct Svg {
     width: f64,
     height: f64,
@@ -37,15 +37,16 @@ impl Svg {
         let _ = writeln!(
             self.body,
             "<line class=\"{class}\" x1=\"{}\" y1=\"{}\" x2=\"{}\" y2=\"{}\"/>",
-            place(x1),
-            place(y1),
-            place(x2),
-            place(y2)
+            coordinate(x1),
+            coordinate(y1),
+            coordinate(x2),
+            coordinate(y2)
         );
     }
 
     pub(super) fn rect(&mut self, class: &str, (x, y): (f64, f64), width: f64, height: f64) {
-        let (x, y, width, height) = (place(x), place(y), place(width.max(0.0)), place(height.max(0.0)));
+        let (x, y, width, height) =
+            (coordinate(x), coordinate(y), coordinate(width.max(0.0)), coordinate(height.max(0.0)));
         let _ = writeln!(
             self.body,
             "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{height}\"/>"
@@ -56,26 +57,27 @@ impl Svg {
         let _ = writeln!(
             self.body,
             "<circle class=\"{class}\" cx=\"{}\" cy=\"{}\" r=\"{}\"/>",
-            place(x),
-            place(y),
-            place(radius)
+            coordinate(x),
+            coordinate(y),
+            coordinate(radius)
         );
     }
 
-    /// Shapes of one class in SVG's own language.
+    /// Adds a `<path>` with `shape` as its path data.
     pub(super) fn path(&mut self, class: &str, shape: &str) {
         if !shape.is_empty() {
             let _ = writeln!(self.body, "<path class=\"{class}\" d=\"{shape}\"/>");
         }
     }
 
-    /// A line through points; one that is not finite breaks it.
+    /// Adds a line through `points`. A point that is not finite breaks the line.
     pub(super) fn polyline(&mut self, class: &str, points: impl IntoIterator<Item = (f64, f64)>) {
         let mut shape = String::new();
         let mut joined = false;
         for (x, y) in points {
             if x.is_finite() && y.is_finite() {
-                let _ = write!(shape, "{}{} {}", if joined { "L" } else { "M" }, place(x), place(y));
+                let _ =
+                    write!(shape, "{}{} {}", if joined { "L" } else { "M" }, coordinate(x), coordinate(y));
                 joined = true;
             } else {
                 joined = false;
@@ -84,7 +86,7 @@ impl Svg {
         self.path(class, &shape);
     }
 
-    /// Words whose baseline begins, has its middle, or ends at a place. They are moved so that they stay in the picture.
+    /// Adds text with its baseline at the given position. The text is shifted to stay inside the chart.
     pub(super) fn text(&mut self, class: &str, (x, y): (f64, f64), anchor: Anchor, text: &str) {
         let width = width_of(text);
         let last = (self.width - 2.0 - width).max(2.0);
@@ -98,19 +100,19 @@ impl Svg {
         let _ = writeln!(
             self.body,
             "<text class=\"{class}\" x=\"{}\" y=\"{}\" text-anchor=\"{anchor}\">{}</text>",
-            place(x),
-            place(y),
+            coordinate(x),
+            coordinate(y),
             typeset(text)
         );
     }
 
-    /// The whole element, with its title and its description for those who can't see it.
+    /// The complete `<svg>` element, with a title and a description for screen readers.
     pub(super) fn finish(&self, id: &str, class: &str, title: &str, description: &str) -> String {
         format!(
             "<svg class=\"{class}\" viewBox=\"0 0 {} {}\" role=\"img\" aria-labelledby=\"{id}-t {id}-d\">\n\
              <title id=\"{id}-t\">{}</title>\n<desc id=\"{id}-d\">{}</desc>\n{}</svg>\n",
-            place(self.width),
-            place(self.height),
+            coordinate(self.width),
+            coordinate(self.height),
             escaped(title),
             escaped(if description.is_empty() {
                 "The table below holds the same figures."
@@ -122,24 +124,24 @@ impl Svg {
     }
 }
 
-/// How wide words are at most.
+/// An upper estimate of the width of `text`, in pixels.
 pub(super) fn width_of(text: &str) -> f64 {
     text.chars()
         .map(|letter| if matches!(letter, 'm' | 'w' | 'M' | 'W' | '%') { WIDE_CHAR } else { CHAR })
         .sum()
 }
 
-/// Words in lines of at most so many pixels, broken at blanks; a word that is too long by itself is cut.
+/// Wraps `text` at spaces into lines of at most `width` pixels. A word that is too long is truncated.
 pub(super) fn wrapped(text: &str, width: f64) -> Vec<String> {
-    let most = ((width / CHAR) as usize).max(4);
+    let max_chars = ((width / CHAR) as usize).max(4);
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         let word = match word.chars().count() {
-            length if length > most => word.chars().take(most - 2).chain("..".chars()).collect(),
+            length if length > max_chars => word.chars().take(max_chars - 2).chain("..".chars()).collect(),
             _ => word.to_owned(),
         };
         match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= most => {
+            Some(line) if line.chars().count() + 1 + word.chars().count() <= max_chars => {
                 line.push(' ');
                 line.push_str(&word);
             }
@@ -149,8 +151,8 @@ pub(super) fn wrapped(text: &str, width: f64) -> Vec<String> {
     lines
 }
 
-/// A tenth of a pixel is enough.
-pub(super) fn place(value: f64) -> String {
+/// Formats a coordinate to a tenth of a pixel.
+pub(super) fn coordinate(value: f64) -> String {
     let text = format!("{value:.1}");
     text.strip_suffix(".0").map_or_else(|| text.clone(), str::to_owned)
 }
@@ -160,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_stay_in_the_picture() {
+    fn text_stays_inside_the_chart() {
         let mut svg = Svg::new(100.0, 20.0);
         svg.text("t", (98.0, 10.0), Anchor::Start, "0123456789");
         svg.text("t", (3.0, 10.0), Anchor::End, "0123456789");
@@ -168,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn words_wrap_at_blanks() {
+    fn wraps_text_at_spaces() {
         assert_eq!(wrapped("io_uring linked, depth 4", 100.0), ["io_uring", "linked, depth", "4"]);
         assert_eq!(wrapped("averyveryverylongword", 70.0), ["averyver.."]);
     }
 
     #[test]
-    fn a_hole_breaks_the_line() {
+    fn nan_breaks_the_line() {
         let mut svg = Svg::new(100.0, 20.0);
         svg.polyline("s", [(0.0, 1.0), (1.0, 2.25), (2.0, f64::NAN), (3.0, 4.0)]);
         assert!(svg.body.contains("d=\"M0 1L1 2.2M3 4\""), "{}", svg.body);

@@ -1,45 +1,45 @@
-//! Header blocks of answers.
+//! Decodes response headers.
 
-use super::table::Dynamic;
-use super::{Broken, DEFAULT_TABLE_BYTES, huffman};
+use super::table::DynamicTable;
+use super::{DEFAULT_TABLE_BYTES, DecodeError, huffman};
 
-/// Bytes of all names and values of a block.
-pub(super) const MOST_BYTES: usize = 64 << 10;
-/// Bytes of a number beyond its prefix: enough for 28 bits.
-const MOST_DIGITS: u32 = 4;
+/// The limit on the total size of the names and values in a block.
+pub(super) const MAX_HEADER_BYTES: usize = 64 << 10;
+/// The limit on the bytes of an integer after its prefix. It allows 28 bits.
+const MAX_INTEGER_BYTES: u32 = 4;
 
-/// What the server has put into this side's table.
+/// Holds the dynamic table that the server fills.
 pub(in super::super) struct Decoder {
-    table: Dynamic,
+    table: DynamicTable,
     name: Vec<u8>,
     value: Vec<u8>,
 }
 
 impl Decoder {
     pub(in super::super) fn new() -> Decoder {
-        Decoder { table: Dynamic::new(DEFAULT_TABLE_BYTES), name: Vec::new(), value: Vec::new() }
+        Decoder { table: DynamicTable::new(DEFAULT_TABLE_BYTES), name: Vec::new(), value: Vec::new() }
     }
 
-    /// Hands over every field of a block. After an error the connection is of no more use.
+    /// Calls `field` for each field of a block. After an error the connection must be closed.
     pub(in super::super) fn decode(
         &mut self,
         block: &[u8],
         mut field: impl FnMut(&[u8], &[u8]),
-    ) -> Result<(), Broken> {
+    ) -> Result<(), DecodeError> {
         let mut rest = block;
         let (mut bytes, mut at_start) = (0, true);
         while let Some(first) = rest.first().copied() {
             if first & 0xe0 == 0x20 {
                 let size = number(&mut rest, 5)?;
                 if !at_start || size > DEFAULT_TABLE_BYTES {
-                    return Err(Broken::Resize);
+                    return Err(DecodeError::Resize);
                 }
                 self.table.resize(size);
                 continue;
             }
             at_start = false;
             if first & 0x80 != 0 {
-                let (name, value) = self.table.get(number(&mut rest, 7)?).ok_or(Broken::Index)?;
+                let (name, value) = self.table.get(number(&mut rest, 7)?).ok_or(DecodeError::Index)?;
                 bytes += name.len() + value.len();
                 field(name, value);
             } else {
@@ -50,7 +50,7 @@ impl Decoder {
                 if index == 0 {
                     string(&mut rest, &mut self.name)?;
                 } else {
-                    self.name.extend_from_slice(self.table.get(index).ok_or(Broken::Index)?.0);
+                    self.name.extend_from_slice(self.table.get(index).ok_or(DecodeError::Index)?.0);
                 }
                 string(&mut rest, &mut self.value)?;
                 bytes += self.name.len() + self.value.len();
@@ -59,40 +59,40 @@ impl Decoder {
                     self.table.insert(&self.name, &self.value);
                 }
             }
-            if bytes > MOST_BYTES {
-                return Err(Broken::TooLarge);
+            if bytes > MAX_HEADER_BYTES {
+                return Err(DecodeError::TooLarge);
             }
         }
         Ok(())
     }
 }
 
-/// An integer with a prefix of `bits`.
-fn number(rest: &mut &[u8], bits: u8) -> Result<usize, Broken> {
+/// Decodes an integer with a prefix of `bits`.
+fn number(rest: &mut &[u8], bits: u8) -> Result<usize, DecodeError> {
     let mut take = || {
-        let (first, others) = rest.split_first().ok_or(Broken::Short)?;
+        let (first, others) = rest.split_first().ok_or(DecodeError::Short)?;
         *rest = others;
         Ok(*first)
     };
-    let most = (1 << bits) - 1;
-    let mut value = usize::from(take()?) & most;
-    if value < most {
+    let prefix_max = (1 << bits) - 1;
+    let mut value = usize::from(take()?) & prefix_max;
+    if value < prefix_max {
         return Ok(value);
     }
-    for digit in 0..MOST_DIGITS {
+    for digit in 0..MAX_INTEGER_BYTES {
         let byte = take()?;
         value += usize::from(byte & 0x7f) << (7 * digit);
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
-    Err(Broken::Number)
+    Err(DecodeError::Number)
 }
 
-fn string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Broken> {
-    let coded = rest.first().ok_or(Broken::Short)? & 0x80 != 0;
+fn string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
+    let coded = rest.first().ok_or(DecodeError::Short)? & 0x80 != 0;
     let length = number(rest, 7)?;
-    let (bytes, others) = rest.split_at_checked(length).ok_or(Broken::Short)?;
+    let (bytes, others) = rest.split_at_checked(length).ok_or(DecodeError::Short)?;
     *rest = others;
     if coded {
         return huffman::decode(bytes, out);
@@ -105,7 +105,7 @@ fn string(rest: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Broken> {
 mod tests {
     use super::*;
 
-    fn text(decoder: &mut Decoder, block: &[u8]) -> Result<String, Broken> {
+    fn text(decoder: &mut Decoder, block: &[u8]) -> Result<String, DecodeError> {
         let mut out = String::new();
         decoder.decode(block, |name, value| {
             out.push_str(&format!("{}: {}\n", String::from_utf8_lossy(name), String::from_utf8_lossy(value)));
@@ -140,28 +140,28 @@ mod tests {
             ":status: 307\ncache-control: private\ndate: Mon, 21 Oct 2013 20:13:21 GMT\n\
              location: https://www.example.com\n"
         );
-        // The second block drove the first's status out.
-        assert_eq!(text(&mut decoder, &[0x80 | 66]), Err(Broken::Index));
+        // The second block evicted the status of the first.
+        assert_eq!(text(&mut decoder, &[0x80 | 66]), Err(DecodeError::Index));
     }
 
     #[test]
-    fn what_breaks_a_rule_is_an_error() {
-        let cases: &[(&[u8], Broken)] = &[
-            (&[0x80], Broken::Index),
-            (&[0xff, 0xff, 0xff, 0xff, 0xff, 0x7f], Broken::Number),
-            (&[0x40, 0x05, b'a'], Broken::Short),
-            (&[0x7f], Broken::Short),
-            (&[0x3f, 0xe2, 0x1f], Broken::Resize),
-            (&[0x88, 0x20], Broken::Resize),
-            (&[0x08, 0x84, 0xff, 0xff, 0xff, 0xff], Broken::Huffman),
+    fn rejects_invalid_blocks() {
+        let cases: &[(&[u8], DecodeError)] = &[
+            (&[0x80], DecodeError::Index),
+            (&[0xff, 0xff, 0xff, 0xff, 0xff, 0x7f], DecodeError::Number),
+            (&[0x40, 0x05, b'a'], DecodeError::Short),
+            (&[0x7f], DecodeError::Short),
+            (&[0x3f, 0xe2, 0x1f], DecodeError::Resize),
+            (&[0x88, 0x20], DecodeError::Resize),
+            (&[0x08, 0x84, 0xff, 0xff, 0xff, 0xff], DecodeError::Huffman),
         ];
         for (block, wrong) in cases {
             assert_eq!(text(&mut Decoder::new(), block), Err(*wrong), "{block:x?}");
         }
-        // A table of one large value, named again and again.
+        // One large table entry, referenced many times.
         let mut block = vec![0x40, 0x01, b'a', 0x7f, 0xe1, 0x0e];
         block.extend(vec![b'v'; 2016]);
         block.extend(vec![0x80 | 62; 40]);
-        assert_eq!(text(&mut Decoder::new(), &block), Err(Broken::TooLarge));
+        assert_eq!(text(&mut Decoder::new(), &block), Err(DecodeError::TooLarge));
     }
 }

@@ -1,38 +1,38 @@
-//! Header blocks of requests.
+//! Encodes request headers.
 
 use super::DEFAULT_TABLE_BYTES;
-use super::table::{Dynamic, Found};
+use super::table::{DynamicTable, Lookup};
 
-/// What this side of a connection has put into the server's table.
+/// Mirrors the server's dynamic table.
 pub(in super::super) struct Encoder {
-    table: Dynamic,
-    /// The next block must tell the server that the table has shrunk.
+    table: DynamicTable,
+    /// The next block must announce the smaller table size.
     shrunk: bool,
-    /// Counts insertions and resizes: blocks that were encoded before are void after.
+    /// Counts insertions and resizes. Each one invalidates the blocks encoded before it.
     generation: u64,
 }
 
 impl Encoder {
     pub(in super::super) fn new() -> Encoder {
-        Encoder { table: Dynamic::new(DEFAULT_TABLE_BYTES), shrunk: false, generation: 0 }
+        Encoder { table: DynamicTable::new(DEFAULT_TABLE_BYTES), shrunk: false, generation: 0 }
     }
 
-    /// The server's SETTINGS_HEADER_TABLE_SIZE. The table never grows: what is sent fits in far less than the default.
+    /// Applies the server's SETTINGS_HEADER_TABLE_SIZE. The table never grows, because the default size is ample.
     pub(in super::super) fn limit(&mut self, bytes: usize) {
-        if bytes < self.table.most() {
+        if bytes < self.table.max_bytes() {
             self.table.resize(bytes);
             self.shrunk = true;
             self.generation += 1;
         }
     }
 
-    /// A block made before may be sent again as long as this stays the same.
+    /// An encoded block can be reused while this value is unchanged.
     pub(in super::super) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Whether the next block has to begin with a change of the table's size, and so can't be one made before.
-    pub(in super::super) fn must_announce(&self) -> bool {
+    /// Whether the next block must start with a table size update, so that no cached block can be used.
+    pub(in super::super) fn needs_size_update(&self) -> bool {
         self.shrunk
     }
 
@@ -43,21 +43,21 @@ impl Encoder {
         out: &mut Vec<u8>,
     ) {
         if std::mem::take(&mut self.shrunk) {
-            number(self.table.most(), 5, 0x20, out);
+            number(self.table.max_bytes(), 5, 0x20, out);
             self.generation += 1;
         }
         for (name, value) in fields {
             let (name, value) = (name.as_bytes(), value.as_bytes());
             let named = match self.table.find(name, value) {
-                Found::Field(index) => {
+                Lookup::Field(index) => {
                     number(index, 7, 0x80, out);
                     continue;
                 }
-                Found::Name(index) => index,
-                Found::Nothing => 0,
+                Lookup::Name(index) => index,
+                Lookup::Nothing => 0,
             };
-            // Nothing is ever driven out: what does not fit is sent in full each time.
-            let keep = self.table.has_room(name, value);
+            // Entries are never evicted. A field that does not fit is sent as a literal each time.
+            let keep = self.table.has_capacity(name, value);
             if keep {
                 number(named, 6, 0x40, out)
             } else {
@@ -75,15 +75,15 @@ impl Encoder {
     }
 }
 
-/// An integer with a prefix of `bits`, the bits above it set as in `first` (RFC 7541, 5.1).
+/// Encodes an integer with a prefix of `bits`. The higher bits come from `first` (RFC 7541, 5.1).
 fn number(mut value: usize, bits: u8, first: u8, out: &mut Vec<u8>) {
-    let most = (1 << bits) - 1;
-    if value < most {
+    let prefix_max = (1 << bits) - 1;
+    if value < prefix_max {
         out.push(first | value as u8);
         return;
     }
-    out.push(first | most as u8);
-    value -= most;
+    out.push(first | prefix_max as u8);
+    value -= prefix_max;
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_block_is_a_byte_a_field() {
+    fn a_repeated_block_takes_one_byte_per_field() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
         let mut block = Vec::new();
         encoder.encode(FIELDS.into_iter(), &mut block);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_smaller_table_is_announced_and_kept_to() {
+    fn announces_and_respects_a_smaller_table() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
         let mut block = Vec::new();
         encoder.encode(FIELDS.into_iter(), &mut block);
@@ -148,11 +148,11 @@ mod tests {
                 assert_eq!(read(&mut decoder, &block), written(&FIELDS));
             }
         }
-        assert_eq!(encoder.table.most(), 0);
+        assert_eq!(encoder.table.max_bytes(), 0);
     }
 
     #[test]
-    fn numbers_are_as_in_the_standard() {
+    fn encodes_the_integers_of_the_standard() {
         let mut out = Vec::new();
         number(10, 5, 0, &mut out);
         number(1337, 5, 0, &mut out);

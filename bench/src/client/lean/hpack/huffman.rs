@@ -1,9 +1,9 @@
-//! The Huffman code of RFC 7541, Appendix B. It is canonical (codes of one length are consecutive, in the order of their
-//! symbols), so the lengths say it all.
+//! The Huffman code of RFC 7541, Appendix B. It is canonical (codes of one length are consecutive, in symbol order), so
+//! the code lengths define it completely.
 
-use super::Broken;
+use super::DecodeError;
 
-/// Length of each byte's code in bits. The end of string has 30 and comes last.
+/// The code length of each byte, in bits. EOS has 30 bits and comes last.
 const LENGTHS: [u8; 256] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28,
     28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6,
@@ -17,17 +17,17 @@ const LENGTHS: [u8; 256] = [
     27, 27, 26,
 ];
 
-const LONGEST: usize = 30;
+const MAX_CODE_BITS: usize = 30;
 
-/// For each length: its first code, how many there are, and where their symbols begin in `SYMBOLS`.
-const RANGES: [(u32, u32, u16); LONGEST + 1] = ranges();
+/// For each code length: the first code, the number of codes, and the offset of their symbols in `SYMBOLS`.
+const RANGES: [(u32, u32, u16); MAX_CODE_BITS + 1] = ranges();
 /// Bytes in the order of their codes.
 const SYMBOLS: [u8; 256] = symbols();
 
-const fn ranges() -> [(u32, u32, u16); LONGEST + 1] {
-    let mut ranges = [(0, 0, 0); LONGEST + 1];
+const fn ranges() -> [(u32, u32, u16); MAX_CODE_BITS + 1] {
+    let mut ranges = [(0, 0, 0); MAX_CODE_BITS + 1];
     let (mut code, mut start, mut length) = (0u32, 0u16, 1);
-    while length <= LONGEST {
+    while length <= MAX_CODE_BITS {
         code <<= 1;
         let (mut count, mut byte) = (0u32, 0);
         while byte < 256 {
@@ -47,7 +47,7 @@ const fn ranges() -> [(u32, u32, u16); LONGEST + 1] {
 const fn symbols() -> [u8; 256] {
     let mut symbols = [0; 256];
     let (mut at, mut length) = (0, 1);
-    while length <= LONGEST {
+    while length <= MAX_CODE_BITS {
         let mut byte = 0;
         while byte < 256 {
             if LENGTHS[byte] as usize == length {
@@ -61,8 +61,8 @@ const fn symbols() -> [u8; 256] {
     symbols
 }
 
-/// Appends what `coded` stands for.
-pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Broken> {
+/// Decodes `coded` and appends the result.
+pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let (mut code, mut length) = (0u32, 0usize);
     for byte in coded {
         for bit in (0..8).rev() {
@@ -72,21 +72,21 @@ pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Broken> {
             if let Some(offset) = code.checked_sub(first).filter(|offset| *offset < count) {
                 out.push(SYMBOLS[usize::from(start) + offset as usize]);
                 (code, length) = (0, 0);
-            } else if length == LONGEST {
-                // All ones is the end of string, which must not be sent; there is no other code.
-                return Err(Broken::Huffman);
+            } else if length == MAX_CODE_BITS {
+                // The only code left is EOS (all ones), which must not be sent.
+                return Err(DecodeError::Huffman);
             }
         }
     }
-    // Padding: less than a byte, and the beginning of the end of string.
-    if length < 8 && code == (1 << length) - 1 { Ok(()) } else { Err(Broken::Huffman) }
+    // Padding must be shorter than a byte and a prefix of EOS.
+    if length < 8 && code == (1 << length) - 1 { Ok(()) } else { Err(DecodeError::Huffman) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn decoded(coded: &[u8]) -> Result<String, Broken> {
+    fn decoded(coded: &[u8]) -> Result<String, DecodeError> {
         let mut out = Vec::new();
         decode(coded, &mut out)?;
         Ok(String::from_utf8_lossy(&out).into_owned())
@@ -105,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn refuses_wrong_padding_and_the_end_of_string() {
+    fn rejects_bad_padding_and_eos() {
         // 'a' is 00011: three bits of padding must be ones.
         assert_eq!(decoded(&[0b0001_1111]), Ok("a".to_owned()));
-        assert_eq!(decoded(&[0b0001_1110]), Err(Broken::Huffman));
+        assert_eq!(decoded(&[0b0001_1110]), Err(DecodeError::Huffman));
         // A whole byte of padding.
-        assert_eq!(decoded(&[0b0001_1111, 0xff]), Err(Broken::Huffman));
-        assert_eq!(decoded(&[0xff, 0xff, 0xff, 0xff]), Err(Broken::Huffman));
+        assert_eq!(decoded(&[0b0001_1111, 0xff]), Err(DecodeError::Huffman));
+        assert_eq!(decoded(&[0xff, 0xff, 0xff, 0xff]), Err(DecodeError::Huffman));
     }
 
     #[test]
@@ -119,8 +119,8 @@ mod tests {
         let mut all = SYMBOLS;
         all.sort_unstable();
         assert!(all.iter().enumerate().all(|(at, byte)| at == usize::from(*byte)));
-        // The code is complete: with the end of string, everything of 30 bits is used up.
-        let (first, count, _) = RANGES[LONGEST];
-        assert_eq!(first + count, (1 << LONGEST) - 1);
+        // The code is complete: together with EOS it covers all 30-bit values.
+        let (first, count, _) = RANGES[MAX_CODE_BITS];
+        assert_eq!(first + count, (1 << MAX_CODE_BITS) - 1);
     }
 }

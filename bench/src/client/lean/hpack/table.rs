@@ -1,11 +1,11 @@
-//! Static and dynamic table.
+//! The static and dynamic tables.
 
 use std::collections::VecDeque;
 
-/// What an entry costs besides its bytes (RFC 7541, 4.1).
+/// The size that an entry adds to its name and value (RFC 7541, 4.1).
 const OVERHEAD: usize = 32;
 
-/// Appendix A; the first has index 1.
+/// Appendix A. The first entry has index 1.
 pub(super) const STATIC: [(&str, &str); 61] = [
     (":authority", ""),
     (":method", "GET"),
@@ -73,50 +73,51 @@ pub(super) const STATIC: [(&str, &str); 61] = [
 /// A name and its value.
 type Entry = (Box<[u8]>, Box<[u8]>);
 
-/// Entries both sides remember, the newest first.
-pub(super) struct Dynamic {
+/// The entries are ordered newest first.
+pub(super) struct DynamicTable {
     entries: VecDeque<Entry>,
     bytes: usize,
-    most: usize,
+    max_bytes: usize,
 }
 
-impl Dynamic {
-    pub(super) fn new(most: usize) -> Dynamic {
-        Dynamic { entries: VecDeque::new(), bytes: 0, most }
+impl DynamicTable {
+    pub(super) fn new(max_bytes: usize) -> DynamicTable {
+        DynamicTable { entries: VecDeque::new(), bytes: 0, max_bytes }
     }
 
-    pub(super) fn most(&self) -> usize {
-        self.most
+    pub(super) fn max_bytes(&self) -> usize {
+        self.max_bytes
     }
 
-    /// Whether an entry fits without another one having to go.
-    pub(super) fn has_room(&self, name: &[u8], value: &[u8]) -> bool {
-        self.bytes + cost(name, value) <= self.most
+    /// Whether an entry fits without an eviction.
+    pub(super) fn has_capacity(&self, name: &[u8], value: &[u8]) -> bool {
+        self.bytes + cost(name, value) <= self.max_bytes
     }
 
-    /// Puts an entry in front; the oldest go until there is room. One larger than the table empties it and is not kept.
+    /// Inserts an entry and evicts the oldest ones as needed. An entry larger than the table empties it and is not
+    /// stored.
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         let cost = cost(name, value);
-        self.shrink(self.most.saturating_sub(cost));
-        if cost <= self.most {
+        self.shrink(self.max_bytes.saturating_sub(cost));
+        if cost <= self.max_bytes {
             self.entries.push_front((name.into(), value.into()));
             self.bytes += cost;
         }
     }
 
-    pub(super) fn resize(&mut self, most: usize) {
-        self.most = most;
-        self.shrink(most);
+    pub(super) fn resize(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+        self.shrink(max_bytes);
     }
 
     fn shrink(&mut self, to: usize) {
         while self.bytes > to {
-            let (name, value) = self.entries.pop_back().expect("bytes are the entries'");
+            let (name, value) = self.entries.pop_back().expect("a table with a size has entries");
             self.bytes -= cost(&name, &value);
         }
     }
 
-    /// The entry with an index that counts on from the static table's.
+    /// Looks up an index. Dynamic indexes follow the static ones.
     pub(super) fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
         match STATIC.get(index.checked_sub(1)?) {
             Some((name, value)) => Some((name.as_bytes(), value.as_bytes())),
@@ -124,30 +125,29 @@ impl Dynamic {
         }
     }
 
-    /// The index of this very field, or of another field with its name.
-    pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Found {
+    /// Finds the index of an exact match, or else of a field with the same name.
+    pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Lookup {
         let fixed = STATIC.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes()));
         let own = self.entries.iter().map(|(name, value)| (&name[..], &value[..]));
-        let mut found = Found::Nothing;
+        let mut found = Lookup::Nothing;
         for (at, (one, its_value)) in fixed.chain(own).enumerate() {
             if one == name && its_value == value {
-                return Found::Field(at + 1);
+                return Lookup::Field(at + 1);
             }
-            if one == name && matches!(found, Found::Nothing) {
-                found = Found::Name(at + 1);
+            if one == name && matches!(found, Lookup::Nothing) {
+                found = Lookup::Name(at + 1);
             }
         }
         found
     }
 }
 
-/// What is in the table of a field.
-pub(super) enum Found {
-    /// All of it.
+/// The result of [`DynamicTable::find`].
+pub(super) enum Lookup {
+    /// The name and the value match.
     Field(usize),
-    /// Its name.
+    /// Only the name matches.
     Name(usize),
-    /// Nothing.
     Nothing,
 }
 

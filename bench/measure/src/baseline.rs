@@ -1,6 +1,6 @@
-//! What the device itself can do: durable overwrites of 4 KiB in a file that was written before, one at a time, through
-//! the log's own file layer (`O_DIRECT` with `RWF_DSYNC` where it is allowed). The yardstick beside every row, and the
-//! witness that the machine was as quiet at the end as at the beginning.
+//! The disk baseline, called the "floor" in reports: durable 4 KiB overwrites of a prewritten file, one at a time,
+//! through the WAL's file layer (`O_DIRECT` with `RWF_DSYNC` where allowed). Results are compared with it, and probes
+//! before and after a measurement show whether the disk's speed changed.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,55 +8,53 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use wal::{Access, File, Io, Method, OsIo};
 
-use crate::aligned::Aligned;
+use crate::aligned::{AlignedBuffer, BLOCK};
 use crate::error::{Error, Result};
 use crate::latencies::Latencies;
 use crate::stop::Stop;
 
-/// Unit of the overwrites.
-pub const BLOCK: usize = 4096;
-/// Unit in which the file is written first.
-const PIECE: usize = 256 << 10;
+/// The size of the writes that fill the file.
+const CHUNK_BYTES: usize = 256 << 10;
 
-/// A file to probe on.
-pub struct Floor {
+/// A prewritten file for probing the disk.
+pub struct DiskBaseline {
     file: Box<dyn File>,
     bytes: u64,
     offset: u64,
-    block: Aligned,
+    block: AlignedBuffer,
 }
 
-/// One probe.
+/// The result of one probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Probe {
-    /// Durable writes a second.
+    /// Durable writes per second.
     pub per_second: f64,
-    /// Median of one, in microseconds.
+    /// The median latency, in microseconds.
     pub p50_us: f64,
-    /// 99th percentile of one, in microseconds.
+    /// The 99th percentile, in microseconds.
     pub p99_us: f64,
 }
 
-impl Floor {
-    /// Writes a file of `bytes` in `dir`, as the log prepares its segments.
-    pub fn create(dir: &Path, bytes: u64, method: Method) -> Result<Floor> {
+impl DiskBaseline {
+    /// Creates a file of `bytes` in `dir` and fills it, as the WAL preallocates a segment.
+    pub fn create(dir: &Path, bytes: u64, method: Method) -> Result<DiskBaseline> {
         let path = dir.join("floor");
         let io = OsIo::new();
         let failed = |error| Error::io("write", &path)(error);
         let mut file = io.open(&path, Access::Create, method).map_err(failed)?;
         file.allocate(bytes).map_err(Error::io("allocate", &path))?;
-        let piece = Aligned::new(PIECE);
-        for offset in (0..bytes).step_by(PIECE) {
-            let length = PIECE.min((bytes - offset) as usize);
-            file.write(offset, &piece.as_slice()[..length]).map_err(Error::io("write", &path))?;
+        let chunk = AlignedBuffer::new(CHUNK_BYTES);
+        for offset in (0..bytes).step_by(CHUNK_BYTES) {
+            let length = CHUNK_BYTES.min((bytes - offset) as usize);
+            file.write(offset, &chunk.as_slice()[..length]).map_err(Error::io("write", &path))?;
         }
         file.sync().map_err(Error::io("sync", &path))?;
-        let mut block = Aligned::new(BLOCK);
+        let mut block = AlignedBuffer::new(BLOCK);
         block.as_mut_slice().fill(0x5a);
-        Ok(Floor { file, bytes, offset: 0, block })
+        Ok(DiskBaseline { file, bytes, offset: 0, block })
     }
 
-    /// How writes are made durable here, and what was refused.
+    /// The durable write method in use, and why a preferred one was unavailable.
     pub fn method(&self) -> String {
         let chosen = self.file.chosen();
         match chosen.refused {
@@ -65,13 +63,13 @@ impl Floor {
         }
     }
 
-    /// Overwrites block after block for so long.
+    /// Overwrites consecutive blocks for `duration`.
     pub fn probe(&mut self, duration: Duration, stop: &Stop) -> Result<Probe> {
         let (latencies, took) = self.overwrite(duration, stop)?;
         Ok(Probe::of(&latencies, took))
     }
 
-    /// The same, with everything that was seen.
+    /// Like [`DiskBaseline::probe`], but returns all latencies and the elapsed time.
     pub fn overwrite(&mut self, duration: Duration, stop: &Stop) -> Result<(Latencies, Duration)> {
         let mut latencies = Latencies::new();
         let begun = Instant::now();
@@ -92,7 +90,7 @@ impl Floor {
 }
 
 impl Probe {
-    /// What a histogram of nanoseconds says.
+    /// Summarizes the latencies of writes that took `took` in total.
     pub fn of(latencies: &Latencies, took: Duration) -> Probe {
         Probe {
             per_second: latencies.count() as f64 / took.as_secs_f64(),
@@ -101,8 +99,8 @@ impl Probe {
         }
     }
 
-    /// Whether two probes differ by more than 30 %: what was measured between them was disturbed.
-    pub fn moved(&self, other: &Probe) -> bool {
+    /// Whether the rates differ by more than 30 %, which means that a measurement between the probes was disturbed.
+    pub fn differs_from(&self, other: &Probe) -> bool {
         let ratio = self.per_second / other.per_second;
         !(0.7..=1.0 / 0.7).contains(&ratio)
     }
@@ -115,17 +113,21 @@ mod tests {
     #[test]
     fn probes_a_file_it_has_written() {
         let dir = tempfile::tempdir().unwrap();
-        let mut floor = Floor::create(dir.path(), 300 << 10, Method::Auto).unwrap();
+        let mut baseline = DiskBaseline::create(dir.path(), 300 << 10, Method::Auto).unwrap();
         assert_eq!(std::fs::metadata(dir.path().join("floor")).unwrap().len(), 300 << 10);
-        let probe = floor.probe(Duration::from_millis(5), &Stop::default()).unwrap();
+        let probe = baseline.probe(Duration::from_millis(5), &Stop::default()).unwrap();
         assert!(probe.per_second > 0.0 && probe.p50_us > 0.0 && probe.p99_us >= probe.p50_us, "{probe:?}");
     }
 
     #[test]
-    fn a_third_more_or_less_is_a_move() {
+    fn detects_a_rate_change_above_30_percent() {
         let probe = |per_second| Probe { per_second, ..Probe::default() };
-        assert!(!probe(10_000.0).moved(&probe(8_000.0)) && !probe(8_000.0).moved(&probe(10_000.0)));
-        assert!(probe(10_000.0).moved(&probe(6_000.0)) && probe(6_000.0).moved(&probe(10_000.0)));
-        assert!(probe(f64::NAN).moved(&probe(1.0)), "no rate at all is not steady");
+        assert!(
+            !probe(10_000.0).differs_from(&probe(8_000.0)) && !probe(8_000.0).differs_from(&probe(10_000.0))
+        );
+        assert!(
+            probe(10_000.0).differs_from(&probe(6_000.0)) && probe(6_000.0).differs_from(&probe(10_000.0))
+        );
+        assert!(probe(f64::NAN).differs_from(&probe(1.0)), "NaN counts as a change");
     }
 }

@@ -1,21 +1,20 @@
-//! As much of etcd's answers as a load has to look at, read without copying. Fields are those of `rpc.proto`.
+//! Decodes the response fields that the loads check, without copying. The field numbers are those of `rpc.proto`.
 
-/// The bytes are not the message they should be.
+/// The bytes are not a valid protobuf message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Garbled;
+pub(crate) struct Malformed;
 
-/// A field of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field<'b> {
     Number(u64),
     Bytes(&'b [u8]),
 }
 
-/// Goes through the fields of a message.
+/// Iterates over the fields of a protobuf message.
 pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 
 impl<'b> Fields<'b> {
-    fn varint(&mut self) -> Result<u64, Garbled> {
+    fn varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0;
         for (at, byte) in self.0.iter().take(10).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * at);
@@ -24,18 +23,18 @@ impl<'b> Fields<'b> {
                 return Ok(value);
             }
         }
-        Err(Garbled)
+        Err(Malformed)
     }
 
-    fn take(&mut self, length: u64) -> Result<&'b [u8], Garbled> {
-        let length = usize::try_from(length).map_err(|_| Garbled)?;
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or(Garbled)?;
+    fn take(&mut self, length: u64) -> Result<&'b [u8], Malformed> {
+        let length = usize::try_from(length).map_err(|_| Malformed)?;
+        let (bytes, rest) = self.0.split_at_checked(length).ok_or(Malformed)?;
         self.0 = rest;
         Ok(bytes)
     }
 
-    /// The next field with its number; fields of fixed width, which etcd does not use, count as bytes.
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'b>)>, Garbled> {
+    /// The next field and its number. Fixed-width fields, which etcd does not use, are returned as bytes.
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'b>)>, Malformed> {
         if self.0.is_empty() {
             return Ok(None);
         }
@@ -48,15 +47,15 @@ impl<'b> Fields<'b> {
                 Field::Bytes(self.take(length)?)
             }
             5 => Field::Bytes(self.take(4)?),
-            _ => return Err(Garbled),
+            _ => return Err(Malformed),
         };
         Ok(Some((key >> 3, field)))
     }
 }
 
-/// What every answer has: the revision in its header; 0 where there is none.
-pub(crate) fn revision(answer: &[u8]) -> Result<i64, Garbled> {
-    let mut fields = Fields(answer);
+/// The revision in a response's header, or 0 if there is no header.
+pub(crate) fn revision(response: &[u8]) -> Result<i64, Malformed> {
+    let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         if let (1, Field::Bytes(header)) = field {
             return header_revision(header);
@@ -65,7 +64,7 @@ pub(crate) fn revision(answer: &[u8]) -> Result<i64, Garbled> {
     Ok(0)
 }
 
-pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Garbled> {
+pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Malformed> {
     let mut fields = Fields(header);
     let mut revision = 0;
     while let Some(field) = fields.next()? {
@@ -80,22 +79,21 @@ pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Garbled> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Range<'b> {
     pub(crate) revision: i64,
-    /// How many keys came.
+    /// The number of keys returned.
     pub(crate) kvs: u64,
-    /// How many there are.
+    /// The number of keys in the range.
     pub(crate) count: i64,
     pub(crate) more: bool,
-    /// The first and the last key that came.
+    /// The first and the last key returned.
     pub(crate) first: &'b [u8],
     pub(crate) last: &'b [u8],
-    /// Keys came in ascending order, each once.
+    /// The keys are strictly ascending.
     pub(crate) is_sorted: bool,
 }
 
-/// Reads a `RangeResponse`.
-pub(crate) fn range(answer: &[u8]) -> Result<Range<'_>, Garbled> {
+pub(crate) fn range(response: &[u8]) -> Result<Range<'_>, Malformed> {
     let mut range = Range { is_sorted: true, ..Range::default() };
-    let mut fields = Fields(answer);
+    let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         match field {
             (1, Field::Bytes(header)) => range.revision = header_revision(header)?,
@@ -117,7 +115,7 @@ pub(crate) fn range(answer: &[u8]) -> Result<Range<'_>, Garbled> {
     Ok(range)
 }
 
-fn key_of(kv: &[u8]) -> Result<&[u8], Garbled> {
+fn key_of(kv: &[u8]) -> Result<&[u8], Malformed> {
     let mut fields = Fields(kv);
     while let Some(field) = fields.next()? {
         if let (1, Field::Bytes(key)) = field {
@@ -132,16 +130,15 @@ fn key_of(kv: &[u8]) -> Result<&[u8], Garbled> {
 pub(crate) struct Txn {
     pub(crate) revision: i64,
     pub(crate) succeeded: bool,
-    /// How many operations were answered.
+    /// The number of operation responses.
     pub(crate) responses: u64,
-    /// One of them is of a read that found a key.
+    /// At least one read found a key.
     pub(crate) has_found: bool,
 }
 
-/// Reads a `TxnResponse`.
-pub(crate) fn txn(answer: &[u8]) -> Result<Txn, Garbled> {
+pub(crate) fn txn(response: &[u8]) -> Result<Txn, Malformed> {
     let mut txn = Txn::default();
-    let mut fields = Fields(answer);
+    let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         match field {
             (1, Field::Bytes(header)) => txn.revision = header_revision(header)?,
@@ -156,8 +153,8 @@ pub(crate) fn txn(answer: &[u8]) -> Result<Txn, Garbled> {
     Ok(txn)
 }
 
-/// Whether a `ResponseOp` is of a read that found a key.
-fn finds(response: &[u8]) -> Result<bool, Garbled> {
+/// Whether a `ResponseOp` is a read that found a key.
+fn finds(response: &[u8]) -> Result<bool, Malformed> {
     match Fields(response).next()? {
         Some((1, Field::Bytes(range))) => {
             let mut fields = Fields(range);
@@ -196,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_the_generated_types_write() {
+    fn decodes_messages_encoded_by_prost() {
         let put = PutResponse { header: header(), prev_kv: Some(kv("a")) }.encode_to_vec();
         assert_eq!(revision(&put), Ok(123_456));
         let kvs = vec![kv("a"), kv("ab"), kv("c")];
@@ -207,9 +204,9 @@ mod tests {
         let twice = RangeResponse { kvs: vec![kv("b"), kv("b")], ..RangeResponse::default() }.encode_to_vec();
         assert!(!range(&twice).unwrap().is_sorted);
         let responses = vec![ResponseOp::default(), ResponseOp::default()];
-        let answer = TxnResponse { header: header(), succeeded: true, responses }.encode_to_vec();
+        let response = TxnResponse { header: header(), succeeded: true, responses }.encode_to_vec();
         let expected = Txn { revision: 123_456, succeeded: true, responses: 2, has_found: false };
-        assert_eq!(txn(&answer), Ok(expected));
+        assert_eq!(txn(&response), Ok(expected));
         let read = |count| ResponseOp {
             response: Some(Response::ResponseRange(RangeResponse {
                 header: header(),
@@ -227,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_garbled_or_less_but_never_a_panic() {
+    fn truncated_input_never_panics() {
         let put = PutResponse { header: header(), prev_kv: Some(kv("a")) }.encode_to_vec();
         for length in 1..put.len() {
             let _ = (revision(&put[..length]), range(&put[..length]), txn(&put[..length]));
         }
-        assert_eq!(revision(&put[..5]), Err(Garbled));
-        assert_eq!(revision(&[0xff; 20]), Err(Garbled));
+        assert_eq!(revision(&put[..5]), Err(Malformed));
+        assert_eq!(revision(&[0xff; 20]), Err(Malformed));
         assert_eq!(revision(&[]), Ok(0));
     }
 }

@@ -1,4 +1,4 @@
-//! The thread that reads what slices of upkeep are going to look at, as the server's.
+//! The thread that prefetches the pages for upcoming maintenance slices, as in the server.
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
@@ -7,23 +7,23 @@ use engine::{ReadAhead, Reader, WARM_BYTES};
 
 use crate::error::{Error, Result};
 
-/// Whenever nothing else wants the processor.
+/// The thread should run only when the CPU is otherwise idle.
 const NICENESS: i32 = 15;
 
-/// Reads one stretch at a time. The thread ends some time after this is dropped; it only reads.
-pub(crate) struct Warmer {
+/// Prefetches one range at a time. The thread only reads, so it is not joined on drop.
+pub(crate) struct Prefetcher {
     jobs: Sender<(ReadAhead, Reader)>,
     results: Receiver<std::result::Result<ReadAhead, engine::Error>>,
 }
 
-impl Warmer {
-    pub(crate) fn start() -> Result<Warmer> {
+impl Prefetcher {
+    pub(crate) fn start() -> Result<Prefetcher> {
         let (jobs, work) = channel::<(ReadAhead, Reader)>();
         let (report, results) = channel();
         thread::Builder::new()
             .name("warmer".to_owned())
             .spawn(move || {
-                // Where it is not permitted the thread runs as it is.
+                // A failure is harmless.
                 let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
                 for (ahead, reader) in work {
                     if report.send(ahead.read(&reader.view(), WARM_BYTES)).is_err() {
@@ -31,24 +31,24 @@ impl Warmer {
                     }
                 }
             })
-            .map_err(|error| Error::Wrong(format!("no thread to read ahead: {error}")))?;
-        Ok(Warmer { jobs, results })
+            .map_err(|error| Error::Runtime(format!("cannot start the prefetch thread: {error}")))?;
+        Ok(Prefetcher { jobs, results })
     }
 
-    /// What was read, if anything is.
+    /// The result of a finished prefetch, if there is one.
     pub(crate) fn finished(&self) -> Result<Option<ReadAhead>> {
         match self.results.try_recv() {
             Ok(ahead) => Ok(Some(ahead?)),
             Err(TryRecvError::Empty) => Ok(None),
-            Err(TryRecvError::Disconnected) => Err(gone()),
+            Err(TryRecvError::Disconnected) => Err(thread_exited()),
         }
     }
 
     pub(crate) fn read(&self, ahead: ReadAhead, reader: Reader) -> Result<()> {
-        self.jobs.send((ahead, reader)).map_err(|_| gone())
+        self.jobs.send((ahead, reader)).map_err(|_| thread_exited())
     }
 }
 
-fn gone() -> Error {
-    Error::Wrong("the thread that reads ahead is gone".to_owned())
+fn thread_exited() -> Error {
+    Error::Runtime("the prefetch thread has exited".to_owned())
 }

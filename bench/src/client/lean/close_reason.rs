@@ -1,41 +1,35 @@
-//! Why a connection ended.
+//! Why a connection was closed.
 
 use std::io;
 
 use super::super::failure::reset_name;
 use super::hpack;
 
-/// Why a connection is of no more use.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Cause {
-    /// The server closed it.
+pub(crate) enum CloseReason {
     #[error("the server closed the connection")]
     Closed,
-    /// The network failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The server broke a rule of HTTP/2.
     #[error("the server broke a rule of HTTP/2: {0}")]
-    Rule(&'static str),
-    /// The server sent headers that make no sense.
+    Protocol(&'static str),
+    /// The header block could not be decoded.
     #[error("the server broke a rule of HTTP/2: {0}")]
-    Headers(#[from] hpack::Broken),
-    /// The server speaks HTTP/1.
+    Headers(#[from] hpack::DecodeError),
     #[error("the server answers with HTTP/1, not with gRPC's HTTP/2")]
     Http1,
-    /// The server asked to leave.
-    #[error("the server sent GOAWAY with {}{}", reset_name(*code), said(text))]
+    #[error("the server sent GOAWAY with {}{}", reset_name(*code), debug_suffix(text))]
     GoAway {
-        /// HTTP/2's error.
+        /// The HTTP/2 error code.
         code: u32,
-        /// Its words.
+        /// The debug data.
         text: String,
     },
-    /// A billion calls were made.
+    /// All 2^30 stream ids are used.
     #[error("the connection has no more stream numbers")]
-    UsedUp,
+    StreamIdsExhausted,
 }
 
-fn said(text: &str) -> String {
+fn debug_suffix(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" ({text})") }
 }

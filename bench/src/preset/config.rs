@@ -1,25 +1,24 @@
-//! A check that was asked for, by whichever program.
+//! The parameters of a check, from `graven-bench` or `gravenctl`.
 
 use super::arguments::Size;
 use crate::client::Target;
 use crate::load::Server;
 
-/// What both checks need to know.
-pub(crate) struct Order<'a> {
+pub(crate) struct CheckConfig<'a> {
     pub(crate) size: Size,
-    /// Where the keys go.
+    /// The prefix of the check's keys.
     pub(crate) prefix: &'a str,
-    /// Compact the history behind it.
+    /// Compact the history after the check.
     pub(crate) auto_compact: bool,
-    /// Defragment every endpoint behind it.
+    /// Defragment every endpoint after the check.
     pub(crate) auto_defrag: bool,
     pub(crate) target: Target,
-    /// Of the first server, as it says itself.
+    /// The version that the first endpoint reports.
     pub(crate) version: String,
 }
 
-impl Order<'_> {
-    /// For the document.
+impl CheckConfig<'_> {
+    /// The `server` field of the document.
     pub(super) fn server(&self) -> Server {
         let endpoints = (0..self.target.endpoints.len()).map(|at| self.target.name(at)).collect();
         Server { endpoints, version: self.version.clone(), tls: self.target.tls.is_some() }

@@ -1,26 +1,26 @@
-//! Answers with values in them, read without copying.
+//! Decodes responses that contain values, without copying.
 
-use super::super::answer::{Field, Fields, Garbled};
-use super::super::workload::{GARBLED, NO_REVISION, Wrong};
+use super::super::response::{Field, Fields, Malformed};
+use super::super::workload::{MALFORMED, NO_REVISION, Violation};
 
-/// What was read of one key.
+/// The state of one key in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Found<'b> {
-    /// 0 where there is no such key.
+pub(super) struct KeyState<'b> {
+    /// 0 if the key does not exist.
     pub(super) mod_revision: i64,
     pub(super) value: &'b [u8],
 }
 
-/// A `RangeResponse` of one key: the revision in its header, and the key.
-pub(super) fn read<'b>(answer: &'b [u8], key: &[u8]) -> Result<(i64, Found<'b>), Wrong> {
-    let (revision, found) = range(answer, key)?;
+/// Decodes a single-key `RangeResponse` into its header revision and the key's state.
+pub(super) fn read<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Violation> {
+    let (revision, found) = range(response, key)?;
     if revision <= 0 { Err(NO_REVISION) } else { Ok((revision, found)) }
 }
 
-fn range<'b>(answer: &'b [u8], key: &[u8]) -> Result<(i64, Found<'b>), Wrong> {
-    let (mut revision, mut found, mut kvs) = (0, Found::default(), 0);
-    let mut fields = Fields(answer);
-    while let Some(field) = fields.next().map_err(garbled)? {
+fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Violation> {
+    let (mut revision, mut found, mut kvs) = (0, KeyState::default(), 0);
+    let mut fields = Fields(response);
+    while let Some(field) = fields.next().map_err(malformed)? {
         match field {
             (1, Field::Bytes(header)) => revision = header_revision(header)?,
             (2, Field::Bytes(kv)) => {
@@ -37,10 +37,10 @@ fn range<'b>(answer: &'b [u8], key: &[u8]) -> Result<(i64, Found<'b>), Wrong> {
     Ok((revision, found))
 }
 
-fn header_revision(header: &[u8]) -> Result<i64, Wrong> {
+fn header_revision(header: &[u8]) -> Result<i64, Violation> {
     let mut fields = Fields(header);
     let mut revision = 0;
-    while let Some(field) = fields.next().map_err(garbled)? {
+    while let Some(field) = fields.next().map_err(malformed)? {
         if let (3, Field::Number(number)) = field {
             revision = number.cast_signed();
         }
@@ -48,10 +48,10 @@ fn header_revision(header: &[u8]) -> Result<i64, Wrong> {
     Ok(revision)
 }
 
-fn key_value(kv: &[u8]) -> Result<(&[u8], Found<'_>), Wrong> {
-    let (mut key, mut found) = (&[][..], Found::default());
+fn key_value(kv: &[u8]) -> Result<(&[u8], KeyState<'_>), Violation> {
+    let (mut key, mut found) = (&[][..], KeyState::default());
     let mut fields = Fields(kv);
-    while let Some(field) = fields.next().map_err(garbled)? {
+    while let Some(field) = fields.next().map_err(malformed)? {
         match field {
             (1, Field::Bytes(bytes)) => key = bytes,
             (3, Field::Number(number)) => found.mod_revision = number.cast_signed(),
@@ -62,34 +62,34 @@ fn key_value(kv: &[u8]) -> Result<(&[u8], Found<'_>), Wrong> {
     Ok((key, found))
 }
 
-fn garbled(Garbled: Garbled) -> Wrong {
-    GARBLED
+fn malformed(Malformed: Malformed) -> Violation {
+    MALFORMED
 }
 
-/// The `TxnResponse` of a transaction's writes.
+/// The `TxnResponse` of a commit.
 pub(super) struct Commit<'b> {
     pub(super) revision: i64,
     pub(super) succeeded: bool,
     pub(super) responses: usize,
-    /// On conflict what was asked for in that case: the keys as they are.
-    pub(super) reads: Vec<Found<'b>>,
+    /// After a conflict: the current state of the keys, from the failure branch.
+    pub(super) reads: Vec<KeyState<'b>>,
 }
 
-/// Reads it; `keys` are those of the transaction, in its order.
-pub(super) fn commit<'b>(answer: &'b [u8], keys: &[Vec<u8>]) -> Result<Commit<'b>, Wrong> {
+/// Decodes a commit's response. `keys` are the transaction's keys, in request order.
+pub(super) fn commit<'b>(response: &'b [u8], keys: &[Vec<u8>]) -> Result<Commit<'b>, Violation> {
     let mut commit = Commit { revision: 0, succeeded: false, responses: 0, reads: Vec::new() };
-    let mut fields = Fields(answer);
-    while let Some(field) = fields.next().map_err(garbled)? {
+    let mut fields = Fields(response);
+    while let Some(field) = fields.next().map_err(malformed)? {
         match field {
             (1, Field::Bytes(header)) => commit.revision = header_revision(header)?,
             (2, Field::Number(succeeded)) => commit.succeeded = succeeded != 0,
             (3, Field::Bytes(response)) => {
                 let key = keys.get(commit.responses);
                 commit.responses += 1;
-                if let (Some((1, Field::Bytes(answer))), Some(key)) =
-                    (Fields(response).next().map_err(garbled)?, key)
+                if let (Some((1, Field::Bytes(response))), Some(key)) =
+                    (Fields(response).next().map_err(malformed)?, key)
                 {
-                    commit.reads.push(range(answer, key)?.1);
+                    commit.reads.push(range(response, key)?.1);
                 }
             }
             _ => {}

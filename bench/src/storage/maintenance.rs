@@ -1,112 +1,113 @@
-//! What the server does between batches to keep its store small and its log short, here for the member without a server:
-//! the same turns of the engine, with the slices measured.
+//! The maintenance that the server runs between batches to keep the store small and the WAL short. It uses the same
+//! engine calls, and times each slice.
 
 use std::time::{Duration, Instant};
 
 use engine::{CheckpointPolicy, Given, Keeper, Load, Store, Taken, Turn as Kept, WARM_BYTES, Work, Writer};
 use measure::cpu;
 
-use super::warmer::Warmer;
+use super::prefetcher::Prefetcher;
 use crate::error::{Error, Result};
 
-/// Of the thread that writes: behind the requests.
+/// The checkpoint thread has a lower priority than requests.
 const NICENESS: i32 = 5;
 
-/// Records looked at in a slice of compaction that nobody waits behind.
+/// The records per slice when compaction runs without concurrent requests.
 const SLICE_RECORDS: usize = 1024;
 
-/// What upkeep has done so far.
+/// The maintenance statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) checkpoints: u64,
-    /// Records that compaction has dropped.
+    /// The records removed by compaction.
     pub(crate) dropped: u64,
-    /// The longest slices.
-    pub(crate) swap: Longest,
-    pub(crate) compact: Longest,
-    pub(crate) defragment: Longest,
+    /// The longest slice of each kind.
+    pub(crate) swap: MaxSliceTime,
+    pub(crate) compact: MaxSliceTime,
+    pub(crate) defragment: MaxSliceTime,
 }
 
-/// Of slices of one kind; not of the same one.
+/// The maximum times of one kind of slice. They may come from different slices.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Longest {
-    /// By the clock.
+pub(crate) struct MaxSliceTime {
+    /// Wall time.
     pub(crate) time: Duration,
-    /// Of the thread's own time, which a busy machine does not lengthen.
+    /// The thread's CPU time, which does not grow on a busy machine.
     pub(crate) cpu: Duration,
 }
 
-impl Longest {
-    fn saw(&mut self, time: Duration, cpu: Duration) {
-        *self = Longest { time: self.time.max(time), cpu: self.cpu.max(cpu) };
+impl MaxSliceTime {
+    fn record(&mut self, time: Duration, cpu: Duration) {
+        *self = MaxSliceTime { time: self.time.max(time), cpu: self.cpu.max(cpu) };
     }
 }
 
-/// Keeps one store.
-pub(crate) struct Upkeep {
+/// Maintains one store.
+pub(crate) struct Maintenance {
     keeper: Keeper,
     writer: Writer,
-    warmer: Warmer,
+    prefetcher: Prefetcher,
     counters: Counters,
 }
 
-/// What a turn leads to.
+/// The result of one maintenance iteration.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Turn {
-    /// There is more to do at once.
+pub(crate) struct Iteration {
+    /// More work is ready to run.
     pub(crate) again: bool,
-    /// The log is not needed before this index.
+    /// The WAL entries before this index can be released.
     pub(crate) release_before: Option<u64>,
 }
 
-impl Upkeep {
-    pub(crate) fn start(policy: CheckpointPolicy) -> Result<Upkeep> {
+impl Maintenance {
+    pub(crate) fn start(policy: CheckpointPolicy) -> Result<Maintenance> {
         let keeper = Keeper::new(policy, None, Instant::now());
         let prepare = || {
-            // Where it is not permitted the thread runs as it is: it is paced in any case.
+            // A failure is harmless, because the writes are rate-limited anyway.
             let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
         };
         let writer = Writer::start("checkpoint", keeper.rate(), prepare, |_| ())
-            .map_err(|error| Error::Wrong(format!("no thread for checkpoints: {error}")))?;
-        Ok(Upkeep { keeper, writer, warmer: Warmer::start()?, counters: Counters::default() })
+            .map_err(|error| Error::Runtime(format!("cannot start the checkpoint thread: {error}")))?;
+        Ok(Maintenance { keeper, writer, prefetcher: Prefetcher::start()?, counters: Counters::default() })
     }
 
     pub(crate) fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// Of the longest slices from now on.
-    pub(crate) fn forget_longest(&mut self) {
+    pub(crate) fn reset_max_times(&mut self) {
         let Counters { checkpoints, dropped, .. } = self.counters;
         self.counters = Counters { checkpoints, dropped, ..Counters::default() };
     }
 
-    /// One turn, at most about a millisecond.
-    pub(crate) fn turn(&mut self, store: &mut Store) -> Result<Turn> {
+    /// Runs one iteration, which takes about a millisecond at most.
+    pub(crate) fn run_once(&mut self, store: &mut Store) -> Result<Iteration> {
         let given =
-            Given { written: self.writer.finished(), read: self.warmer.finished()?, ..Given::default() };
-        // The thread's own time at each look at the clock.
-        let mut looks = Vec::new();
+            Given { written: self.writer.finished(), read: self.prefetcher.finished()?, ..Given::default() };
+        // The thread's CPU time at each clock reading.
+        let mut readings = Vec::new();
         let mut clock = || {
             let now = Instant::now();
-            looks.push((now, cpu::of_thread()));
+            readings.push((now, cpu::of_thread()));
             now
         };
         let kept = self.keeper.turn(store, given, &mut clock)?;
-        self.count_slices(&kept, &looks);
+        self.count_slices(&kept, &readings);
         if let Some(writing) = kept.write {
             self.writer.begin(writing);
         }
         if let Some(ahead) = kept.read {
-            self.warmer.read(ahead, store.reader())?;
+            self.prefetcher.read(ahead, store.reader())?;
         }
         let stored = self.count_taken(kept.taken)?;
-        Ok(Turn { again: kept.again, release_before: stored.then(|| store.durable_applied().index + 1) })
+        Ok(Iteration { again: kept.again, release_before: stored.then(|| store.durable_applied().index + 1) })
     }
 
-    fn count_slices(&mut self, kept: &Kept, looks: &[(Instant, Duration)]) {
+    fn count_slices(&mut self, kept: &Kept, readings: &[(Instant, Duration)]) {
         self.counters.dropped += kept.compacted.map_or(0, |slice| slice.removed as u64);
-        let cpu_at = |time| looks.iter().find(|look| look.0 == time).map_or(Duration::ZERO, |look| look.1);
+        let cpu_at = |time| {
+            readings.iter().find(|reading| reading.0 == time).map_or(Duration::ZERO, |reading| reading.1)
+        };
         for slice in &kept.slices {
             let longest = match slice.work {
                 Work::Swap => &mut self.counters.swap,
@@ -114,11 +115,12 @@ impl Upkeep {
                 Work::Defragment => &mut self.counters.defragment,
                 Work::Release => continue,
             };
-            longest.saw(slice.ended - slice.began, cpu_at(slice.ended).saturating_sub(cpu_at(slice.began)));
+            longest
+                .record(slice.ended - slice.began, cpu_at(slice.ended).saturating_sub(cpu_at(slice.began)));
         }
     }
 
-    /// Whether it was a checkpoint. One that found no space ends the measurement.
+    /// Counts a finished write, and returns whether it was a checkpoint. A full disk stops the measurement.
     fn count_taken(&mut self, taken: Option<Taken>) -> Result<bool> {
         match taken {
             Some(Taken::Checkpoint { .. }) => {
@@ -130,13 +132,12 @@ impl Upkeep {
         }
     }
 
-    /// So many changes are in memory that the server refuses requests.
-    pub(crate) fn is_full(&self, store: &Store) -> bool {
+    /// So many changes are in memory that the server would reject requests.
+    pub(crate) fn is_backpressured(&self, store: &Store) -> bool {
         self.keeper.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX)) >= Load::Full
     }
 
-    /// A checkpoint of all there is, taken over and its memory given back, as fast as it goes; where the log may begin
-    /// afterwards.
+    /// Writes a full checkpoint, installs it and releases its memory. Returns the first index that the WAL must keep.
     pub(crate) fn checkpoint(&mut self, store: &mut Store) -> Result<u64> {
         self.finish_writing(store)?;
         if let Some(writing) = self.keeper.begin_checkpoint(store, Instant::now()) {
@@ -153,17 +154,16 @@ impl Upkeep {
         self.count_taken(taken).map(drop)
     }
 
-    /// Begins to make the file as short as it gets.
+    /// Starts a defragmentation.
     pub(crate) fn defragment(&mut self) {
         self.keeper.defragment();
     }
 
-    /// Whether that has not ended.
     pub(crate) fn is_defragmenting(&self) -> bool {
         self.keeper.is_defragmenting()
     }
 
-    /// All slices of compaction that are left.
+    /// Runs all remaining compaction slices.
     pub(crate) fn compact(&mut self, store: &mut Store) -> Result<()> {
         while store.compaction_pending() {
             if let Some(ahead) = store.compaction_ahead() {

@@ -1,0 +1,54 @@
+//! The result document of a measurement, and how it is written as JSON, HTML or a histogram log.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use measure::report::Page;
+use measure::{Timeline, hdr_log, write_output};
+use serde::de::DeserializeOwned;
+
+use crate::error::{Error, Result};
+
+/// The `format` field of every document.
+pub(crate) const FORMAT: &str = "graven-bench";
+/// Incremented when an older reader would misinterpret a document.
+pub(crate) const VERSION: u32 = 1;
+
+/// The results of a measurement, as stored in a JSON file.
+pub(crate) trait Document: DeserializeOwned {
+    /// Prints the results to stdout.
+    fn print(&self);
+
+    /// The HTML page.
+    fn page(&self) -> Page;
+
+    /// The start of the measurement and the named timelines. `None` if the document has only totals.
+    fn timelines(&self) -> Option<(SystemTime, Vec<(&str, &Timeline)>)> {
+        None
+    }
+}
+
+/// Writes indented JSON with a final newline.
+pub(crate) fn write_json(document: &impl serde::Serialize, path: &Path) -> Result<()> {
+    let mut text = serde_json::to_string_pretty(document).expect("documents have only string keys");
+    text.push('\n');
+    Ok(write_output(path, |out| out.write_all(text.as_bytes()))?)
+}
+
+/// Writes the HTML page.
+pub(crate) fn write_page(document: &impl Document, path: &Path) -> Result<()> {
+    let page = document.page().html();
+    Ok(write_output(path, |out| out.write_all(page.as_bytes()))?)
+}
+
+/// Writes the histogram log.
+///
+/// # Errors
+/// [`Error::Usage`] if the document has no timelines.
+pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
+    let Some((started, timelines)) = document.timelines() else {
+        let path = path.display();
+        return Err(Error::Usage(format!("--hdr {path}: only loads have latencies over time; leave it out")));
+    };
+    Ok(write_output(path, |mut out| hdr_log::write(&mut out, started, &timelines))?)
+}

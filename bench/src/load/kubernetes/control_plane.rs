@@ -1,0 +1,510 @@
+//! The control plane scenario: chooses each operation and runs its steps.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use api::etcdserverpb::response_op::Response as OpResponse;
+use api::etcdserverpb::{TxnResponse, WatchCreateRequest};
+use bytes::Bytes;
+use measure::Stop;
+use prost::Message;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::super::driver::Clock;
+use super::super::plan::Plan;
+use super::super::response;
+use super::super::scenario::{FinishedOp, OpResult, Scenario};
+use super::super::stats::Stats;
+use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
+use super::super::watching::{Response, WatchMessage, create, parse_event};
+use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write_revision};
+use super::arguments::Cluster;
+use super::compaction::{Compactor, Ended};
+use super::events::Leases;
+use super::list::{List, PageResult, WRONG_COUNT};
+use super::objects::{MISSING_EVENT, Objects, WatchEvent};
+use super::prepare::value;
+use super::resource::{Resource, end_of};
+use super::{clean, kind, prepare, requests};
+use crate::client::{self, Client, Method, Outcome, Target};
+use crate::error::Result;
+
+const CONFLICT: Violation =
+    "wrong answer: a transaction found another mod_revision than the one its object has";
+const COUNT_HAS_KEYS: Violation = "wrong answer: a count brought keys";
+
+/// This load always runs on a single thread.
+pub(crate) struct ControlPlane {
+    cluster: Cluster,
+    target: Target,
+    rates: [f64; 8],
+    random: ChaCha8Rng,
+    noise: Bytes,
+    /// Indexed by [`Resource`].
+    objects: [Objects; 4],
+    leases: Leases,
+    compactor: Compactor,
+    operations: Vec<Operation>,
+    /// The clients whose operation waits for an object or a lease.
+    waiting: VecDeque<usize>,
+    /// The (resource, revision, count) results of lists and counts, checked at the end.
+    observed_counts: Vec<(Resource, i64, i64)>,
+    /// The prefix was empty at the start, so the cleanup may delete its keys.
+    is_ours: bool,
+    due: Instant,
+    /// The highest revision received so far.
+    max_revision: i64,
+    samples: StreamSamples,
+    lost: Option<String>,
+}
+
+/// A client's current operation.
+#[derive(Clone, Debug)]
+struct Operation {
+    kind: usize,
+    connection: usize,
+    intended: Instant,
+    /// When its last call was sent. `max_revision` is the highest revision received before that.
+    sent: Instant,
+    max_revision: i64,
+    step: Step,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// The operation has not started.
+    Waiting,
+    /// A transaction on an object whose `mod_revision` is known or guessed.
+    Write {
+        resource: Resource,
+        number: usize,
+        is_known: bool,
+    },
+    /// A lease grant for an Event.
+    Grant,
+    List(Resource, List),
+    Count(Resource),
+    Mark,
+    Compact,
+}
+
+/// What an operation does after a response.
+enum NextStep {
+    Call(Method, Vec<u8>),
+    /// Start the operation, or start it again.
+    Begin,
+    End,
+}
+
+impl ControlPlane {
+    pub(crate) fn new(plan: &Plan, cluster: &Cluster) -> ControlPlane {
+        let now = Instant::now();
+        let mut random = ChaCha8Rng::seed_from_u64(plan.seed);
+        let mut noise = vec![0; 256 << 10];
+        random.fill(&mut noise[..]);
+        let operation = Operation {
+            kind: 0,
+            connection: 0,
+            intended: now,
+            sent: now,
+            max_revision: 0,
+            step: Step::Waiting,
+        };
+        ControlPlane {
+            rates: cluster.rates(),
+            target: plan.target.clone(),
+            random,
+            noise: noise.into(),
+            objects: Resource::ALL.map(|resource| Objects::new(&[], resource == Resource::Event)),
+            leases: Leases::new(cluster.event_ttl),
+            compactor: Compactor::new(&cluster.prefix, cluster.compact_every, now, 0),
+            operations: vec![operation; plan.clients],
+            waiting: VecDeque::new(),
+            observed_counts: Vec::new(),
+            is_ours: false,
+            due: now,
+            max_revision: 0,
+            samples: StreamSamples::new(),
+            lost: None,
+            cluster: cluster.clone(),
+        }
+    }
+
+    /// Chooses the kind of the next operation, weighted by the rates.
+    fn choose(&mut self) -> usize {
+        if self.compactor.is_due(self.due) {
+            return kind::COMPACTION;
+        }
+        let mut at = self.random.random::<f64>() * self.rates.iter().sum::<f64>();
+        let chosen = self.rates.iter().position(|rate| {
+            at -= rate;
+            at < 0.0
+        });
+        chosen.unwrap_or(kind::RENEWAL)
+    }
+
+    /// The first call of a client's operation. `None` if it must wait.
+    fn first_call(&mut self, client: usize) -> Option<(Method, Vec<u8>)> {
+        let Operation { kind, intended, .. } = self.operations[client];
+        let (step, method, message) = match kind {
+            kind::LIST => {
+                let resource = Resource::ALL[self.random.random_range(0..Resource::ALL.len())];
+                let list = List::new(resource.prefix(&self.cluster.prefix), self.cluster.page.into());
+                let request = list.request();
+                (Step::List(resource, list), Method::Range, request)
+            }
+            kind::COUNT => {
+                let resource = Resource::ALL[self.random.random_range(0..Resource::ALL.len())];
+                let prefix = resource.prefix(&self.cluster.prefix);
+                let request = requests::count(prefix.clone().into(), end_of(&prefix));
+                (Step::Count(resource), Method::Range, request)
+            }
+            kind::COMPACTION => (Step::Mark, Method::Txn, self.compactor.mark()),
+            kind::EVENT => match self.leases.take(Instant::now()) {
+                Some(lease) => {
+                    let number = self.of(Resource::Event).create(intended);
+                    return Some(self.write(client, Resource::Event, number, Change::Put { lease }));
+                }
+                None if self.leases.is_grant_in_flight => return None,
+                None => (Step::Grant, Method::LeaseGrant, self.leases.request()),
+            },
+            kind::CREATE => {
+                let number = self.of(Resource::Pod).create(intended);
+                return Some(self.write(client, Resource::Pod, number, Change::Put { lease: 0 }));
+            }
+            kind::UPDATE | kind::DELETE => {
+                let ControlPlane { objects, random, .. } = self;
+                let number = objects[Resource::Pod as usize].any(random)?;
+                let change = if kind == kind::DELETE { Change::Delete } else { Change::Put { lease: 0 } };
+                return Some(self.write(client, Resource::Pod, number, change));
+            }
+            _ => {
+                let resource = if kind == kind::STATUS { Resource::Node } else { Resource::Lease };
+                let number = self.of(resource).next_round_robin()?;
+                return Some(self.write(client, resource, number, Change::Put { lease: 0 }));
+            }
+        };
+        self.operations[client].step = step;
+        Some((method, message))
+    }
+
+    /// A transaction that writes an object.
+    fn write(
+        &mut self,
+        client: usize,
+        resource: Resource,
+        number: usize,
+        change: Change,
+    ) -> (Method, Vec<u8>) {
+        let intended = self.operations[client].intended;
+        let is_delete = matches!(change, Change::Delete);
+        let (mod_revision, is_known) = self.of(resource).write(number, is_delete, intended);
+        self.operations[client].step = Step::Write { resource, number, is_known };
+        let key = resource.key(&self.cluster.prefix, number);
+        let message = match change {
+            Change::Delete => requests::delete(&key, mod_revision),
+            Change::Put { lease } => {
+                // Vary the value with each write.
+                let nonce = number.wrapping_add(mod_revision as usize);
+                requests::put(&key, mod_revision, value(resource, nonce, &self.noise), lease)
+            }
+        };
+        (Method::Txn, message)
+    }
+
+    fn of(&mut self, resource: Resource) -> &mut Objects {
+        &mut self.objects[resource as usize]
+    }
+
+    /// Starts a client's operation. Returns false if it must wait.
+    fn launch(&mut self, grpc: &mut Client, client: usize) -> bool {
+        match self.first_call(client) {
+            Some((method, message)) => {
+                self.call(grpc, client, method, &message);
+                true
+            }
+            None => {
+                self.operations[client].step = Step::Waiting;
+                false
+            }
+        }
+    }
+
+    fn call(&mut self, grpc: &mut Client, client: usize, method: Method, message: &[u8]) {
+        let operation = &mut self.operations[client];
+        (operation.sent, operation.max_revision) = (Instant::now(), self.max_revision);
+        grpc.call(operation.connection, method, message, client as u64);
+    }
+
+    /// Starts the waiting operations that can now proceed.
+    fn launch_waiting(&mut self, grpc: &mut Client) {
+        for _ in 0..self.waiting.len() {
+            let Some(client) = self.waiting.pop_front() else { return };
+            if !self.launch(grpc, client) {
+                self.waiting.push_back(client);
+            }
+        }
+    }
+
+    /// Checks a response and decides the next step.
+    fn on_response(
+        &mut self,
+        client: usize,
+        response: &[u8],
+        at: Instant,
+    ) -> std::result::Result<NextStep, Violation> {
+        let Operation { sent, max_revision, intended, .. } = self.operations[client];
+        let malformed = |_| MALFORMED;
+        match &mut self.operations[client].step {
+            Step::Write { resource, number, is_known } => {
+                let (resource, number, is_known) = (*resource, *number, *is_known);
+                let txn = response::txn(response).map_err(malformed)?;
+                if txn.succeeded {
+                    let revision = check_write_revision(txn.revision, max_revision)?;
+                    self.max_revision = self.max_revision.max(revision);
+                    self.of(resource).acknowledged(number, revision)?;
+                    return Ok(NextStep::End);
+                }
+                if is_known {
+                    return Err(CONFLICT);
+                }
+                let mod_revision = mod_revision_in_failure_branch(response).ok_or(MALFORMED)?;
+                self.of(resource).set_mod_revision(number, mod_revision);
+                if mod_revision == 0 {
+                    return Ok(NextStep::End);
+                }
+                let is_delete = self.operations[client].kind == kind::DELETE;
+                let change = if is_delete { Change::Delete } else { Change::Put { lease: 0 } };
+                let (method, message) = self.write(client, resource, number, change);
+                Ok(NextStep::Call(method, message))
+            }
+            Step::Grant => {
+                self.leases.granted(response, at)?;
+                self.samples.success(kind::GRANT, intended, sent, at);
+                Ok(NextStep::Begin)
+            }
+            Step::List(resource, list) => {
+                let page_result = list.page(response, max_revision)?;
+                self.samples.success(kind::PAGE, intended, sent, at);
+                match page_result {
+                    PageResult::More => Ok(NextStep::Call(Method::Range, list.request())),
+                    PageResult::End { revision, count } => {
+                        self.observed_counts.push((*resource, revision, count));
+                        Ok(NextStep::End)
+                    }
+                }
+            }
+            Step::Count(resource) => {
+                let range = response::range(response).map_err(malformed)?;
+                match range {
+                    response::Range { revision: ..=0, .. } => Err(NO_REVISION),
+                    response::Range { revision, .. } if revision < max_revision => Err(STALE_REVISION),
+                    response::Range { kvs: 1.., .. } => Err(COUNT_HAS_KEYS),
+                    response::Range { revision, count, .. } => {
+                        self.observed_counts.push((*resource, revision, count));
+                        Ok(NextStep::End)
+                    }
+                }
+            }
+            Step::Mark => {
+                let Some(message) = self.compactor.marked(response)? else {
+                    self.compactor.ended(Ended::Marked);
+                    return Ok(NextStep::End);
+                };
+                self.operations[client].step = Step::Compact;
+                Ok(NextStep::Call(Method::Compact, message))
+            }
+            Step::Compact => {
+                self.compactor.ended(Ended::Marked);
+                Ok(NextStep::End)
+            }
+            Step::Waiting => unreachable!("a waiting operation has no call in flight"),
+        }
+    }
+
+    /// Updates the model after a failed call or a wrong response.
+    fn failed(&mut self, client: usize) {
+        match self.operations[client].step {
+            Step::Write { resource, number, .. } => self.of(resource).failed(number),
+            Step::Grant => self.leases.is_grant_in_flight = false,
+            Step::Mark => self.compactor.ended(Ended::NotMarked),
+            Step::Compact => self.compactor.ended(Ended::Marked),
+            _ => {}
+        }
+    }
+
+    /// Checks the events of a watch response.
+    fn on_watch_response(&mut self, response: Response<'_>, at: Instant) {
+        let objects =
+            usize::try_from(response.watch_id - 1).ok().and_then(|watch| self.objects.get_mut(watch));
+        let Some(objects) = objects else { return };
+        let read = response.events(|event| {
+            let observed = WatchEvent {
+                number: Resource::number(event.kv.key),
+                revision: event.kv.mod_revision,
+                header_revision: response.revision,
+                is_delete: event.is_delete,
+                before: event.prev_kv.map_or(0, |before| before.mod_revision),
+            };
+            match objects.event(observed) {
+                Ok(Some(cause)) => self.samples.success(kind::WATCH, cause, cause, at),
+                Ok(None) => {}
+                Err(why) => self.samples.wrong(why, at),
+            }
+        });
+        if read.is_err() {
+            self.samples.wrong(MALFORMED, at);
+        }
+    }
+}
+
+enum Change {
+    Put { lease: i64 },
+    Delete,
+}
+
+/// The `mod_revision` that a transaction's failure branch read, or 0 if the key does not exist.
+fn mod_revision_in_failure_branch(response: &[u8]) -> Option<i64> {
+    let TxnResponse { responses, .. } = TxnResponse::decode(response).ok()?;
+    match responses.into_iter().next()?.response? {
+        OpResponse::ResponseRange(range) => Some(range.kvs.first().map_or(0, |kv| kv.mod_revision)),
+        _ => None,
+    }
+}
+
+impl Scenario for ControlPlane {
+    fn kinds(&self) -> &'static [&'static str] {
+        kind::NAMES
+    }
+
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+        let (kind, intended) = (self.choose(), self.due);
+        self.operations[client] = Operation {
+            kind,
+            connection,
+            intended,
+            sent: intended,
+            max_revision: self.max_revision,
+            step: Step::Waiting,
+        };
+        if !self.launch(grpc, client) {
+            self.waiting.push_back(client);
+        }
+    }
+
+    fn on_event(&mut self, grpc: &mut Client, event: &client::Event<'_>, finished: &mut Vec<FinishedOp>) {
+        if event.tag & STREAM_TAG != 0 {
+            match parse_event(event) {
+                WatchMessage::Watch(response) => self.on_watch_response(response, event.at),
+                WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
+                WatchMessage::Canceled(response) => self.lost = Some(response.why()),
+                WatchMessage::End(why) => self.lost = Some(why),
+            }
+            return self.launch_waiting(grpc);
+        }
+        let client = event.tag as usize;
+        let result = match event.outcome {
+            Outcome::Response(response) => match self.on_response(client, response, event.at) {
+                Ok(NextStep::Call(method, message)) => return self.call(grpc, client, method, &message),
+                Ok(NextStep::Begin) => {
+                    if !self.launch(grpc, client) {
+                        self.waiting.push_back(client);
+                    }
+                    return self.launch_waiting(grpc);
+                }
+                Ok(NextStep::End) => OpResult::Success(self.operations[client].kind),
+                Err(why) => {
+                    self.failed(client);
+                    OpResult::Wrong(why)
+                }
+            },
+            Outcome::Failed(failure) => {
+                self.failed(client);
+                OpResult::Failed(failure.clone())
+            }
+            Outcome::Message(_) | Outcome::Ended => unreachable!("streams have other tags"),
+        };
+        finished.push(FinishedOp { client, result });
+        self.launch_waiting(grpc);
+    }
+
+    fn streams(&mut self) -> Option<&mut dyn Streams> {
+        Some(self)
+    }
+
+    /// A write in flight must not be applied after the cleanup.
+    fn needs_drain(&self) -> bool {
+        true
+    }
+
+    fn close(&mut self, _: &mut Client, stats: &mut Stats) {
+        for (resource, revision, count) in std::mem::take(&mut self.observed_counts) {
+            if self
+                .of(resource)
+                .count_at(revision)
+                .is_some_and(|check_write_revision| check_write_revision != count)
+            {
+                self.samples.wrong(WRONG_COUNT, Instant::now());
+            }
+        }
+        self.samples.flush_to(stats);
+        if self.is_ours {
+            clean::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
+        }
+    }
+}
+
+impl Streams for ControlPlane {
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
+        prepare::check_empty(grpc, &self.cluster.prefix)?;
+        self.is_ours = true;
+        let (revisions, highest) = prepare::create(grpc, &self.cluster, &self.noise, stop)?;
+        for (resource, revisions) in Resource::ALL.into_iter().zip(revisions) {
+            self.objects[resource as usize] = Objects::new(&revisions, resource == Resource::Event);
+        }
+        self.max_revision = highest;
+        let watch = |resource: Resource| {
+            let prefix = resource.prefix(&self.cluster.prefix);
+            WatchCreateRequest {
+                key: prefix.clone().into(),
+                range_end: end_of(&prefix),
+                start_revision: highest + 1,
+                progress_notify: true,
+                prev_kv: true,
+                ..WatchCreateRequest::default()
+            }
+        };
+        let watches = Resource::ALL.map(watch).to_vec();
+        create(grpc, watches.len(), watches, stop)?;
+        Ok(())
+    }
+
+    fn start(&mut self, _: &mut Client, clock: Clock) {
+        self.samples.start(clock);
+        let Cluster { prefix, compact_every, .. } = &self.cluster;
+        self.compactor = Compactor::new(prefix, *compact_every, clock.begin, self.max_revision);
+    }
+
+    fn due(&mut self, intended: Instant) {
+        self.due = intended;
+    }
+
+    fn flush_to(&mut self, stats: &mut Stats) {
+        stats.secondary = kind::SECONDARY;
+        self.samples.flush_to(stats);
+    }
+
+    fn pending(&mut self, _: bool) -> usize {
+        self.objects.iter().map(Objects::pending).sum()
+    }
+
+    fn expire(&mut self, before: Instant) {
+        let missing: u64 = self.objects.iter_mut().map(|objects| objects.expire(before)).sum();
+        (0..missing).for_each(|_| self.samples.wrong(MISSING_EVENT, Instant::now()));
+    }
+
+    fn lost(&self) -> Option<String> {
+        self.lost.clone()
+    }
+}

@@ -1,0 +1,108 @@
+//! Scenarios: the operations that the clients of a load run. An operation is one call or several dependent calls.
+
+use super::stats::Stats;
+use super::streams::Streams;
+use super::workload::{Expected, Violation, Workload};
+use crate::client::{Client, Event, Failure, Outcome};
+
+/// A client's finished operation.
+pub(super) struct FinishedOp {
+    pub(super) client: usize,
+    pub(super) result: OpResult,
+}
+
+pub(super) enum OpResult {
+    /// A success, with the index of its kind.
+    Success(usize),
+    /// A successful read that found no key.
+    Empty(usize),
+    /// The server sent a wrong response.
+    Wrong(Violation),
+    /// A call failed.
+    Failed(Failure),
+}
+
+/// Runs the operations of many clients on one thread. The tag of a call is the index of its client.
+pub(super) trait Scenario {
+    /// The names of the kinds of operations.
+    fn kinds(&self) -> &'static [&'static str];
+
+    /// Starts the next operation of `client` on `connection`.
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize);
+
+    /// Handles an event: sends the next call of its operation, or appends the operation to `finished`.
+    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>);
+
+    /// The scenario's long-lived streams, if it has any.
+    fn streams(&mut self) -> Option<&mut dyn Streams> {
+        None
+    }
+
+    /// Whether the operations in flight must finish even if the load ends early.
+    fn needs_drain(&self) -> bool {
+        false
+    }
+
+    /// Called after the load: removes its data from the server and adds its own counters to `stats`.
+    fn close(&mut self, _wire: &mut Client, _tally: &mut Stats) {}
+}
+
+/// A scenario in which each operation is one call of a [`Workload`].
+pub(super) struct SingleCalls {
+    workload: Box<dyn Workload>,
+    calls: Vec<Call>,
+    /// The highest revision received so far.
+    max_revision: i64,
+    message: Vec<u8>,
+}
+
+/// The data that a client's response is checked against.
+#[derive(Clone, Default)]
+struct Call {
+    kind: usize,
+    max_revision: i64,
+    key: Vec<u8>,
+}
+
+impl SingleCalls {
+    pub(super) fn new(workload: Box<dyn Workload>, clients: usize) -> SingleCalls {
+        SingleCalls { workload, calls: vec![Call::default(); clients], max_revision: 0, message: Vec::new() }
+    }
+}
+
+impl Scenario for SingleCalls {
+    fn kinds(&self) -> &'static [&'static str] {
+        self.workload.kinds()
+    }
+
+    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+        let call = &mut self.calls[client];
+        self.message.clear();
+        call.key.clear();
+        let request = self.workload.next(&mut self.message, &mut call.key);
+        (call.kind, call.max_revision) = (request.kind, self.max_revision);
+        grpc.call(connection, request.method, &self.message, client as u64);
+    }
+
+    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
+        let client = event.tag as usize;
+        let Call { kind, max_revision, key } = &self.calls[client];
+        let result = match event.outcome {
+            Outcome::Response(response) => {
+                match self
+                    .workload
+                    .check(Expected { kind: *kind, key, max_revision: *max_revision }, response)
+                {
+                    Ok(success) => {
+                        self.max_revision = self.max_revision.max(success.revision);
+                        if success.is_empty { OpResult::Empty(*kind) } else { OpResult::Success(*kind) }
+                    }
+                    Err(why) => OpResult::Wrong(why),
+                }
+            }
+            Outcome::Failed(failure) => OpResult::Failed(failure.clone()),
+            Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made"),
+        };
+        finished.push(FinishedOp { client, result });
+    }
+}

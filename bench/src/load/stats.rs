@@ -1,0 +1,200 @@
+//! The statistics of a load.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use measure::{Latencies, Timeline};
+
+use super::live::LiveLatencies;
+
+/// Failures are counted by message. This limits the distinct messages, which the server controls.
+const MAX_FAILURE_TEXTS: usize = 50;
+const OTHERS: &str = "other failures";
+/// The name of the counter of valid reads that found no key.
+pub(crate) const EMPTY_READS: &str = "of the reads found no key: --fill puts the key space before it is read";
+
+/// Latencies by kind, and failure counts by message.
+#[derive(Clone, Debug)]
+pub(crate) struct Stats {
+    kinds: Vec<(&'static str, Timeline)>,
+    /// The primary samples that have not been published for the progress line.
+    recent: Latencies,
+    failures: BTreeMap<String, u64>,
+    /// The number of failures that were wrong responses.
+    pub(crate) wrong: u64,
+    pub(crate) lost_connections: u64,
+    /// From the start of the measurement to the last response.
+    pub(crate) duration: Duration,
+    /// If set, only this kind counts toward the overall throughput and latency.
+    pub(crate) headline: Option<usize>,
+    /// The kinds that are parts or effects of others. They are excluded from the overall throughput and latency.
+    pub(crate) secondary: &'static [usize],
+    /// The duration of each kind that ran during the setup.
+    before: BTreeMap<&'static str, Duration>,
+    /// The counters specific to this load, by name.
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+    pub(crate) streamed: Option<Streamed>,
+}
+
+/// The bytes received on snapshot streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Streamed {
+    pub(crate) bytes: u64,
+    /// From the first request to the last byte.
+    pub(crate) duration: Duration,
+}
+
+impl Stats {
+    pub(crate) fn new(kinds: &[&'static str]) -> Stats {
+        Stats {
+            kinds: kinds.iter().map(|name| (*name, Timeline::new())).collect(),
+            recent: Latencies::new(),
+            failures: BTreeMap::new(),
+            wrong: 0,
+            lost_connections: 0,
+            duration: Duration::ZERO,
+            headline: None,
+            secondary: &[],
+            before: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            streamed: None,
+        }
+    }
+
+    /// Records a success. Times are relative to the start of the measurement.
+    pub(crate) fn success(&mut self, kind: usize, started: Duration, completed_at: Duration) {
+        let latency = completed_at.saturating_sub(started);
+        self.kinds[kind].1.record_at(started, latency);
+        if self.headline.is_none_or(|headline| headline == kind) && !self.secondary.contains(&kind) {
+            self.recent.record(latency);
+        }
+        self.duration = self.duration.max(completed_at);
+    }
+
+    /// Publishes the recent samples for the progress line.
+    pub(super) fn show(&mut self, live: &LiveLatencies) {
+        live.publish(&mut self.recent);
+    }
+
+    /// Records a sample from the setup. `since` is its start, relative to the first sample of its kind.
+    pub(crate) fn before(&mut self, kind: usize, since: Duration, latency: Duration) {
+        let (name, timeline) = &mut self.kinds[kind];
+        timeline.record_at(since, latency);
+        let duration = self.before.entry(*name).or_default();
+        *duration = (*duration).max(since + latency);
+    }
+
+    /// The duration of a kind that ran during the setup.
+    pub(crate) fn setup_duration(&self, kind: &str) -> Option<Duration> {
+        self.before.get(kind).copied()
+    }
+
+    /// Records a failure.
+    pub(crate) fn failure(&mut self, text: &str, completed_at: Duration) {
+        self.add_failures(text, 1);
+        self.duration = self.duration.max(completed_at);
+    }
+
+    /// Records `count` failures with the same message.
+    pub(crate) fn add_failures(&mut self, text: &str, count: u64) {
+        if let Some(known) = self.failures.get_mut(text) {
+            *known += count;
+        } else {
+            let text = if self.failures.len() < MAX_FAILURE_TEXTS { text } else { OTHERS };
+            *self.failures.entry(text.to_owned()).or_default() += count;
+        }
+    }
+
+    /// Adds the statistics of another thread with the same start.
+    pub(crate) fn merge(&mut self, other: &Stats) {
+        for ((_, mine), (_, theirs)) in self.kinds.iter_mut().zip(&other.kinds) {
+            mine.merge(theirs);
+        }
+        for (text, count) in &other.failures {
+            self.add_failures(text, *count);
+        }
+        self.wrong += other.wrong;
+        self.lost_connections += other.lost_connections;
+        self.duration = self.duration.max(other.duration);
+        self.headline = self.headline.or(other.headline);
+        if self.secondary.is_empty() {
+            self.secondary = other.secondary;
+        }
+        for (kind, duration) in &other.before {
+            let mine = self.before.entry(*kind).or_default();
+            *mine = (*mine).max(*duration);
+        }
+        for (what, count) in &other.counts {
+            self.count(what, *count);
+        }
+        if let Some(theirs) = other.streamed {
+            let mine = self.streamed.get_or_insert_default();
+            mine.bytes += theirs.bytes;
+            mine.duration = mine.duration.max(theirs.duration);
+        }
+    }
+
+    /// Increments a load-specific counter.
+    pub(crate) fn count(&mut self, what: &'static str, more: u64) {
+        *self.counts.entry(what).or_default() += more;
+    }
+
+    /// The kinds that count toward the overall throughput and latency.
+    fn primary(&self) -> impl Iterator<Item = &Timeline> {
+        let all = self.kinds.iter().enumerate();
+        let primary = |at: &usize| self.headline.is_none_or(|one| one == *at) && !self.secondary.contains(at);
+        all.filter(move |(at, _)| primary(at)).map(|(_, (_, timeline))| timeline)
+    }
+
+    /// The name and timeline of each kind.
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Timeline)> {
+        self.kinds.iter().map(|(name, timeline)| (*name, timeline))
+    }
+
+    /// The count of each failure message.
+    pub(crate) fn failures(&self) -> &BTreeMap<String, u64> {
+        &self.failures
+    }
+
+    /// The number of successes of the primary kinds.
+    pub(crate) fn successes(&self) -> u64 {
+        self.primary().map(|timeline| timeline.total().count()).sum()
+    }
+
+    /// The number of failures.
+    pub(crate) fn failed(&self) -> u64 {
+        self.failures.values().sum()
+    }
+
+    /// The merged latencies of the primary kinds.
+    pub(crate) fn latencies(&self) -> Latencies {
+        let mut all = Latencies::new();
+        self.primary().for_each(|timeline| all.merge(timeline.total()));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_all_results_and_limits_failure_texts() {
+        let mut stats = Stats::new(&["a", "b"]);
+        let ms = Duration::from_millis;
+        stats.success(0, ms(10), ms(15));
+        stats.success(1, ms(10), ms(1500));
+        for number in 0..100 {
+            stats.failure(&format!("failure {number}"), ms(20));
+            stats.failure("failure 0", ms(20));
+        }
+        let mut whole = Stats::new(&["a", "b"]);
+        whole.merge(&stats);
+        whole.merge(&stats);
+        assert_eq!((whole.successes(), whole.failed(), whole.duration), (4, 400, ms(1500)));
+        assert_eq!(whole.failures()["failure 0"], 202);
+        assert_eq!(whole.failures().len(), MAX_FAILURE_TEXTS + 1);
+        assert_eq!(whole.failures()[OTHERS], 100);
+        assert_eq!(whole.latencies().count(), 4);
+    }
+}
