@@ -1,4 +1,4 @@
-//! `report`: what was measured is shown again from its file, old files too; other files are refused.
+//! `report` shows current and old result files again, and rejects other files.
 
 use std::fs;
 use std::path::Path;
@@ -6,15 +6,15 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use super::fake::{Fake, Faults};
-use super::golden;
-use super::{command, load, measured, text};
+use crate::fake::{Fake, Faults};
+use crate::golden;
+use crate::{command, load, measured, text};
 
 fn report(file: &Path, more: &[&str]) -> Output {
     command(&["report", file.to_str().unwrap()]).args(more).output().unwrap()
 }
 
-/// Documents as version 1 of the format has them, by what a reader sees of them. Later versions have to read them too.
+/// Documents of format version 1, with text that their output must contain. Later versions must still read them.
 const DOCUMENTS: [(&str, &[&str]); 5] = [
     ("load-1", &["mixed (70 % reads)", "| range", "client: lean", "server: ", "failures: none"]),
     ("stm-1", &["stm (serializable-snapshots", "| transaction", "counted: ", "verified: "]),
@@ -35,7 +35,7 @@ const DOCUMENTS: [(&str, &[&str]); 5] = [
 #[test]
 fn documents_keep_their_fields_and_are_shown_again() {
     let dir = tempfile::tempdir().unwrap();
-    for (name, words) in DOCUMENTS {
+    for (name, fragment) in DOCUMENTS {
         let document = golden::document(name);
         let expected = golden::expected(name);
         assert_eq!(golden::fields(&document), expected, "{name}");
@@ -46,10 +46,10 @@ fn documents_keep_their_fields_and_are_shown_again() {
 
         let file = golden::file(&format!("{name}.json"));
         let output = report(&file, &[]);
-        let shown = text(&output.stdout);
+        let rendered = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{name}: {}", text(&output.stderr));
-        for words in words {
-            assert!(shown.contains(words), "{name}: {words} is not in\n{shown}");
+        for fragment in fragment {
+            assert!(rendered.contains(fragment), "{name}: {fragment} is not in\n{rendered}");
         }
         let page = dir.path().join("page.html");
         let output = report(&file, &["--html", page.to_str().unwrap()]);
@@ -60,9 +60,9 @@ fn documents_keep_their_fields_and_are_shown_again() {
     }
 }
 
-/// The file says all that was printed and drawn.
+/// The JSON file is enough to reproduce the printed output, the HTML page and the histogram log.
 #[test]
-fn a_report_is_what_the_load_has_shown() {
+fn reproduces_the_output_of_a_load() {
     let fake = Fake::start(Faults::default());
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
@@ -82,13 +82,13 @@ fn a_report_is_what_the_load_has_shown() {
         |path| read(path).iter().map(|one| (one.tag.clone(), one.latencies.count())).collect::<Vec<_>>();
     assert_eq!(counts(hdr), counts(hdr_again));
 
-    // Today's documents have the fields of the one that is kept.
+    // A new document has the same fields as the recorded one.
     let document: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     assert_eq!(golden::fields(&document), golden::expected("load-1"));
 }
 
 #[test]
-fn todays_transactions_and_snapshots_have_the_fields_of_those_that_are_kept() {
+fn stm_and_snapshot_documents_keep_their_fields() {
     let fake = Fake::start(Faults::default());
     let pid = std::process::id().to_string();
     let stm = ["stm", "--verify", "--total", "300", "--clients", "10", "--txn-keyspace", "2", "--pid", &pid];
@@ -99,11 +99,11 @@ fn todays_transactions_and_snapshots_have_the_fields_of_those_that_are_kept() {
     assert_eq!(golden::fields(&document), golden::expected("snapshot-1"));
 }
 
-/// What ended early, and what was asked of a server that had none of it, is said whenever the document is shown.
+/// The warnings about an early end or an overloaded server appear whenever the document is shown.
 #[test]
-fn what_is_wrong_with_a_load_is_said_again() {
+fn repeats_the_warnings_of_a_load() {
     let dir = tempfile::tempdir().unwrap();
-    let shown = |name: &str, change: &dyn Fn(&mut Value)| {
+    let rendered = |name: &str, change: &dyn Fn(&mut Value)| {
         let mut document = golden::document("load-1");
         change(&mut document);
         let (file, page) = (dir.path().join(name), dir.path().join("page.html"));
@@ -113,10 +113,10 @@ fn what_is_wrong_with_a_load_is_said_again() {
         assert!(report(&file, &["--html", page.to_str().unwrap()]).status.success());
         (text(&output.stdout), fs::read_to_string(page).unwrap())
     };
-    let both = |name: &str, words: &str, change: &dyn Fn(&mut Value)| {
-        let (printed, page) = shown(name, change);
-        assert!(printed.contains(words), "{name}: {printed}");
-        assert!(page.contains(&words.replace('\'', "&#39;")) || page.contains(words), "{name}");
+    let both = |name: &str, fragment: &str, change: &dyn Fn(&mut Value)| {
+        let (printed, page) = rendered(name, change);
+        assert!(printed.contains(fragment), "{name}: {printed}");
+        assert!(page.contains(&fragment.replace('\'', "&#39;")) || page.contains(fragment), "{name}");
     };
     both("interrupted", "the load was interrupted", &|document| document["ending"] = "interrupted".into());
     both("lost", "the load ended early: gone", &|document| {
@@ -132,27 +132,27 @@ fn what_is_wrong_with_a_load_is_said_again() {
             document["results"]["seconds"] = 28.7.into();
         },
     );
-    let (printed, _) = shown("whole", &|_| {});
+    let (printed, _) = rendered("whole", &|_| {});
     assert!(!printed.contains("CAUTION") && !printed.contains("interrupted"), "{printed}");
 }
 
 #[test]
-fn a_report_is_not_written_over() {
+fn does_not_overwrite_its_input() {
     let dir = tempfile::tempdir().unwrap();
     for (name, option) in [("load-1", "--html"), ("load-1", "--hdr"), ("compare-1", "--html")] {
         let file = dir.path().join("report.json");
         fs::copy(golden::file(&format!("{name}.json")), &file).unwrap();
         let before = fs::read(&file).unwrap();
         let output = report(&file, &[option, file.to_str().unwrap()]);
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{said}");
-        assert!(said.contains(option) && said.contains("is the report that is read"), "{said}");
+        let message = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{message}");
+        assert!(message.contains(option) && message.contains("is the report that is read"), "{message}");
         assert!(fs::read(&file).unwrap() == before, "{name} {option}");
     }
 }
 
 #[test]
-fn files_that_cannot_be_shown() {
+fn rejects_files_that_it_cannot_show() {
     let dir = tempfile::tempdir().unwrap();
     let written = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -185,24 +185,26 @@ fn files_that_cannot_be_shown() {
         (with("kind", "weather".into()), "can't be shown again"),
         (with("results", 7.into()), "is a damaged report"),
     ];
-    let refused = |file: &Path, more: &[&str], words: &str| {
+    let rejected = |file: &Path, more: &[&str], fragment: &str| {
         let output = report(file, more);
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{said}");
+        let message = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{message}");
         assert!(
-            said.starts_with("graven-bench: ") && said.lines().count() == 1 && said.contains(words),
-            "{said}"
+            message.starts_with("graven-bench: ")
+                && message.lines().count() == 1
+                && message.contains(fragment),
+            "{message}"
         );
         assert!(output.stdout.is_empty());
     };
-    for (file, words) in &cases {
-        refused(file, &[], words);
+    for (file, fragment) in &cases {
+        rejected(file, &[], fragment);
     }
     let nowhere = dir.path().join("no/such/place");
     let nowhere = nowhere.to_str().unwrap();
-    refused(&golden::file("load-1.json"), &["--html", nowhere], "give a file that can be written");
+    rejected(&golden::file("load-1.json"), &["--html", nowhere], "give a file that can be written");
     let log = dir.path().join("log");
-    refused(
+    rejected(
         &golden::file("compare-1.json"),
         &["--hdr", log.to_str().unwrap()],
         "only loads have latencies over time",

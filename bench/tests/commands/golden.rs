@@ -1,22 +1,22 @@
-//! The fields of documents, written down: whoever renames, moves or retypes one has to raise the version and to keep reading the
-//! files in `tests/reports`.
+//! The recorded fields of the JSON documents. A change that renames, moves or retypes a field must raise the format
+//! version and keep the files in `tests/reports` readable.
 
 use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
 
-/// A file in `tests/reports`.
+/// The path of a file in `tests/reports`.
 pub(crate) fn file(name: &str) -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports")).join(name)
 }
 
-/// A document that was written long ago.
+/// A document written by an earlier release.
 pub(crate) fn document(name: &str) -> Value {
     serde_json::from_slice(&fs::read(file(&format!("{name}.json"))).unwrap()).unwrap()
 }
 
-/// The fields it must have, a path and a kind of value a line. `UPDATE_FIELDS` in the environment writes them anew.
+/// The recorded fields, one path and type per line. Set `UPDATE_FIELDS` to rewrite the file.
 pub(crate) fn expected(name: &str) -> String {
     let path = file(&format!("{name}.fields"));
     if std::env::var_os("UPDATE_FIELDS").is_some() {
@@ -25,7 +25,7 @@ pub(crate) fn expected(name: &str) -> String {
     fs::read_to_string(path).unwrap()
 }
 
-/// The fields it has.
+/// The fields of `document`, in the same format.
 pub(crate) fn fields(document: &Value) -> String {
     let mut found = Vec::new();
     walk(document, "", &mut found);
@@ -34,7 +34,7 @@ pub(crate) fn fields(document: &Value) -> String {
     found.join("\n") + "\n"
 }
 
-/// Every path to a value with its kind; elements of lists share a path.
+/// Collects the path and type of every value. The elements of an array share one path.
 fn walk(value: &Value, path: &str, found: &mut Vec<String>) {
     match value {
         Value::Object(entries) => {

@@ -1,18 +1,18 @@
-//! `stm`: transactions commit, meet, and lose nothing; a server that loses something is found out.
+//! `stm`: conflicting transactions commit without lost updates, and a server that loses updates is detected.
 
-use super::fake::{Fake, Faults};
-use super::{failures, load, measured, text};
+use crate::fake::{Fake, Faults};
+use crate::{failures, load, measured, text};
 
 const ISOLATIONS: [&str; 3] = ["serializable-snapshots", "serializable", "repeatable-reads"];
 
-fn count(document: &serde_json::Value, words: &str) -> u64 {
+fn count(document: &serde_json::Value, fragment: &str) -> u64 {
     let counts = document["results"]["counts"].as_array().unwrap();
-    let found = counts.iter().find(|one| one["what"].as_str().unwrap().starts_with(words));
+    let found = counts.iter().find(|one| one["what"].as_str().unwrap().starts_with(fragment));
     found.map_or(0, |one| one["count"].as_u64().unwrap())
 }
 
 #[test]
-fn transactions_meet_and_every_increment_is_there() {
+fn conflicting_transactions_lose_no_increment() {
     let fake = Fake::start(Faults::default());
     for isolation in ISOLATIONS {
         let arguments = ["stm", "--verify", "--isolation", isolation, "--total", "500"];
@@ -24,14 +24,16 @@ fn transactions_meet_and_every_increment_is_there() {
         assert_eq!(count(&document, "transactions committed"), 500);
         let verified = &document["results"]["verified"];
         assert_eq!((&verified["committed"], &verified["found"]), (&1500.into(), &1500.into()));
-        let shown = text(&output.stdout);
-        for words in [isolation, "3 keys each, verified", "the counters hold 1,500", "of CPU a transaction"] {
-            assert!(shown.contains(words), "{words} is not in\n{shown}");
+        let stdout = text(&output.stdout);
+        for fragment in
+            [isolation, "3 keys each, verified", "the counters hold 1,500", "of CPU a transaction"]
+        {
+            assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
         }
     }
 }
 
-/// Without conditions nobody is refused, and updates get lost: that is what the others are for.
+/// Without compares no transaction conflicts, so updates may be lost.
 #[test]
 fn read_committed_never_conflicts() {
     let fake = Fake::start(Faults::default());
@@ -43,7 +45,7 @@ fn read_committed_never_conflicts() {
 }
 
 #[test]
-fn lost_updates_are_found() {
+fn detects_lost_updates() {
     for isolation in ISOLATIONS {
         let fake = Fake::start(Faults { blind_txn_each: Some(5), ..Faults::default() });
         let arguments =
@@ -52,16 +54,16 @@ fn lost_updates_are_found() {
         let verified = &document["results"]["verified"];
         assert_eq!(verified["committed"], 500);
         assert!(verified["found"].as_u64().unwrap() < 500, "{verified}");
-        let said = text(&output.stderr);
+        let message = text(&output.stderr);
         assert!(
-            said.contains("updates were lost") && said.contains("500 increments were committed"),
-            "{said}"
+            message.contains("updates were lost") && message.contains("500 increments were committed"),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn conflicts_without_a_reason_are_found() {
+fn detects_false_conflicts() {
     let fake = Fake::start(Faults { false_conflict_each: Some(10), ..Faults::default() });
     let (document, _) = measured(load(&fake, &["stm", "--total", "200"]), 1);
     let found = failures(&document);
@@ -69,11 +71,11 @@ fn conflicts_without_a_reason_are_found() {
     assert!(document["results"]["wrong"].as_u64().unwrap() > 10);
 }
 
-/// A transaction whose fate nobody knows is held against nobody.
+/// A transaction with an unknown outcome does not count as a lost update.
 #[test]
-fn refusals_are_no_lost_updates() {
-    let fake = Fake::start(Faults { refuse_each: Some(13), ..Faults::default() });
-    // Its counters are put and read by single requests, none of which may be refused: there are fewer of them.
+fn rejections_are_not_lost_updates() {
+    let fake = Fake::start(Faults { reject_each: Some(13), ..Faults::default() });
+    // The counter is set and read by single requests, too few to be rejected.
     let arguments = ["stm", "--verify", "--txn-keyspace", "1", "--total", "300", "--clients", "5"];
     let (document, _) = measured(load(&fake, &arguments), 0);
     let verified = &document["results"]["verified"];

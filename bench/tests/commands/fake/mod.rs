@@ -1,20 +1,16 @@
-//! A server that answers as an etcd does, as far as loads look at it, and does something wrong where a test asks for it.
-//! It lives in the test's own process, on a thread of its own.
+//! A fake etcd with fault injection. It implements only what the loads need, and runs on a thread of the test process.
 
-#[path = "fake/kv.rs"]
 mod kv;
-#[path = "fake/lease.rs"]
 pub(crate) mod lease;
-#[path = "fake/snapshot.rs"]
+pub(crate) mod process;
 pub(crate) mod snapshot;
-#[path = "fake/watch.rs"]
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -30,40 +26,41 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use prost::Message;
 use rustls::ServerConfig;
 use tempfile::TempDir;
+use test_support::Port;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// What is wrong with it.
+/// The faults to inject.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Faults {
-    /// After so many writes and reads it answers nobody for a second.
+    /// Stalls for one second at this request.
     pub(crate) stall_after: Option<u64>,
-    /// After so many it is gone.
+    /// Exits at this request.
     pub(crate) die_after: Option<u64>,
-    /// One of so many is refused.
-    pub(crate) refuse_each: Option<u64>,
-    /// One of so many writes is answered with the first revision of all.
+    /// Rejects every nth request.
+    pub(crate) reject_each: Option<u64>,
+    /// Responds to every nth write with the oldest revision.
     pub(crate) old_revision_each: Option<u64>,
-    /// One of so many transactions is carried out though its conditions do not hold.
+    /// Commits every nth transaction even if its compares fail.
     pub(crate) blind_txn_each: Option<u64>,
-    /// One of so many is refused though they hold.
+    /// Fails every nth transaction even if its compares succeed.
     pub(crate) false_conflict_each: Option<u64>,
-    /// What is wrong with one of so many answers about leases.
+    /// A fault in every nth lease response.
     pub(crate) lease: Option<(lease::Fault, u64)>,
-    /// What is wrong with every second snapshot.
+    /// A fault in every second snapshot.
     pub(crate) snapshot: Option<snapshot::Fault>,
-    /// What is wrong with one of so many events of watches.
+    /// A fault in every nth watch event.
     pub(crate) watch: Option<(watch::Fault, u64)>,
-    /// The first key of a range is not told of, nor counted.
+    /// Omits the first key of a range from the keys and from the count.
     pub(crate) hides_key: bool,
-    /// Nobody may come without a token.
-    pub(crate) wants_token: bool,
-    /// It has no authentication at all.
-    pub(crate) no_passwords: bool,
-    /// Its cluster has the identity of another, but other members.
+    /// Requires an auth token.
+    pub(crate) requires_token: bool,
+    /// Does not implement `Authenticate`.
+    pub(crate) no_auth: bool,
+    /// Lists different members under the same cluster id.
     pub(crate) other_members: bool,
-    /// With TLS.
+    /// Serves TLS.
     pub(crate) tls: bool,
 }
 
@@ -74,9 +71,11 @@ const TOKEN: &str = "abcdefgh.12";
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
     state: Arc<State>,
-    /// Where its authority's certificate lies, with TLS.
+    /// The path of the CA certificate, if TLS is on.
     pub(crate) cacert: Option<PathBuf>,
     _dir: TempDir,
+    /// Stays reserved after the fake dies, so that a client that reconnects cannot reach the fake of another test.
+    _port: Port,
     stop: Option<tokio::sync::oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -84,7 +83,7 @@ pub(crate) struct Fake {
 #[derive(Default)]
 struct State {
     faults: Faults,
-    asked: AtomicU64,
+    request_count: AtomicU64,
     /// Shared by the members of a cluster.
     revision: Arc<AtomicI64>,
     cluster: u64,
@@ -93,6 +92,7 @@ struct State {
     snapshots: AtomicU64,
     watches: watch::Watches,
     die: tokio::sync::Notify,
+    pause: Mutex<()>,
 }
 
 impl Fake {
@@ -103,8 +103,8 @@ impl Fake {
         Fake::start_member(State { faults, revision, cluster, ..State::default() })
     }
 
-    /// Another member of its cluster, as far as revisions go.
-    pub(crate) fn beside(&self, faults: Faults) -> Fake {
+    /// Starts another member with the same cluster id and revision counter.
+    pub(crate) fn add_member(&self, faults: Faults) -> Fake {
         let State { revision, cluster, .. } = &*self.state;
         Fake::start_member(State {
             faults,
@@ -137,14 +137,15 @@ impl Fake {
             (None, None)
         };
         let (stop, stopped) = tokio::sync::oneshot::channel();
-        let (bound, address) = mpsc::channel();
+        let port = Port::reserve().unwrap();
+        let listener = std::net::TcpListener::bind(port.address()).unwrap();
+        listener.set_nonblocking(true).unwrap();
         let own = state.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
-                let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-                bound.send(listener.local_addr().unwrap()).unwrap();
+                let listener = TcpListener::from_std(listener).unwrap();
                 tokio::select! {
                     () = accept(listener, tls, own.clone()) => {}
                     _ = stopped => {}
@@ -153,7 +154,8 @@ impl Fake {
             });
         });
         Fake {
-            address: address.recv().unwrap(),
+            address: port.address(),
+            _port: port,
             state,
             cacert,
             _dir: dir,
@@ -162,17 +164,22 @@ impl Fake {
         }
     }
 
-    /// How many writes and reads were asked for.
-    pub(crate) fn asked(&self) -> u64 {
-        self.state.asked.load(Ordering::Relaxed)
+    /// The number of KV and lease requests received.
+    pub(crate) fn request_count(&self) -> u64 {
+        self.state.request_count.load(Ordering::Relaxed)
     }
 
-    /// The keys that were put.
+    /// Blocks KV and lease requests until the guard is dropped.
+    pub(crate) fn pause(&self) -> MutexGuard<'_, ()> {
+        self.state.pause.lock().unwrap()
+    }
+
+    /// The stored keys.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         self.state.keys.lock().unwrap().keys().cloned().collect()
     }
 
-    /// How many leases there are, and how many there ever were.
+    /// The number of live leases, and of leases ever granted.
     pub(crate) fn leases(&self) -> (usize, u64) {
         self.state.leases.count()
     }
@@ -182,7 +189,7 @@ impl Drop for Fake {
     fn drop(&mut self) {
         drop(self.stop.take());
         let ended = self.thread.take().unwrap().join();
-        assert!(ended.is_ok() || std::thread::panicking(), "the fake found something wrong with a request");
+        assert!(ended.is_ok() || std::thread::panicking(), "the fake received an invalid request");
     }
 }
 
@@ -211,8 +218,8 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(socket: S, state: Arc<State>) 
     }
 }
 
-/// gRPC's status and its words.
-type Refusal = (&'static str, &'static str);
+/// A gRPC status code and message.
+type Rejection = (&'static str, &'static str);
 
 async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, state: Arc<State>) {
     let token = request.headers().get("token").map(|token| token.to_str().unwrap().to_owned());
@@ -234,24 +241,24 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, st
     }
     let length = u32::from_be_bytes(bytes[1..5].try_into().unwrap()) as usize;
     assert!(bytes[0] == 0 && bytes.len() == 5 + length, "one uncompressed message");
-    let answer = state.answer(&path, token.as_deref(), &bytes[5..]);
+    let response = state.handle(&path, token.as_deref(), &bytes[5..]);
     let head = Response::builder().header("content-type", "application/grpc");
-    // The client may be gone.
-    match answer {
-        Ok(answer) => {
+    // The client may have disconnected.
+    match response {
+        Ok(response) => {
             if let Ok(mut send) = respond.send_response(head.body(()).unwrap(), false) {
-                let _ = send.send_data(framed(&answer), false);
+                let _ = send.send_data(framed(&response), false);
                 let _ = send.send_trailers(success());
             }
         }
-        Err((code, words)) => {
-            let head = head.header("grpc-status", code).header("grpc-message", words);
+        Err((code, message)) => {
+            let head = head.header("grpc-status", code).header("grpc-message", message);
             let _ = respond.send_response(head.body(()).unwrap(), true);
         }
     }
 }
 
-/// A message as gRPC frames it.
+/// Adds the gRPC length prefix.
 fn framed(message: &[u8]) -> Bytes {
     let mut framed = BytesMut::new();
     framed.put_u8(0);
@@ -260,7 +267,7 @@ fn framed(message: &[u8]) -> Bytes {
     framed.freeze()
 }
 
-/// The trailers of a call that succeeded.
+/// The trailers of a successful call.
 fn success() -> HeaderMap {
     HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))])
 }
@@ -270,19 +277,19 @@ impl State {
         Some(ResponseHeader { revision, cluster_id: self.cluster, member_id: 2, raft_term: 3 })
     }
 
-    /// With the revision of this moment.
+    /// A header with the current revision.
     fn now(&self) -> Option<ResponseHeader> {
         self.header(self.revision.load(Ordering::Relaxed))
     }
 
-    fn answer(&self, path: &str, token: Option<&str>, request: &[u8]) -> Result<Vec<u8>, Refusal> {
+    fn handle(&self, path: &str, token: Option<&str>, request: &[u8]) -> Result<Vec<u8>, Rejection> {
         let now = || self.now();
         if path == "/etcdserverpb.Auth/Authenticate" {
-            if self.faults.no_passwords {
+            if self.faults.no_auth {
                 return Err(("12", "etcdserver: Authenticate is not there yet"));
             }
             let AuthenticateRequest { name, password } = AuthenticateRequest::decode(request).unwrap();
-            if !self.faults.wants_token {
+            if !self.faults.requires_token {
                 return Err(("9", "etcdserver: authentication is not enabled"));
             }
             if (name.as_str(), password.as_str()) != ("root", "right:one") {
@@ -290,7 +297,7 @@ impl State {
             }
             return Ok(AuthenticateResponse { header: now(), token: TOKEN.to_owned() }.encode_to_vec());
         }
-        if self.faults.wants_token && token != Some(TOKEN) {
+        if self.faults.requires_token && token != Some(TOKEN) {
             return Err(("3", "etcdserver: user name is empty"));
         }
         if path == "/etcdserverpb.Maintenance/Status" {
@@ -308,19 +315,20 @@ impl State {
             let list = api::etcdserverpb::MemberListResponse { header: now(), members };
             return Ok(list.encode_to_vec());
         }
-        let asked = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.faults.stall_after == Some(asked) {
-            // The only thread there is: nobody is answered.
+        drop(self.pause.lock());
+        let request_count = self.request_count.fetch_add(1, Ordering::Relaxed) + 1;
+        if self.faults.stall_after == Some(request_count) {
+            // This blocks the only thread, so all requests stall.
             std::thread::sleep(STALL);
         }
-        if self.faults.die_after == Some(asked) {
+        if self.faults.die_after == Some(request_count) {
             self.die.notify_one();
         }
-        let each = |often: Option<u64>| often.is_some_and(|often| asked.is_multiple_of(often));
-        if each(self.faults.refuse_each) {
+        let each = |period: Option<u64>| period.is_some_and(|period| request_count.is_multiple_of(period));
+        if each(self.faults.reject_each) {
             return Err(("8", "etcdserver: too many requests"));
         }
-        // The revision that is written, and what is said of it.
+        // Returns the new revision and the header to send, which may carry a stale revision.
         let write = || {
             let revision = self.revision.fetch_add(1, Ordering::Relaxed) + 1;
             (revision, self.header(if each(self.faults.old_revision_each) { 2 } else { revision }))
@@ -336,20 +344,20 @@ impl State {
                 Ok(PutResponse { header, prev_kv: None }.encode_to_vec())
             }
             "/etcdserverpb.KV/Range" => {
-                let mut answer = self.range(&RangeRequest::decode(request).unwrap());
-                answer.header = now();
-                Ok(answer.encode_to_vec())
+                let mut response = self.range(&RangeRequest::decode(request).unwrap());
+                response.header = now();
+                Ok(response.encode_to_vec())
             }
             "/etcdserverpb.KV/Txn" => {
                 let txn = TxnRequest::decode(request).unwrap();
-                let mut holds = txn.compare.iter().all(|compare| self.holds(compare));
+                let mut is_satisfied = txn.compare.iter().all(|compare| self.is_satisfied(compare));
                 if !txn.compare.is_empty() {
-                    holds |= each(self.faults.blind_txn_each);
-                    holds &= !each(self.faults.false_conflict_each);
+                    is_satisfied |= each(self.faults.blind_txn_each);
+                    is_satisfied &= !each(self.faults.false_conflict_each);
                 }
-                let operations = if holds { &txn.success } else { &txn.failure };
+                let operations = if is_satisfied { &txn.success } else { &txn.failure };
                 let (revision, header) = if kv::writes(operations) { write() } else { (0, now()) };
-                Ok(self.txn(operations, holds, revision, header).encode_to_vec())
+                Ok(self.txn(operations, is_satisfied, revision, header).encode_to_vec())
             }
             "/etcdserverpb.KV/DeleteRange" => {
                 let delete = DeleteRangeRequest::decode(request).unwrap();
@@ -358,7 +366,7 @@ impl State {
                 Ok(DeleteRangeResponse { header, deleted, prev_kvs: Vec::new() }.encode_to_vec())
             }
             "/etcdserverpb.KV/Compact" => self.compact(request),
-            "/etcdserverpb.Lease/LeaseGrant" => self.grant(request, asked),
+            "/etcdserverpb.Lease/LeaseGrant" => self.grant(request, request_count),
             "/etcdserverpb.Lease/LeaseRevoke" => self.revoke(request),
             _ => Err(("12", "unknown method")),
         }

@@ -1,7 +1,4 @@
-//! `graven-bench storage --quick` as people run it: every row is there, files are what they should be, nothing is left
-//! behind, and bad requests are refused in one line. How fast anything is, is not asserted.
-
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
+//! `storage --quick`: the rows, the report file, the cleanup and invalid input.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -10,8 +7,11 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::server_binary;
 
-/// Every row, in the order of the goals.
+use crate::{assert_error, command, entries, json as report, send_ctrl_c, text};
+
+/// All rows, in report order.
 const ROWS: &[&str] = &[
     "wal-1",
     "wal-64",
@@ -29,8 +29,8 @@ const ROWS: &[&str] = &[
 ];
 
 fn storage(dir: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
-    command.args(["storage", "--quick", "--dir"]).arg(dir).args(arguments).stdin(Stdio::null());
+    let mut command = command(&["storage", "--quick", "--dir"]);
+    command.arg(dir).args(arguments);
     command
 }
 
@@ -39,18 +39,7 @@ fn run(dir: &Path, arguments: &[&str]) -> Output {
 }
 
 fn errors(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-fn entries(dir: &Path) -> Vec<String> {
-    let mut names: Vec<_> =
-        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    names.sort();
-    names
-}
-
-fn report(path: &Path) -> Value {
-    serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap()
+    text(&output.stderr)
 }
 
 fn names(report: &Value) -> Vec<String> {
@@ -81,6 +70,23 @@ fn every_row_is_measured_and_nothing_is_left() {
     assert!(table.contains("SKIPPED: no server given"), "{table}");
 }
 
+/// The only row of `storage` that starts a server. The server and its data must be gone afterwards.
+#[test]
+fn the_memory_of_a_member_is_measured() {
+    let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let json = out.path().join("report.json");
+    let mut command = storage(dir.path(), &["--only", "memory", "--server"]);
+    let output = command.arg(server_binary()).arg("--json").arg(&json).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(entries(dir.path()), Vec::<String>::new());
+    let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+    let measures = report["rows"][0]["measures"].as_array().unwrap();
+    assert_eq!(measures.len(), 3);
+    for measure in measures {
+        assert!(measure["median"].as_f64().is_some_and(|value| value > 0.0), "{measure}");
+    }
+}
+
 fn check_row(row: &Value) {
     let name = row["name"].as_str().unwrap();
     assert!(!row["title"].as_str().unwrap().is_empty(), "{name}");
@@ -102,7 +108,7 @@ fn check_row(row: &Value) {
     }
 }
 
-/// Not every machine has fio, and not every directory lies on a block device.
+/// A machine may lack fio, and a directory may not be on a block device.
 fn depends_on_the_machine(what: &str) -> bool {
     what.contains("fio") || what.contains("at the device")
 }
@@ -137,7 +143,7 @@ fn check_measure(name: &str, measure: &Value) {
 }
 
 #[test]
-fn rows_can_be_chosen_and_a_run_taken_up_again() {
+fn selects_rows_and_resumes_a_run() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("report.json");
     let file = json.to_str().unwrap();
@@ -151,12 +157,12 @@ fn rows_can_be_chosen_and_a_run_taken_up_again() {
     assert!(errors(&output).contains("count: kept from before"), "{}", errors(&output));
     let report = report(&json);
     assert_eq!(names(&report), ["wal-64", "count"], "in the order of the goals");
-    assert_eq!(report["rows"][1], first, "as it was measured");
+    assert_eq!(report["rows"][1], first, "the resumed row is unchanged");
 }
 
-/// Scripts that ask for the comparison with other stores go on working, and hear where its figures are.
+/// Scripts that request the removed `peers` row keep working, and get a pointer to its results.
 #[test]
-fn a_row_that_is_gone_is_taken_and_says_so() {
+fn accepts_the_removed_row_with_a_notice() {
     let dir = TempDir::new().unwrap();
     let alone = run(dir.path(), &["--only", "peers"]);
     assert!(alone.status.success() && alone.stdout.is_empty(), "{}", errors(&alone));
@@ -166,71 +172,61 @@ fn a_row_that_is_gone_is_taken_and_says_so() {
     assert!(String::from_utf8_lossy(&table).contains("\n| count "));
 }
 
-/// Exit code 2, one line that says what and what to do, nothing written.
-fn assert_refused(output: &Output, expected: &str) {
-    let errors = errors(output);
-    assert_eq!(output.status.code(), Some(2), "{errors}");
-    let complaint = errors.lines().last().unwrap_or_default();
-    assert!(complaint.starts_with("graven-bench: ") && complaint.contains(expected), "{errors}");
-    assert_eq!(output.stdout, b"");
-}
-
 #[test]
-fn bad_requests_are_refused_in_one_line() {
+fn rejects_invalid_input_with_one_line() {
     let dir = TempDir::new().unwrap();
-    let refused = run(dir.path(), &["--only", "warp"]);
-    assert_refused(&refused, "there is no row 'warp'; the rows are wal-1, ");
-    assert_eq!(errors(&refused).lines().count(), 1);
+    let output = run(dir.path(), &["--only", "warp"]);
+    assert_error(&output, "there is no row 'warp'; the rows are wal-1, ");
+    assert_eq!(errors(&output).lines().count(), 1);
 
     let file = dir.path().join("file");
     fs::write(&file, "content").unwrap();
-    assert_refused(&run(&file, &[]), "is not a directory");
-    assert_refused(&run(&dir.path().join("absent"), &[]), "cannot be used");
-    assert_refused(&run(Path::new("/proc"), &[]), "cannot be written to");
+    assert_error(&run(&file, &[]), "is not a directory");
+    assert_error(&run(&dir.path().join("absent"), &[]), "cannot be used");
+    assert_error(&run(Path::new("/proc"), &[]), "cannot be written to");
 
     let absent = dir.path().join("absent/report.json");
-    assert_refused(&run(dir.path(), &["--json", absent.to_str().unwrap()]), "cannot be written");
+    assert_error(&run(dir.path(), &["--json", absent.to_str().unwrap()]), "cannot be written");
     let not_json = file.to_str().unwrap();
-    assert_refused(&run(dir.path(), &["--json", not_json, "--resume"]), "is not a report");
+    assert_error(&run(dir.path(), &["--json", not_json, "--resume"]), "is not a report");
     let newer = dir.path().join("newer.json");
     let empty = r#"{"format":2,"version":"9","quick":true,"machine":{"processor":"","cpus":1,"memory_bytes":1,
         "kernel":"","file_system":"","device":"","method":""},"rows":[]}"#;
     fs::write(&newer, empty).unwrap();
-    assert_refused(&run(dir.path(), &["--json", newer.to_str().unwrap(), "--resume"]), "has format 2");
+    assert_error(&run(dir.path(), &["--json", newer.to_str().unwrap(), "--resume"]), "has format 2");
 
-    let refused = run(dir.path(), &["--only", "memory", "--server", "/nonexistent/graven"]);
-    assert_refused(&refused, "--server /nonexistent/graven");
-    assert_eq!(entries(dir.path()), ["file", "newer.json"], "what was there is there, and nothing else");
+    let output = run(dir.path(), &["--only", "memory", "--server", "/nonexistent/graven"]);
+    assert_error(&output, "--server /nonexistent/graven");
+    assert_eq!(entries(dir.path()), ["file", "newer.json"], "no file was added or removed");
 }
 
 #[test]
-fn too_little_space_is_refused_before_anything_is_written() {
+fn rejects_too_little_space_before_writing() {
     let dir = TempDir::new().unwrap();
-    // Not quick: four petabytes fit on no disk of ours.
-    let output = Command::new(env!("CARGO_BIN_EXE_graven-bench"))
-        .args(["storage", "--only", "large", "--large-gb", "4096", "--dir"])
+    // Full size: 4,096 GB do not fit on a test machine.
+    let output = command(&["storage", "--only", "large", "--large-gb", "4096", "--dir"])
         .arg(dir.path())
         .output()
         .unwrap();
-    assert_refused(&output, "too little space");
+    assert_error(&output, "too little space");
     assert!(errors(&output).contains("--large-gb"), "{}", errors(&output));
     assert_eq!(entries(dir.path()), Vec::<String>::new());
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_left_alone() {
+fn does_not_touch_a_foreign_directory() {
     let dir = TempDir::new().unwrap();
     let foreign = dir.path().join("graven-bench.work");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("precious"), "content").unwrap();
-    assert_refused(&run(dir.path(), &["--only", "count"]), "was not made by graven-bench");
+    assert_error(&run(dir.path(), &["--only", "count"]), "was not made by graven-bench");
     assert_eq!(entries(&foreign), ["precious"]);
 }
 
 #[test]
 fn after_ctrl_c_nothing_is_left() {
     let dir = TempDir::new().unwrap();
-    // Many rounds: it would go on for minutes.
+    // With this many rounds the run would take minutes.
     let mut child = storage(dir.path(), &["--only", "put", "--only", "open-1m", "--rounds", "99"])
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -238,10 +234,9 @@ fn after_ctrl_c_nothing_is_left() {
         .unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let begun = lines.by_ref().map_while(Result::ok).find(|line| line.starts_with("put: "));
-    assert!(begun.is_some(), "it gets to its first row");
+    assert!(begun.is_some(), "the first row starts");
     assert_eq!(entries(dir.path()), ["graven-bench.work"]);
-    let killed = Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
-    assert!(killed.success());
+    send_ctrl_c(&child);
     let rest: Vec<_> = lines.map_while(Result::ok).collect();
     assert_eq!(child.wait().unwrap().code(), Some(130), "{rest:?}");
     assert!(rest.last().is_some_and(|line| line.contains("interrupted")), "{rest:?}");

@@ -1,45 +1,40 @@
-//! Several members a server: started to be tried, and compared.
+//! Multi-member clusters, started by `cluster` and by `compare`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::server_binary;
 
-use crate::{compare, entries, graven, text};
+use crate::compare::{compare, graven_command};
+use crate::{command, entries, send_ctrl_c, text};
 
-/// No leader is lost to a busy machine.
-const PATIENT: &str = "--election-timeout=3000 --disk-stall-warning=0";
-
-fn bench(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
-    command.args(words).stdin(Stdio::null());
-    command
-}
+/// Flags that prevent a leader election on a busy machine.
+const TOLERANT_FLAGS: &str = "--election-timeout=3000 --disk-stall-warning=0";
 
 fn cluster(dir: &TempDir) -> Command {
-    let mut command = bench(&["cluster", "--members", "3", "--server"]);
-    command.arg(graven::program()).arg("--dir").arg(dir.path());
+    let mut command = command(&["cluster", "--members", "3", "--server"]);
+    command.arg(server_binary()).arg("--dir").arg(dir.path());
     command
 }
 
 #[test]
-fn a_local_cluster_serves_at_its_endpoints_and_leaves_nothing() {
+fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
     let dir = TempDir::new().unwrap();
     let mut cluster =
-        cluster(&dir).arg("--").args(PATIENT.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
+        cluster(&dir).arg("--").args(TOLERANT_FLAGS.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
     let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-    // A load refuses endpoints of different clusters.
-    let put = bench(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
-    kill_process(Pid::from_child(&cluster), Signal::INT).unwrap();
+    // A load rejects endpoints of different clusters, so its success shows that the members formed one.
+    let put = command(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
+    send_ctrl_c(&cluster);
     assert!(cluster.wait().unwrap().success());
     assert!(put.status.success(), "{}", text(&put.stderr));
     assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
 }
 
 #[test]
-fn members_that_do_not_start_have_the_last_word() {
+fn reports_the_log_of_a_member_that_fails_to_start() {
     let dir = TempDir::new().unwrap();
     let output = cluster(&dir).args(["--", "--nonsense"]).output().unwrap();
     assert!(
@@ -54,7 +49,8 @@ fn members_that_do_not_start_have_the_last_word() {
 fn clusters_are_compared_at_leader_and_followers() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("compare.json");
-    let line = format!("{} {{flags}} --wal-segment-bytes=4194304 {PATIENT}", graven::program().display());
+    let line =
+        format!("{} {{flags}} --wal-segment-bytes=4194304 {TOLERANT_FLAGS}", server_binary().display());
     let more =
         ["--members", "3", "--rounds", "1", "--loads", "put,range-followers", "--clients", "2", "--json"];
     let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
@@ -66,12 +62,12 @@ fn clusters_are_compared_at_leader_and_followers() {
 }
 
 #[test]
-fn what_makes_no_cluster_is_refused() {
+fn rejects_options_that_cannot_form_a_cluster() {
     let dir = TempDir::new().unwrap();
     for (more, why) in
         [("--members=3", "would not find each other"), ("--loads=range-followers", "needs followers")]
     {
-        let output = compare(dir.path(), &graven::command(), &graven::command(), &[more]).output().unwrap();
+        let output = compare(dir.path(), &graven_command(), &graven_command(), &[more]).output().unwrap();
         assert!(
             output.status.code() == Some(2) && text(&output.stderr).contains(why),
             "{}",

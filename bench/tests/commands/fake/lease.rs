@@ -1,4 +1,4 @@
-//! The fake's leases. They live until they are revoked: time is not kept.
+//! The Lease service of the fake. Leases never expire: they live until they are revoked.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -14,28 +14,28 @@ use h2::server::SendResponse;
 use http::Response;
 use prost::Message;
 
-use super::{Refusal, State, framed, success};
+use super::{Rejection, State, framed, success};
 
-pub(super) const NOT_FOUND: Refusal = ("5", "etcdserver: requested lease not found");
+pub(super) const NOT_FOUND: Rejection = ("5", "etcdserver: requested lease not found");
 
-/// What can be wrong with an answer about a lease.
+/// A fault in a lease response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Granted with another number.
+    /// The grant returns a different id.
     OtherId,
-    /// Granted for less time.
+    /// The grant returns a shorter TTL.
     ShortGrant,
-    /// Kept alive for another time.
+    /// The keep-alive returns a different TTL.
     OtherTtl,
-    /// Kept alive is somebody else's.
-    Stranger,
-    /// Gone long before its time.
+    /// The keep-alive returns another lease's id.
+    OtherLease,
+    /// The keep-alive reports an early expiry.
     Expired,
-    /// The stream of keep-alives is ended.
+    /// The keep-alive stream is closed.
     StreamEnds,
 }
 
-/// By number, for how many seconds.
+/// The TTL of each live lease in seconds, by id, and request counters.
 #[derive(Default)]
 pub(super) struct Leases {
     live: Mutex<BTreeMap<i64, i64>>,
@@ -55,24 +55,24 @@ impl Leases {
 
 impl State {
     fn lease_fault(&self, count: u64) -> Option<Fault> {
-        self.faults.lease.filter(|(_, often)| count.is_multiple_of(*often)).map(|(fault, _)| fault)
+        self.faults.lease.filter(|(_, period)| count.is_multiple_of(*period)).map(|(fault, _)| fault)
     }
 
-    pub(super) fn grant(&self, request: &[u8], asked: u64) -> Result<Vec<u8>, Refusal> {
+    pub(super) fn grant(&self, request: &[u8], request_count: u64) -> Result<Vec<u8>, Rejection> {
         let LeaseGrantRequest { ttl, id } = LeaseGrantRequest::decode(request).unwrap();
         assert!(ttl > 0 && id >= 0, "a lease for {ttl} s with number {id}");
-        // Without a number the server finds one.
-        let id = if id == 0 { asked as i64 | 1 << 50 } else { id };
-        let fault = self.lease_fault(asked);
+        // The server picks the id if the request has none.
+        let id = if id == 0 { request_count as i64 | 1 << 50 } else { id };
+        let fault = self.lease_fault(request_count);
         let id = if fault == Some(Fault::OtherId) { id ^ 1 << 61 } else { id };
         let ttl = if fault == Some(Fault::ShortGrant) { ttl - 1 } else { ttl };
         let before = self.leases.live.lock().unwrap().insert(id, ttl);
-        assert_eq!(before, None, "nobody asks for one number twice");
+        assert_eq!(before, None, "lease ids are unique");
         self.leases.granted.fetch_add(1, Ordering::Relaxed);
         Ok(LeaseGrantResponse { header: self.now(), id, ttl, error: String::new() }.encode_to_vec())
     }
 
-    pub(super) fn revoke(&self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(super) fn revoke(&self, request: &[u8]) -> Result<Vec<u8>, Rejection> {
         let LeaseRevokeRequest { id } = LeaseRevokeRequest::decode(request).unwrap();
         self.leases.live.lock().unwrap().remove(&id).ok_or(NOT_FOUND)?;
         self.delete_of_lease(id);
@@ -80,7 +80,7 @@ impl State {
     }
 }
 
-/// Answers every keep-alive of a stream until the client ends it.
+/// Serves a keep-alive stream until the client closes it.
 pub(super) async fn keep_alive(mut body: RecvStream, mut respond: SendResponse<Bytes>, state: &State) {
     let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let Ok(mut send) = respond.send_response(head, false) else { return };
@@ -100,7 +100,7 @@ pub(super) async fn keep_alive(mut body: RecvStream, mut respond: SendResponse<B
             let ttl = state.leases.live.lock().unwrap().get(&id).copied().unwrap_or(0);
             let (id, ttl) = match state.lease_fault(kept) {
                 Some(Fault::OtherTtl) => (id, ttl + 1),
-                Some(Fault::Stranger) => (id ^ 1 << 60, ttl),
+                Some(Fault::OtherLease) => (id ^ 1 << 60, ttl),
                 Some(Fault::Expired) => (id, 0),
                 Some(Fault::StreamEnds) => {
                     let _ = send.send_trailers(success());
@@ -108,8 +108,8 @@ pub(super) async fn keep_alive(mut body: RecvStream, mut respond: SendResponse<B
                 }
                 _ => (id, ttl),
             };
-            let answer = LeaseKeepAliveResponse { header: state.now(), id, ttl };
-            if send.send_data(framed(&answer.encode_to_vec()), false).is_err() {
+            let response = LeaseKeepAliveResponse { header: state.now(), id, ttl };
+            if send.send_data(framed(&response.encode_to_vec()), false).is_err() {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! The fake's keys.
+//! The KV service of the fake.
 
 use std::sync::atomic::Ordering;
 
@@ -14,14 +14,14 @@ use bytes::Bytes;
 
 use super::State;
 
-/// Whether one of the operations puts or deletes.
+/// Whether any operation is a put or a delete.
 pub(super) fn writes(operations: &[RequestOp]) -> bool {
     let is_write =
         |request: &Request| matches!(request, Request::RequestPut(_) | Request::RequestDeleteRange(_));
     operations.iter().any(|operation| operation.request.as_ref().is_some_and(is_write))
 }
 
-/// Whether a key is the one, or lies in the range.
+/// Whether `key` is in the range, by etcd's rules for `range_end`.
 pub(super) fn within(key: &Bytes, first: &Bytes, end: &Bytes) -> bool {
     match &end[..] {
         [] => key == first,
@@ -42,57 +42,57 @@ impl State {
             KeyValue { key: key.clone(), value, lease, mod_revision: revision, create_revision, version };
         keys.insert(key, kv.clone());
         drop(keys);
-        self.tell(Event { r#type: 0, kv: Some(kv), prev_kv: before });
+        self.publish(Event { r#type: 0, kv: Some(kv), prev_kv: before });
     }
 
-    /// Returns how many keys are gone.
+    /// Returns the number of deleted keys.
     pub(super) fn delete(&self, delete: &DeleteRangeRequest, revision: i64) -> i64 {
         self.delete_if(revision, |kv| within(&kv.key, &delete.key, &delete.range_end))
     }
 
-    /// What hangs on a lease goes with it, at one revision.
+    /// Deletes all keys attached to a lease in one revision.
     pub(super) fn delete_of_lease(&self, id: i64) {
         let revision = self.revision.fetch_add(1, Ordering::Relaxed) + 1;
         self.delete_if(revision, |kv| kv.lease == id);
     }
 
-    fn delete_if(&self, revision: i64, goes: impl Fn(&KeyValue) -> bool) -> i64 {
+    fn delete_if(&self, revision: i64, is_deleted: impl Fn(&KeyValue) -> bool) -> i64 {
         let mut keys = self.keys.lock().unwrap();
-        let gone: Vec<KeyValue> = keys.extract_if(.., |_, kv| goes(kv)).map(|(_, kv)| kv).collect();
+        let removed: Vec<KeyValue> = keys.extract_if(.., |_, kv| is_deleted(kv)).map(|(_, kv)| kv).collect();
         drop(keys);
-        for before in &gone {
+        for before in &removed {
             let kv = KeyValue { key: before.key.clone(), mod_revision: revision, ..KeyValue::default() };
-            self.tell(Event { r#type: 1, kv: Some(kv), prev_kv: Some(before.clone()) });
+            self.publish(Event { r#type: 1, kv: Some(kv), prev_kv: Some(before.clone()) });
         }
-        gone.len() as i64
+        removed.len() as i64
     }
 
-    /// Single keys of the past are taken for those of now, which only a transaction's condition finds out.
+    /// A single-key read at a past revision uses the current keys. Only a transaction's compare can detect this.
     pub(super) fn range(&self, range: &RangeRequest) -> RangeResponse {
         let keys = match (range.revision, &range.range_end[..]) {
             (0, _) | (_, []) => self.keys.lock().unwrap().clone(),
             (revision, _) => self.keys_at(revision),
         };
         let at = |kv: &KeyValue| range.revision == 0 || kv.mod_revision <= range.revision;
-        let is_asked = |kv: &&KeyValue| within(&kv.key, &range.key, &range.range_end) && at(kv);
+        let is_match = |kv: &&KeyValue| within(&kv.key, &range.key, &range.range_end) && at(kv);
         let hidden = self.faults.hides_key && !range.range_end.is_empty();
-        let all: Vec<&KeyValue> = keys.values().filter(is_asked).skip(hidden.into()).collect();
+        let all: Vec<&KeyValue> = keys.values().filter(is_match).skip(hidden.into()).collect();
         let limit = if range.limit == 0 { all.len() } else { all.len().min(range.limit as usize) };
-        let shown = if range.count_only { 0 } else { limit };
+        let returned = if range.count_only { 0 } else { limit };
         let show = |kv: &KeyValue| {
             let value = if range.keys_only { Bytes::new() } else { kv.value.clone() };
             KeyValue { value, ..kv.clone() }
         };
         RangeResponse {
             header: None,
-            kvs: all[..shown].iter().map(|kv| show(kv)).collect(),
+            kvs: all[..returned].iter().map(|kv| show(kv)).collect(),
             more: !range.count_only && limit < all.len(),
             count: all.len() as i64,
         }
     }
 
-    /// Whether a condition on a mod revision or a version holds.
-    pub(super) fn holds(&self, compare: &Compare) -> bool {
+    /// Evaluates a compare on a mod revision or a version.
+    pub(super) fn is_satisfied(&self, compare: &Compare) -> bool {
         let keys = self.keys.lock().unwrap();
         let kv = keys.get(&compare.key);
         let (found, revision) = match (compare.target(), &compare.target_union) {
@@ -102,16 +102,16 @@ impl State {
             (CompareTarget::Version, Some(TargetUnion::Version(version))) => {
                 (kv.map_or(0, |kv| kv.version), *version)
             }
-            _ => panic!("nobody asks for {compare:?}"),
+            _ => panic!("no load sends {compare:?}"),
         };
         match compare.result() {
             CompareResult::Equal => found == revision,
             CompareResult::Less => found < revision,
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("no load sends {other:?}"),
         }
     }
 
-    /// Carries out one branch of a transaction.
+    /// Executes one branch of a transaction.
     pub(super) fn txn(
         &self,
         operations: &[RequestOp],
@@ -119,7 +119,7 @@ impl State {
         revision: i64,
         header: Option<ResponseHeader>,
     ) -> TxnResponse {
-        let answer = |operation: &RequestOp| match &operation.request {
+        let response = |operation: &RequestOp| match &operation.request {
             Some(Request::RequestPut(put)) => {
                 self.put(put.clone(), revision);
                 Response::ResponsePut(PutResponse::default())
@@ -132,9 +132,9 @@ impl State {
                 })
             }
             Some(Request::RequestRange(range)) => Response::ResponseRange(self.range(range)),
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("no load sends {other:?}"),
         };
-        let responses = operations.iter().map(|one| ResponseOp { response: Some(answer(one)) }).collect();
+        let responses = operations.iter().map(|one| ResponseOp { response: Some(response(one)) }).collect();
         TxnResponse { header, succeeded, responses }
     }
 }

@@ -1,4 +1,4 @@
-//! The fake's watches, and all events there ever were.
+//! The Watch service of the fake, and its event history.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,81 +17,81 @@ use prost::Message;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::kv::within;
-use super::{Refusal, State, framed, success};
+use super::{Rejection, State, framed, success};
 
-/// What can be wrong with an event.
+/// A fault in the delivery of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Dropped,
     Twice,
-    /// It comes after the next one.
+    /// The event is sent after the next one.
     Late,
-    /// With another mod revision than its put has.
+    /// The event has a different mod revision than its put.
     OtherRevision,
-    /// Without what was there before.
+    /// The event lacks `prev_kv`.
     NoPrevKv,
-    /// The watch is canceled instead: what it wants is compacted.
+    /// The watch is canceled as compacted.
     Canceled,
-    /// The stream is ended instead.
+    /// The stream is closed.
     StreamEnds,
 }
 
-/// How many events there are in one response about the past.
+/// The number of past events in one response.
 const BATCH: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Watches {
     list: Mutex<Vec<Watch>>,
     log: Mutex<Vec<Event>>,
-    told: AtomicU64,
+    sent: AtomicU64,
     compacted: AtomicU64,
 }
 
-/// A message, or none for the end.
+/// Sends a message, or `None` to close the stream.
 type Out = UnboundedSender<Option<Vec<u8>>>;
 
 struct Watch {
     id: i64,
     request: WatchCreateRequest,
-    /// An event that comes late.
+    /// An event that is held back to be sent late.
     held: Option<Event>,
     out: Out,
 }
 
 impl State {
-    /// Something has happened: takes it down, and tells those who watch.
-    pub(super) fn tell(&self, event: Event) {
+    /// Appends an event to the history and notifies the matching watches.
+    pub(super) fn publish(&self, event: Event) {
         self.watches.log.lock().unwrap().push(event.clone());
         let mut list = self.watches.list.lock().unwrap();
         list.retain(|watch| !watch.out.is_closed());
         for watch in list.iter_mut() {
             let WatchCreateRequest { key, range_end, .. } = &watch.request;
             if within(&event.kv.as_ref().unwrap().key, key, range_end) {
-                self.tell_one(watch, vec![event.clone()]);
+                self.send_events(watch, vec![event.clone()]);
             }
         }
     }
 
-    fn tell_one(&self, watch: &mut Watch, events: Vec<Event>) {
-        let mut told = Vec::new();
+    fn send_events(&self, watch: &mut Watch, events: Vec<Event>) {
+        let mut sent = Vec::new();
         for mut event in events {
-            let count = self.watches.told.fetch_add(1, Ordering::Relaxed) + 1;
-            let fault = self.faults.watch.filter(|(_, often)| count.is_multiple_of(*often));
+            let count = self.watches.sent.fetch_add(1, Ordering::Relaxed) + 1;
+            let fault = self.faults.watch.filter(|(_, period)| count.is_multiple_of(*period));
             if !watch.request.prev_kv {
                 event.prev_kv = None;
             }
             match fault.map(|(fault, _)| fault) {
                 Some(Fault::Dropped) => {}
-                Some(Fault::Twice) => told.extend([event.clone(), event]),
+                Some(Fault::Twice) => sent.extend([event.clone(), event]),
                 Some(Fault::Late) if watch.held.is_none() => watch.held = Some(event),
                 Some(Fault::OtherRevision) => {
                     event.kv.as_mut().unwrap().mod_revision += 1_000_000;
-                    told.push(event);
+                    sent.push(event);
                 }
-                Some(Fault::NoPrevKv) => told.push(Event { prev_kv: None, ..event }),
+                Some(Fault::NoPrevKv) => sent.push(Event { prev_kv: None, ..event }),
                 Some(Fault::Canceled) => {
                     let compact_revision = event.kv.unwrap().mod_revision;
-                    self.say(
+                    self.send_response(
                         watch,
                         WatchResponse { canceled: true, compact_revision, ..WatchResponse::default() },
                     );
@@ -100,25 +100,25 @@ impl State {
                     let _ = watch.out.send(None);
                 }
                 Some(Fault::Late) | None => {
-                    told.push(event);
-                    told.extend(watch.held.take());
+                    sent.push(event);
+                    sent.extend(watch.held.take());
                 }
             }
         }
-        if !told.is_empty() {
-            self.say(watch, WatchResponse { events: told, ..WatchResponse::default() });
+        if !sent.is_empty() {
+            self.send_response(watch, WatchResponse { events: sent, ..WatchResponse::default() });
         }
     }
 
-    fn say(&self, watch: &Watch, response: WatchResponse) {
+    fn send_response(&self, watch: &Watch, response: WatchResponse) {
         let response = WatchResponse { header: self.now(), watch_id: watch.id, ..response };
         let _ = watch.out.send(Some(response.encode_to_vec()));
     }
 
     fn create(&self, request: WatchCreateRequest, out: &Out) {
-        assert!(request.watch_id > 0, "watches have numbers of the client's choice");
+        assert!(request.watch_id > 0, "the client chooses the watch ids");
         let mut watch = Watch { id: request.watch_id, request, held: None, out: out.clone() };
-        self.say(&watch, WatchResponse { created: true, ..WatchResponse::default() });
+        self.send_response(&watch, WatchResponse { created: true, ..WatchResponse::default() });
         let WatchCreateRequest { key, range_end, start_revision, .. } = watch.request.clone();
         if start_revision > 0 {
             let past = |event: &&Event| {
@@ -126,12 +126,12 @@ impl State {
                 kv.mod_revision >= start_revision && within(&kv.key, &key, &range_end)
             };
             let past: Vec<Event> = self.watches.log.lock().unwrap().iter().filter(past).cloned().collect();
-            past.chunks(BATCH).for_each(|batch| self.tell_one(&mut watch, batch.to_vec()));
+            past.chunks(BATCH).for_each(|batch| self.send_events(&mut watch, batch.to_vec()));
         }
         self.watches.list.lock().unwrap().push(watch);
     }
 
-    /// What there was at a revision.
+    /// The keys at a past revision.
     pub(super) fn keys_at(&self, revision: i64) -> BTreeMap<Bytes, KeyValue> {
         let mut keys = BTreeMap::new();
         for event in self.watches.log.lock().unwrap().iter() {
@@ -145,7 +145,7 @@ impl State {
         keys
     }
 
-    pub(super) fn compact(&self, request: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(super) fn compact(&self, request: &[u8]) -> Result<Vec<u8>, Rejection> {
         let CompactionRequest { revision, .. } = CompactionRequest::decode(request).unwrap();
         let before = self.watches.compacted.swap(revision as u64, Ordering::Relaxed);
         assert!(revision as u64 > before, "{revision} was compacted already, with {before}");
@@ -154,13 +154,13 @@ impl State {
 }
 
 impl super::Fake {
-    /// The revision that history was compacted to.
+    /// The last compacted revision.
     pub(crate) fn compacted(&self) -> u64 {
         self.state.watches.compacted.load(Ordering::Relaxed)
     }
 }
 
-/// A stream of watches, until the client ends it or a fault does.
+/// Serves a watch stream until the client or a fault closes it.
 pub(super) async fn stream(mut body: RecvStream, mut respond: SendResponse<Bytes>, state: Arc<State>) {
     let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let Ok(mut send) = respond.send_response(head, false) else { return };
@@ -195,11 +195,14 @@ pub(super) async fn stream(mut body: RecvStream, mut respond: SendResponse<Bytes
                 RequestUnion::CancelRequest(cancel) => {
                     let mut list = state.watches.list.lock().unwrap();
                     let mine = |watch: &Watch| watch.id == cancel.watch_id && watch.out.same_channel(&out);
-                    let at = list.iter().position(mine).expect("it was created");
-                    let gone = list.remove(at);
-                    state.say(&gone, WatchResponse { canceled: true, ..WatchResponse::default() });
+                    let at = list.iter().position(mine).expect("the watch exists");
+                    let removed = list.remove(at);
+                    state.send_response(
+                        &removed,
+                        WatchResponse { canceled: true, ..WatchResponse::default() },
+                    );
                 }
-                RequestUnion::ProgressRequest(_) => panic!("nobody asks for progress"),
+                RequestUnion::ProgressRequest(_) => panic!("no load requests progress"),
             }
         }
     }

@@ -1,6 +1,6 @@
-//! The fake etcd as a command that a comparison can start: this test's own program, told by its environment to be one.
+//! Runs the fake as a process that `compare` can start: the test binary itself, switched by environment variables.
 //!
-//! It holds nothing on any disk, so it is also the server that answers puts before they are durable.
+//! The fake stores nothing on disk, so it also serves as a server that acknowledges puts before they are durable.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,23 +10,23 @@ use crate::fake::{Fake, Faults};
 
 const PORT: &str = "GRAVEN_BENCH_FAKE_PORT";
 const DIES: &str = "GRAVEN_BENCH_FAKE_DIES";
-/// What it says and how it ends when it dies.
-pub(crate) const LAST_WORDS: &str = "the fake has had enough";
+/// The last log line and the exit code of a fake that dies.
+pub(crate) const LAST_LOG_LINE: &str = "the fake exits as planned";
 pub(crate) const EXIT_CODE: i32 = 9;
 
-/// A command for `--a`; it dies after so many requests.
+/// A command line for `--a`. The fake dies after `dies_after` requests.
 pub(crate) fn command(dies_after: Option<u64>) -> String {
     let program = std::env::current_exe().unwrap();
     let dies = dies_after.map_or_else(String::new, |after| after.to_string());
     format!(
-        "{PORT}={{client-port}} {DIES}={dies} exec {} --exact fake_process::serves_when_it_is_told_to --nocapture # {{dir}}",
+        "{PORT}={{client-port}} {DIES}={dies} exec {} --exact fake::process::serves_if_started_as_a_server --nocapture # {{dir}}",
         program.display()
     )
 }
 
-/// Does nothing in a run of the tests.
+/// The entry point of the process. It does nothing in a normal test run.
 #[test]
-fn serves_when_it_is_told_to() {
+fn serves_if_started_as_a_server() {
     let Ok(port) = std::env::var(PORT) else { return };
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
     let die_after = std::env::var(DIES).unwrap().parse().ok();
@@ -35,25 +35,29 @@ fn serves_when_it_is_told_to() {
         let client = client.unwrap();
         let Ok(server) = TcpStream::connect(fake.address) else { die() };
         let (mut from, mut to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-        thread::spawn(move || pass(&mut from, &mut to));
+        thread::spawn(move || {
+            forward(&mut from, &mut to);
+            let _ = to.shutdown(Shutdown::Both);
+        });
         let address = fake.address;
         thread::spawn(move || {
             let (mut from, mut to) = (server, client);
-            pass(&mut from, &mut to);
-            // The fake has ended this connection: is it still there?
+            forward(&mut from, &mut to);
+            // If the fake has died, exit before closing the connection, so that `compare` sees the exit in time.
             if TcpStream::connect(address).is_err() {
                 die();
             }
+            let _ = to.shutdown(Shutdown::Both);
         });
     }
 }
 
 fn die() -> ! {
-    let _ = writeln!(std::io::stderr(), "{LAST_WORDS}");
+    let _ = writeln!(std::io::stderr(), "{LAST_LOG_LINE}");
     std::process::exit(EXIT_CODE)
 }
 
-fn pass(from: &mut TcpStream, to: &mut TcpStream) {
+fn forward(from: &mut TcpStream, to: &mut TcpStream) {
     from.set_nodelay(true).unwrap();
     to.set_nodelay(true).unwrap();
     let mut buffer = vec![0; 64 << 10];
@@ -62,5 +66,4 @@ fn pass(from: &mut TcpStream, to: &mut TcpStream) {
             break;
         }
     }
-    let _ = to.shutdown(Shutdown::Both);
 }

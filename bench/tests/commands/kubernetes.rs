@@ -1,18 +1,20 @@
-//! `kubernetes`: everything it asks for, what it finds wrong, and that nothing stays behind.
+//! `kubernetes`: the request mix, the detected violations and the cleanup.
 
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Command, Stdio};
+use crate::fake::watch::Fault as WatchFault;
+use crate::fake::{Fake, Faults};
+use crate::{
+    counts, failures, in_parallel, interrupt_load, load, measured, rejected, retry_if_delayed, text,
+};
 
-use super::fake::watch::Fault as WatchFault;
-use super::fake::{Fake, Faults};
-use super::watch::counts;
-use super::{command, failures, load, measured, text};
-
-/// A small cluster in a great hurry.
+/// A small cluster at high speed.
 const CLUSTER: [&str; 7] = ["kubernetes", "--nodes", "20", "--pods-per-node", "3", "--speed", "150"];
 
 #[test]
-fn a_control_plane_asks_for_all_of_it_and_leaves_nothing() {
+fn sends_every_kind_of_request_and_cleans_up() {
+    retry_if_delayed(run_full_mix);
+}
+
+fn run_full_mix() -> Result<(), String> {
     let fake = Fake::start(Faults::default());
     let arguments = ["--duration", "2s", "--compact-every", "300ms", "--page", "7"];
     let (document, output) =
@@ -23,24 +25,26 @@ fn a_control_plane_asks_for_all_of_it_and_leaves_nothing() {
     for (name, _) in &found {
         assert!(count(name) > 0, "{name}: {found:?}");
     }
-    // Two renewals a second of each node, 150 times as fast.
+    // The 20 nodes renew 2 leases per second in total, times a speed of 150.
     assert!((400..=800).contains(&count("lease renewal")), "{found:?}");
-    assert!(count("list page") > count("list") && (3..=7).contains(&count("compaction")), "{found:?}");
-    // A watch sees every write, of which some were made before their time counts.
+    assert!(count("list page") > count("list") && count("compaction") <= 7, "{found:?}");
+    // The watches receive one event for each write.
     let writes = ["lease renewal", "node status", "pod create", "pod update", "pod delete", "event create"];
     assert_eq!(count("watch event"), writes.iter().map(|name| count(name)).sum::<u64>());
     let requests = document["results"]["requests"].as_u64().unwrap();
-    let aside = count("list page") + count("lease grant") + count("watch event");
-    assert_eq!(requests + aside, found.iter().map(|(_, count)| count).sum::<u64>());
-    let shown = text(&output.stdout);
-    assert!(shown.contains("20 nodes, 60 pods, speed 150") && shown.contains("| all"), "{shown}");
+    let secondary = count("list page") + count("lease grant") + count("watch event");
+    assert_eq!(requests + secondary, found.iter().map(|(_, count)| count).sum::<u64>());
+    let stdout = text(&output.stdout);
+    assert!(stdout.contains("20 nodes, 60 pods, speed 150") && stdout.contains("| all"), "{stdout}");
     assert!(fake.keys().is_empty(), "{} keys are left", fake.keys().len());
     let (left, granted) = fake.leases();
     assert!(left == 0 && granted > 0 && fake.compacted() > 0);
+    // A compaction is skipped while the previous one is in flight.
+    if count("compaction") >= 3 { Ok(()) } else { Err(format!("{found:?}")) }
 }
 
 #[test]
-fn what_a_server_tells_wrongly_is_found() {
+fn detects_wrong_responses_and_events() {
     let watch = |fault| Faults { watch: Some((fault, 60)), ..Faults::default() };
     let cases = [
         (watch(WatchFault::Dropped), "an event did not come"),
@@ -52,21 +56,21 @@ fn what_a_server_tells_wrongly_is_found() {
         (Faults { false_conflict_each: Some(350), ..Faults::default() }, "found another mod_revision"),
         (Faults { old_revision_each: Some(300), ..Faults::default() }, "older than one that was answered"),
     ];
-    for (faults, words) in cases {
+    in_parallel(cases, |(faults, fragment)| {
         let fake = Fake::start(faults);
         let arguments = [&CLUSTER[..], &["--duration", "1s"]].concat();
         let (document, _) = measured(load(&fake, &arguments), 1);
         let found = failures(&document);
-        assert!(found.iter().any(|(what, _)| what.contains(words)), "{faults:?}: {found:?}");
+        assert!(found.iter().any(|(what, _)| what.contains(fragment)), "{faults:?}: {found:?}");
         assert!(document["results"]["wrong"].as_u64().unwrap() > 0);
         assert!(fake.keys().len() <= usize::from(faults.hides_key), "{:?}", fake.keys());
-    }
+    });
 }
 
 #[test]
-fn refusals_are_counted_and_the_load_goes_on() {
-    let fake = Fake::start(Faults { refuse_each: Some(50), ..Faults::default() });
-    // What is there before the load begins may not be refused.
+fn counts_rejections_and_continues() {
+    let fake = Fake::start(Faults { reject_each: Some(50), ..Faults::default() });
+    // A rejection during the setup is fatal.
     let output = load(&fake, &[&CLUSTER[..], &["--duration", "1s"]].concat()).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("can't be created: ResourceExhausted"), "{}", text(&output.stderr));
@@ -79,14 +83,17 @@ fn refusals_are_counted_and_the_load_goes_on() {
 }
 
 #[test]
-fn what_is_there_already_is_not_touched() {
+fn does_not_touch_existing_keys() {
     let fake = Fake::start(Faults::default());
     measured(load(&fake, &["put", "--keys", "kubernetes", "--total", "50"]), 0);
     let keys = fake.keys();
     let output = load(&fake, &CLUSTER).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    let said = text(&output.stderr);
-    assert!(said.contains("--prefix /registry: ") && said.contains("keys are there already"), "{said}");
+    let message = text(&output.stderr);
+    assert!(
+        message.contains("--prefix /registry: ") && message.contains("keys are there already"),
+        "{message}"
+    );
     assert_eq!(fake.keys(), keys);
     let elsewhere = ["--prefix", "/elsewhere", "--duration", "300ms"];
     measured(load(&fake, &[&CLUSTER[..], &elsewhere].concat()), 0);
@@ -94,7 +101,7 @@ fn what_is_there_already_is_not_touched() {
 }
 
 #[test]
-fn a_server_that_dies_is_told() {
+fn reports_a_lost_server() {
     let fake = Fake::start(Faults { die_after: Some(600), ..Faults::default() });
     let (document, output) = measured(load(&fake, &[&CLUSTER[..], &["--duration", "60s"]].concat()), 2);
     assert!(document["ending"]["lost"].as_str().unwrap().starts_with("connection lost"));
@@ -102,31 +109,16 @@ fn a_server_that_dies_is_told() {
 }
 
 #[test]
-fn ctrl_c_leaves_nothing_behind() {
+fn ctrl_c_deletes_all_keys_and_leases() {
     let fake = Fake::start(Faults::default());
-    let mut child = load(&fake, &[&CLUSTER[..], &["--duration", "10m"]].concat())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut errors = BufReader::new(child.stderr.take().unwrap());
-    let mut first = String::new();
-    errors.read_line(&mut first).unwrap();
-    assert_eq!(first, "kubernetes\n");
-    while fake.leases().0 == 0 {
-        std::thread::yield_now();
-    }
-    assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
-    let output = child.wait_with_output().unwrap();
-    let mut last = String::new();
-    errors.read_to_string(&mut last).unwrap();
-    assert_eq!(output.status.code(), Some(130), "{last}");
+    let (stdout, _) =
+        interrupt_load(&fake, &[&CLUSTER[..], &["--duration", "10m"]].concat(), || fake.leases().0 > 0);
     assert!(fake.keys().is_empty() && fake.leases().0 == 0, "{:?} {:?}", fake.keys(), fake.leases());
-    assert!(text(&output.stdout).contains("lease renewal"));
+    assert!(stdout.contains("lease renewal"));
 }
 
 #[test]
-fn contradictions_are_pointed_out() {
+fn rejects_conflicting_options() {
     let cases: &[(&[&str], &str)] = &[
         (&["kubernetes", "--rate", "5"], "give --speed"),
         (&["kubernetes", "--threads", "2", "--connections", "2"], "--threads does not go with kubernetes"),
@@ -141,10 +133,8 @@ fn contradictions_are_pointed_out() {
         (&["watch", "--value-size", "8"], "can't tell puts apart"),
         (&["watch-latency", "--key-space", "8"], "give --watched-keys"),
     ];
-    for (arguments, words) in cases {
-        let output = command(arguments).output().unwrap();
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains(words) && said.lines().count() == 1, "{arguments:?}: {said}");
+    for (arguments, fragment) in cases {
+        let message = rejected(arguments);
+        assert!(message.contains(fragment), "{arguments:?}: {message}");
     }
 }

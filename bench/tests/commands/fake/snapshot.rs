@@ -1,4 +1,4 @@
-//! The fake's snapshots: bytes of no meaning, cut as etcd cuts a database.
+//! The Snapshot RPC of the fake: arbitrary bytes, chunked as etcd chunks a database.
 
 use std::sync::atomic::Ordering;
 
@@ -11,24 +11,24 @@ use sha2::{Digest, Sha256};
 
 use super::{State, framed, success};
 
-/// What can be wrong with a snapshot.
+/// A fault in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A byte of it is another one.
+    /// One bit is flipped.
     Flip,
-    /// A piece is missing.
+    /// One chunk is missing.
     Gap,
-    /// It ends without the hash.
+    /// The final hash is missing.
     NoHash,
-    /// The server streams none.
+    /// The RPC is not implemented.
     Unknown,
 }
 
-/// Of one snapshot, without its hash.
+/// The size of a snapshot without its hash.
 pub(crate) const SNAPSHOT_BYTES: usize = 300_000;
-const PIECE: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
-/// Streams one.
+/// Streams one snapshot.
 pub(super) async fn stream(mut respond: SendResponse<Bytes>, state: &State) {
     let head = Response::builder().header("content-type", "application/grpc");
     let number = state.snapshots.fetch_add(1, Ordering::Relaxed);
@@ -41,7 +41,7 @@ pub(super) async fn stream(mut respond: SendResponse<Bytes>, state: &State) {
     let Ok(mut send) = respond.send_response(head.body(()).unwrap(), false) else { return };
     let database: Vec<u8> = (0..SNAPSHOT_BYTES as u64).map(|at| (at * at % 251 + number) as u8).collect();
     let mut left = database.len();
-    let mut say = |remaining: usize, blob: &[u8]| {
+    let mut send_response = |remaining: usize, blob: &[u8]| {
         let message = SnapshotResponse {
             header: state.now(),
             remaining_bytes: remaining as u64,
@@ -50,18 +50,18 @@ pub(super) async fn stream(mut respond: SendResponse<Bytes>, state: &State) {
         };
         let _ = send.send_data(framed(&message.encode_to_vec()), false);
     };
-    for (at, piece) in database.chunks(PIECE).enumerate() {
-        left -= piece.len();
-        let mut piece = piece.to_vec();
+    for (at, chunk) in database.chunks(CHUNK_BYTES).enumerate() {
+        left -= chunk.len();
+        let mut chunk = chunk.to_vec();
         match fault {
-            Some(Fault::Flip) if at == 2 => piece[77] ^= 1,
+            Some(Fault::Flip) if at == 2 => chunk[77] ^= 1,
             Some(Fault::Gap) if at == 2 => continue,
             _ => {}
         }
-        say(left, &piece);
+        send_response(left, &chunk);
     }
     if fault != Some(Fault::NoHash) {
-        say(0, &Sha256::digest(&database));
+        send_response(0, &Sha256::digest(&database));
     }
     let _ = send.send_trailers(success());
 }

@@ -1,0 +1,149 @@
+//! Runs the commands of `graven-bench` as a user does, against Graven and against a fake etcd. No test asserts on speed.
+
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
+mod cluster;
+mod compare;
+mod fake;
+mod golden;
+mod input;
+mod kubernetes;
+mod lease;
+mod load;
+mod presets;
+mod report;
+mod snapshot;
+mod stm;
+mod storage;
+mod watch;
+
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use test_support::{Port, poll};
+
+use fake::Fake;
+
+/// `graven-bench` with these arguments.
+fn command(arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
+    command.args(arguments).stdin(Stdio::null());
+    command
+}
+
+/// A load against `fake`, without warm-up.
+fn load(fake: &Fake, arguments: &[&str]) -> Command {
+    let mut command = command(arguments);
+    let scheme = if fake.cacert.is_some() { "https" } else { "http" };
+    command.args(["--warm-up", "0", "--endpoints", &format!("{scheme}://{}", fake.address)]);
+    if let Some(cacert) = &fake.cacert {
+        command.arg("--cacert").arg(cacert);
+    }
+    command
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn json(path: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Runs a load, asserts its exit code, and returns its JSON document.
+fn measured(mut command: Command, code: i32) -> (Value, Output) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("load.json");
+    let output = command.arg("--json").arg(&path).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{}{}", text(&output.stdout), text(&output.stderr));
+    (json(&path), output)
+}
+
+/// The text and count of each failure.
+fn failures(document: &Value) -> Vec<(String, u64)> {
+    let list = document["results"]["failures"].as_array().unwrap();
+    list.iter()
+        .map(|one| (one["what"].as_str().unwrap().to_owned(), one["count"].as_u64().unwrap()))
+        .collect()
+}
+
+/// The number of successes of each kind.
+fn counts(document: &Value) -> Vec<(String, u64)> {
+    let kinds = document["results"]["kinds"].as_array().unwrap();
+    let count = |kind: &Value| {
+        let intervals = kind["timeline"]["intervals"].as_array().unwrap();
+        intervals.iter().map(|one| one["count"].as_u64().unwrap()).sum()
+    };
+    kinds.iter().map(|kind| (kind["name"].as_str().unwrap().to_owned(), count(kind))).collect()
+}
+
+/// The sorted file names in `dir`.
+fn entries(dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(dir).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+/// Asserts exit code 2, empty stdout, and a last stderr line that contains `expected`.
+fn assert_error(output: &Output, expected: &str) {
+    let stderr = text(&output.stderr);
+    assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(2), ""), "{stderr}");
+    let last = stderr.lines().last().unwrap_or_default();
+    assert!(last.starts_with("graven-bench: ") && last.contains(expected), "{expected}: {stderr}");
+}
+
+/// Runs a command that must be rejected with a single line, and returns that line.
+fn rejected(arguments: &[&str]) -> String {
+    let (mut command, closed) = (command(arguments), Port::reserve().unwrap());
+    // If the check under test is broken, the load must not reach a real server on the default port.
+    if arguments.len() > 1 && !arguments.contains(&"--endpoints") {
+        command.args(["--endpoints", &closed.address().to_string()]);
+    }
+    let output = command.output().unwrap();
+    assert_error(&output, "");
+    let stderr = text(&output.stderr);
+    assert_eq!(stderr.lines().count(), 1, "{arguments:?}: {stderr}");
+    stderr
+}
+
+fn send_ctrl_c(child: &Child) {
+    kill_process(Pid::from_child(child), Signal::INT).unwrap();
+}
+
+/// Starts a load, sends Ctrl-C once `is_running` returns true, and asserts exit code 130. Returns stdout and stderr.
+fn interrupt_load(fake: &Fake, arguments: &[&str], is_running: impl Fn() -> bool) -> (String, String) {
+    let mut child = load(fake, arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut pipe, mut stderr) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+    // The first line names the load, and is printed after the signal handler is installed.
+    pipe.read_line(&mut stderr).unwrap();
+    assert_eq!(stderr, format!("{}\n", arguments[0]));
+    let running = poll(|| is_running().then_some(()));
+    send_ctrl_c(&child);
+    let output = child.wait_with_output().unwrap();
+    pipe.read_to_string(&mut stderr).unwrap();
+    assert_eq!((running, output.status.code()), (Some(()), Some(130)), "{stderr}");
+    (text(&output.stdout), stderr)
+}
+
+/// Runs the cases on one thread each, for cases that mostly wait for a stall or a timeout.
+fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(|| test(case));
+        }
+    });
+}
+
+/// Repeats a timed run until one reaches its expected counts. A busy machine can lower a count, but never raise it.
+fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
+    let mut last = Ok(());
+    poll(|| {
+        last = run();
+        last.as_ref().ok().copied()
+    });
+    last.unwrap();
+}
