@@ -10,9 +10,10 @@ use std::mem;
 use std::sync::mpsc::{Receiver, channel, sync_channel};
 use std::thread::{Builder, Scope};
 
+use mutants::fault;
+
 use crate::batch::{Entry, HardState, Position};
 use crate::error::Error;
-use crate::planted::{Fault, planted};
 use crate::reading::{ALONE_BYTES, ReadSegment, Wanted, read};
 use crate::recovery::Recovery;
 use crate::scan::{Frame, Scanned, Successor};
@@ -240,11 +241,7 @@ impl Following<'_> {
         if self.ended {
             return;
         }
-        if planted(Fault::ShowsEarly) {
-            (self.show)(link.passage.clone());
-            self.held = Some(link);
-            return;
-        }
+        fault!(WalFault::ShowsEarly, return (self.show)(self.held.insert(link).passage.clone()));
         if let Some(vouched) = self.held.replace(link) {
             (self.show)(vouched.passage);
         }

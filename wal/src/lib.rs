@@ -120,7 +120,6 @@ mod inspect;
 mod io;
 mod log;
 mod options;
-mod planted;
 mod probe;
 mod reading;
 mod recovered;

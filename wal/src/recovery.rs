@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
+use mutants::fault;
+
 use crate::ahead::{Ahead, Follower, Job};
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::error::{Damage, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io, Method};
-use crate::planted::{Fault, planted};
 use crate::reading::{ReadSegment, Wanted, read_while};
 use crate::recovered::TornTail;
 use crate::scan::{Frame, Scanned, Successor, Tail, refute, scan};
@@ -392,7 +393,8 @@ impl Recovery<'_> {
     pub(crate) fn open(&self, id: u64, access: Access) -> Result<(PathBuf, Box<dyn File>), Error> {
         let path = Name::Segment(id).in_dir(self.dir);
         // Directly, whatever the appends use: after a sync that failed, the page cache shows what the device never got.
-        let method = if planted(Fault::ReadsCache) { Method::Dsync } else { Method::DirectDsync };
+        let method = Method::DirectDsync;
+        fault!(WalFault::ReadsCache, let method = Method::Dsync);
         match self.io.open(&path, access, method) {
             Ok(file) => Ok((path, file)),
             Err(source) => Err(self.failed("open", path, 0, source)),

@@ -8,11 +8,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use crate::batch::{Entry, HardState};
 use crate::error::{Damage, Error, Evidence};
-use crate::planted::{Fault, planted};
 use crate::segment::frame::{self, Copies, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::Lanes;
@@ -190,7 +189,9 @@ impl Scanned {
         if header.sequence != self.sequence + 1 {
             return Err(fail("a frame of another sequence", Some(header), true));
         }
-        if header.previous != self.checksum && !planted(Fault::IgnoresChain) {
+        let previous = header.previous;
+        fault!(WalFault::IgnoresChain, let previous = self.checksum);
+        if previous != self.checksum {
             return Err(fail("a frame that follows another one", Some(header), true));
         }
         if !lanes.is_zero(self.end, position) {
@@ -267,9 +268,7 @@ impl Scanned {
 
     fn judge_tail(&self, stop: &NoFrame, successor: &Successor<'_>) -> Result<Tail, Error> {
         let at = frame::start_at(self.end);
-        if planted(Fault::CutsTooMuch) {
-            return Ok(Tail::Torn { bytes: self.bytes_after(at) });
-        }
+        fault!(WalFault::CutsTooMuch, return Ok(Tail::Torn { bytes: self.bytes_after(at) }));
         if stop.contradiction {
             return Err(self.no_frame(stop, Evidence::Contradiction));
         }
@@ -297,9 +296,8 @@ impl Scanned {
         if let Some(sector) = self.lanes.written_from(behind).next() {
             return Err(self.no_frame(stop, Evidence::LaterWrite { offset: (sector * SECTOR) as u64 }));
         }
-        if (first..behind).any(|sector| self.lanes.mark(sector) == Mark::Foreign)
-            && !mutated(Mutant::TornTailRefused)
-        {
+        fault!(Mutant::TornTailRefused, return Err(self.no_frame(stop, Evidence::WholeOnDisk)));
+        if (first..behind).any(|sector| self.lanes.mark(sector) == Mark::Foreign) {
             return Ok(Tail::Torn { bytes: header.frame_bytes() });
         }
         Err(self.no_frame(stop, Evidence::WholeOnDisk))

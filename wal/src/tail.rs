@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use mutants::fault;
+
 use crate::batch::{Entry, HardState};
 use crate::io::{AlignedBuffer, File, UnderWay};
-use crate::planted::{Fault, planted};
 use crate::segment::frame::{self, Copies, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::lanes::{Foreign, Lanes, PART_BYTES};
@@ -120,25 +121,24 @@ impl Tail {
     /// The bytes to write.
     pub(crate) fn write_durable(&mut self, frame: &Encoded) -> std::io::Result<usize> {
         let bytes = &self.buffer.as_ref()[..frame.bytes];
-        if planted(Fault::AcknowledgesFirst) {
-            return self.file.write(frame.offset, bytes);
-        }
+        fault!(Mutant::LogNotSynced, return self.file.write(frame.offset, bytes));
         self.file.write_durable(frame.offset, bytes)
     }
 
     /// Begins to write them, or does it where the file cannot begin. Until `finish` there is nothing to encode into.
     pub(crate) fn begin_durable(&mut self, frame: &Encoded) {
-        let begun = match planted(Fault::AcknowledgesFirst) {
-            true => Err(std::mem::take(&mut self.buffer)),
-            false => self.file.begin_durable(frame.offset, std::mem::take(&mut self.buffer), frame.bytes),
-        };
-        self.write = Some(match begun {
-            Ok(begun) => Write::UnderWay(begun),
+        fault!(Mutant::LogNotSynced, return self.write_blocking(frame));
+        match self.file.begin_durable(frame.offset, std::mem::take(&mut self.buffer), frame.bytes) {
+            Ok(begun) => self.write = Some(Write::UnderWay(begun)),
             Err(buffer) => {
                 self.buffer = buffer;
-                Write::Over(self.write_durable(frame))
+                self.write_blocking(frame);
             }
-        });
+        }
+    }
+
+    fn write_blocking(&mut self, frame: &Encoded) {
+        self.write = Some(Write::Over(self.write_durable(frame)));
     }
 
     /// Whether the write that was begun has ended; does not wait.

@@ -3,8 +3,6 @@
 /// A bug in the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WalFault {
-    /// Acknowledges what is written, but not durable.
-    AcknowledgesFirst,
     /// Takes a frame that follows another history.
     IgnoresChain,
     /// Takes a frame whose checksum does not hold.

@@ -18,11 +18,12 @@ use std::mem;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use mutants::fault;
+
 use crate::batch::{Batch, Entry, HardState, Metadata, Position};
 use crate::error::Error;
 use crate::failed::Failed;
 use crate::options::Options;
-use crate::planted::{Fault, planted};
 use crate::recovery::SegmentInfo;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
@@ -35,7 +36,7 @@ use crate::upkeep::{Failure, Prepared, Upkeeper};
 pub use opening::{exists, metadata};
 
 /// Segments that an append is written to at most: the one in use, the one that is ready, and one that was made for it.
-pub(crate) const MOST_SEGMENTS: u32 = 3;
+const MOST_SEGMENTS: u32 = 3;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 pub struct Wal {
@@ -185,11 +186,8 @@ impl Wal {
         self.keep_spares(self.segments.len().max(before));
         while self.segments.len() > 1 && self.segments[0].highest < index {
             let segment = self.segments.pop_front().expect("there is more than one");
-            if planted(Fault::ReleasesEarly) {
-                self.upkeep.release([segment.id]);
-            } else {
-                self.released.push(segment.id);
-            }
+            self.released.push(segment.id);
+            fault!(WalFault::ReleasesEarly, self.upkeep.release(self.released.pop()));
         }
         self.terms.forget_before(self.first_index().saturating_sub(1));
         Ok(())
@@ -402,9 +400,8 @@ impl Wal {
             written => written,
         };
         if let Err(error) = check_whole(&self.tail, &encoded, written) {
-            if !planted(Fault::GoesOn) {
-                self.failed = Some(Failed::of(&error));
-            }
+            fault!(WalFault::GoesOn, return Err(error));
+            self.failed = Some(Failed::of(&error));
             return Err(error);
         }
         self.counters.latency.record(latency);
@@ -475,9 +472,9 @@ impl Wal {
     /// Goes back to where the log ended before a frame that found no room: see the top of this file.
     fn pass_over(&mut self, begins_after: Option<End>) {
         self.counters.passed_over += 1;
-        self.tail_closed = !planted(Fault::StaysInPlace);
+        self.tail_closed = true;
+        fault!(WalFault::StaysInPlace, self.tail_closed = begins_after.is_some());
         if let Some(End { id, path, position }) = begins_after {
-            self.tail_closed = true;
             let unbegun = mem::replace(&mut self.tail.id, id);
             (self.tail.path, self.tail.end) = (path, position);
             self.segments.pop_back();

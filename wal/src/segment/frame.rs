@@ -2,10 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 
+use mutants::fault;
+
 use super::Fields;
 use super::sector::{BLOCK_LANES, LANE, LaneWriter, place_seed};
 use crate::batch::{Entry, HardState, Position};
-use crate::planted::{Fault, planted};
 
 const MAGIC: [u8; 4] = *b"gfrm";
 const VERSION: u8 = 1;
@@ -182,11 +183,8 @@ impl FrameHeader {
         hasher.update(&body[..HEADER - 4]);
         hasher.update(&body[HEADER..]);
         let checksum = hasher.finalize();
-        if stored == checksum.to_le_bytes() || planted(Fault::IgnoresChecksum) {
-            Ok(checksum)
-        } else {
-            Err("frame checksum does not hold")
-        }
+        fault!(WalFault::IgnoresChecksum, return Ok(checksum));
+        if stored == checksum.to_le_bytes() { Ok(checksum) } else { Err("frame checksum does not hold") }
     }
 
     /// Reads the payload of a frame whose checksum holds. Entries share the payload's copy.

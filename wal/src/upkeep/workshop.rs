@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use mutants::fault;
+
 use super::handover::Worker;
 use crate::io::{Access, AlignedBuffer, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options};
-use crate::planted::{Fault, planted};
 use crate::segment::name::Name;
 use crate::segment::sector::BLOCK;
 use crate::stats::NextSegment;
@@ -218,15 +219,17 @@ impl Workshop {
     /// killed before that was durable, or may have met a failure after which the system only seems to know of it.
     /// None where its space would have to be found as it is used: then another one is better.
     pub(crate) fn adopt(&mut self, id: u64, recycled: bool) -> Result<Option<Prepared>, Failure> {
-        let mut path = Name::Segment(id).in_dir(&self.dir);
-        if !planted(Fault::TrustsNames) {
-            let unnamed = Name::New(id).in_dir(&self.dir);
-            step("rename", &path, self.io.rename(&path, &unnamed))?;
-            path = self.publish(&unnamed, id)?;
-        }
+        let path = self.republish(id)?;
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
         Ok(keeps.then_some(Prepared { id, path, file, recycled }))
+    }
+
+    fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
+        let (path, temporary) = (Name::Segment(id).in_dir(&self.dir), Name::New(id).in_dir(&self.dir));
+        fault!(WalFault::TrustsNames, return Ok(path));
+        step("rename", &path, self.io.rename(&path, &temporary))?;
+        self.publish(&temporary, id)
     }
 
     /// The file of a log that is being created: somebody waits for it.
@@ -269,9 +272,8 @@ impl Workshop {
     pub(crate) fn publish(&self, from: &Path, id: u64) -> Result<PathBuf, Failure> {
         let path = Name::Segment(id).in_dir(&self.dir);
         step("rename", from, self.io.rename(from, &path))?;
-        if !planted(Fault::ForgetsDirectory) {
-            self.make_names_durable()?;
-        }
+        fault!(WalFault::ForgetsDirectory, return Ok(path));
+        self.make_names_durable()?;
         Ok(path)
     }
 
@@ -291,10 +293,7 @@ impl Workshop {
             return Ok(None);
         }
         self.forget_name()?;
-        let zeros = AlignedBuffer::new(BLOCK);
-        if !planted(Fault::KeepsOldHeader) {
-            whole("write", &from, file.write_durable(0, zeros.as_ref()), BLOCK)?;
-        }
+        clear_header(&from, &mut *file)?;
         let path = self.publish(&from, id).inspect_err(|_| {
             // It may have the name already, and is no spare any more; what is built instead would replace it.
             let _ = self.io.rename(&Name::Segment(id).in_dir(&self.dir), &from);
@@ -410,6 +409,11 @@ impl Worker for Workshop {
 /// Bytes a second at which filling goes on: as given once `filled` is less than a quarter ahead of `used`, and an eighth of it before.
 fn fill_pace(pace: u64, filled: u64, used: u64) -> u64 {
     if filled >= used + used / 4 { (pace / 8).max(1) } else { pace }
+}
+
+fn clear_header(path: &Path, file: &mut dyn File) -> Result<(), Failure> {
+    fault!(WalFault::KeepsOldHeader, return Ok(()));
+    whole("write", path, file.write_durable(0, AlignedBuffer::new(BLOCK).as_ref()), BLOCK)
 }
 
 fn keeps_space(path: &Path, file: &mut dyn File) -> Result<Overwriting, Failure> {

@@ -1,13 +1,11 @@
 //! The hand-over between the appending thread and the upkeep thread, in interleavings chosen by a scheduler: nothing hangs,
 //! nothing is lost, nothing is done twice. It is the log's own source file, compiled against a scheduler's locks.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-#[path = "../src/upkeep/handover.rs"]
+#[path = "../../src/upkeep/handover.rs"]
 mod handover;
 
 /// What `src/sync.rs` offers, run by the scheduler.
-mod sync {
+pub(crate) mod sync {
     use std::io;
     use std::ops::{Deref, DerefMut};
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -204,8 +202,7 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
 }
 
 fn schedules() -> usize {
-    let scale = std::env::var("GRAVEN_CRASH_SCALE").ok().and_then(|scale| scale.parse().ok()).unwrap_or(1.0);
-    (12_000.0_f64 * scale).max(10_000.0) as usize
+    crate::crash::scaled(12_000).max(10_000) as usize
 }
 
 #[test]

@@ -2,77 +2,38 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use fake_disk::{Disk, Note};
+use mutants::{Fault, WalFault, planted_fault};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use wal::{Batch, Entry, Error, Fill, HardState, Method, Options, Passage, Recovered, Start, Upkeep, Wal};
 
-use crate::disk::{Disk, dir};
-use crate::planted::{Fault, fault};
-use crate::wal::{
-    Batch, Entry, Error, Fill, HardState, Metadata, Method, Options, Passage, Recovered, Start, Upkeep, Wal,
-};
+use crate::support::{Model, dir, metadata};
 
 /// In one append.
 const MOST_ENTRIES: u64 = 3;
 
-/// What a log holds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Model {
-    pub entries: Vec<Entry>,
-    pub hard_state: Option<HardState>,
-}
-
-impl Model {
-    pub fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) {
-        if let Some(first) = entries.first() {
-            self.entries.retain(|entry| entry.index < first.index);
-            self.entries.extend_from_slice(entries);
-        }
-        self.hard_state = hard_state.or(self.hard_state);
-    }
-
-    fn agrees(&self, recovered: &Recovered, released_before: u64) -> bool {
-        let first = recovered.start.index + 1;
-        (first == 1 || first <= released_before.max(1))
-            && self.hard_state == recovered.hard_state
-            && self.entries.iter().filter(|entry| entry.index >= first).eq(&recovered.entries)
-    }
-}
-
 /// What must come back.
 #[derive(Clone, Debug, Default)]
-pub struct Promise {
-    pub created: bool,
-    pub acknowledged: Model,
+pub(crate) struct Promise {
+    pub(crate) created: bool,
+    pub(crate) acknowledged: Model,
     /// With the batch that is under way, and with each that found no room since the last one that did.
-    pub in_flight: Vec<Model>,
-    pub released_before: u64,
+    pub(crate) in_flight: Vec<Model>,
+    pub(crate) released_before: u64,
 }
 
 impl Promise {
     /// Which of them a log holds.
-    pub fn check(&self, recovered: &Recovered) -> Result<&Model, String> {
-        let with = self.in_flight.iter().find(|model| model.agrees(recovered, self.released_before));
-        if let Some(model) = with {
-            return Ok(model);
+    pub(crate) fn check(&self, recovered: &Recovered) -> Result<&Model, String> {
+        match self.in_flight.iter().find(|model| model.matches(recovered, self.released_before)) {
+            Some(model) => Ok(model),
+            None => self.acknowledged.check(recovered, self.released_before).map(|()| &self.acknowledged),
         }
-        if self.acknowledged.agrees(recovered, self.released_before) {
-            return Ok(&self.acknowledged);
-        }
-        let indexes = |entries: &[Entry]| entries.iter().map(|e| (e.index, e.term)).collect::<Vec<_>>();
-        Err(format!(
-            "from {} {:?} {:?}; acknowledged {:?} {:?}, released before {}",
-            recovered.start.index,
-            indexes(&recovered.entries),
-            recovered.hard_state,
-            indexes(&self.acknowledged.entries),
-            self.acknowledged.hard_state,
-            self.released_before
-        ))
     }
 
     /// From now on the log is known to hold exactly this.
-    pub fn settle(&mut self, model: Model) {
+    pub(crate) fn settle(&mut self, model: Model) {
         self.created = true;
         self.acknowledged = model;
         self.in_flight.clear();
@@ -83,7 +44,7 @@ impl Promise {
 const LONG_SEGMENT: u64 = 128 << 10;
 
 /// Small segments, everything in a fixed order; what varies follows from the seed.
-pub fn options(seed: u64) -> Options {
+pub(crate) fn options(seed: u64) -> Options {
     let segment_bytes = match seed % 24 {
         7 => LONG_SEGMENT,
         seed if seed.is_multiple_of(3) => 16384,
@@ -99,12 +60,8 @@ pub fn options(seed: u64) -> Options {
     }
 }
 
-pub fn metadata() -> Metadata {
-    Metadata(Bytes::from_static(b"cluster 1 member 2"))
-}
-
 /// Every other life is opened by somebody who follows.
-pub fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
+pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
     let io = Arc::new(disk.clone());
     if options.method == Method::Fdatasync {
         return Wal::open(dir(), io, options.clone());
@@ -118,7 +75,7 @@ pub fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
     };
     let (wal, recovered) = Wal::open_following(dir(), io, options.clone(), 0, &mut show)?;
     // Other faults are to be found by their consequences.
-    if matches!(fault(), None | Some(Fault::ShowsEarly)) {
+    if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::ShowsEarly))) {
         check_shown(&shown, &recovered);
     }
     Ok((wal, recovered))
@@ -163,59 +120,52 @@ fn write(wal: &mut Wal, batch: &Batch<'_>, how: u64) -> Result<(), Error> {
 }
 
 /// One log, from its creation on.
-pub struct Life {
-    pub disk: Disk,
-    pub options: Options,
-    pub promise: Promise,
-    rng: ChaCha8Rng,
-    term: u64,
-    /// Appends refused for want of a segment.
-    pub refused: u64,
+pub(crate) struct Life {
+    pub(crate) disk: Disk,
+    pub(crate) options: Options,
+    pub(crate) promise: Promise,
+    /// Each earlier value of `promise`. The journal's notes index this list.
+    pub(crate) history: Vec<Promise>,
+    pub(crate) rng: ChaCha8Rng,
+    pub(crate) term: u64,
     /// The same life with other data.
-    pub twin: bool,
+    pub(crate) twin: bool,
     /// Some logs are closed while an append is under way.
-    pub abandons: bool,
+    pub(crate) abandons: bool,
     /// What is refused is not tried again: something else comes next.
-    pub moves_on: bool,
+    pub(crate) moves_on: bool,
 }
 
 impl Life {
-    pub fn new(disk: Disk, seed: u64) -> Self {
-        let rng = ChaCha8Rng::seed_from_u64(seed);
-        let options = options(seed);
-        Self {
-            disk,
-            options,
-            promise: Promise::default(),
-            rng,
-            term: 1,
-            refused: 0,
-            twin: false,
-            abandons: false,
-            moves_on: false,
-        }
+    pub(crate) fn new(disk: Disk, seed: u64) -> Self {
+        Self { term: 1, ..Self::again(disk, options(seed), Promise::default(), seed) }
     }
 
     /// A process that finds the disk and knows what was promised.
-    pub fn again(disk: Disk, options: Options, promise: Promise, seed: u64) -> Self {
+    pub(crate) fn again(disk: Disk, options: Options, promise: Promise, seed: u64) -> Self {
         Self {
             disk,
             options,
             promise,
             rng: ChaCha8Rng::seed_from_u64(seed),
             term: 50,
-            refused: 0,
+            history: Vec::new(),
             twin: false,
             abandons: false,
             moves_on: false,
         }
     }
 
-    pub fn run(&mut self, steps: u64) -> Result<(), Error> {
+    fn record_promise(&mut self) {
+        self.disk.note(Note::Expectation(self.history.len()));
+        self.history.push(self.promise.clone());
+    }
+
+    pub(crate) fn run(&mut self, steps: u64) -> Result<(), Error> {
         let io = Arc::new(self.disk.clone());
         let mut wal = Wal::create(dir(), io, metadata(), Start::default(), self.options.clone())?;
         self.promise.created = true;
-        self.disk.promise(&self.promise);
+        self.record_promise();
         for _ in 0..steps {
             wal = self.step(wal)?;
         }
@@ -224,22 +174,19 @@ impl Life {
     }
 
     /// A refusal, where it is left at that.
-    fn pass(&mut self, result: Result<(), Error>) -> Result<(), Error> {
+    fn pass(&self, result: Result<(), Error>) -> Result<(), Error> {
         match result {
-            Err(Error::NoSegment { .. }) if self.moves_on => {
-                self.refused += 1;
-                Ok(())
-            }
+            Err(Error::NoSegment { .. }) if self.moves_on => Ok(()),
             result => result,
         }
     }
 
     /// Opens what is there, and goes on a little.
-    pub fn resume(&mut self, steps: u64) -> Result<(), String> {
+    pub(crate) fn resume(&mut self, steps: u64) -> Result<(), String> {
         let (mut wal, recovered) = open(&self.disk, &self.options).map_err(|error| error.to_string())?;
         let model = self.promise.check(&recovered)?.clone();
         self.promise.settle(model);
-        self.disk.promise(&self.promise);
+        self.record_promise();
         for _ in 0..steps {
             wal = self.step(wal).map_err(|error| error.to_string())?;
         }
@@ -252,7 +199,7 @@ impl Life {
             14..17 => {
                 let from = self.promise.released_before.min(wal.last_index() + 1);
                 self.promise.released_before = self.rng.random_range(from..=wal.last_index() + 1);
-                self.disk.promise(&self.promise);
+                self.record_promise();
                 wal.release_before(self.promise.released_before)?;
             }
             17..19 => self.pass(wal.seal())?,
@@ -267,7 +214,7 @@ impl Life {
                 let found = self.promise.check(&recovered).unwrap_or_else(|lost| panic!("reopened: {lost}"));
                 let found = found.clone();
                 self.promise.settle(found);
-                self.disk.promise(&self.promise);
+                self.record_promise();
             }
         }
         Ok(wal)
@@ -284,7 +231,7 @@ impl Life {
         let mut with = self.promise.acknowledged.clone();
         with.append(&next, None);
         self.promise.in_flight.push(with);
-        self.disk.promise(&self.promise);
+        self.record_promise();
         match wal.begin(&Batch { entries: &next, hard_state: None }) {
             Err(error) if error.is_fatal() => Err(error),
             _ => Ok(()),
@@ -307,7 +254,7 @@ impl Life {
         let mut with = self.promise.acknowledged.clone();
         with.append(&entries, hard_state);
         self.promise.in_flight.push(with.clone());
-        self.disk.promise(&self.promise);
+        self.record_promise();
         let batch = Batch { entries: &entries, hard_state };
         let how = wal.last_index() % 4;
         let mut result = write(wal, &batch, how);
@@ -316,7 +263,7 @@ impl Life {
         }
         if let Err(Error::NoSegment { .. }) = result {
             // Nothing was written; what could not be had is tried again.
-            self.refused += 1;
+
             result = write(wal, &batch, how);
         }
         if let Err(error) = result {
@@ -328,7 +275,7 @@ impl Life {
         // Where nothing was written, what was refused before may still be there.
         if !entries.is_empty() || hard_state.is_some() {
             self.promise.settle(with);
-            self.disk.promise(&self.promise);
+            self.record_promise();
         }
         Ok(())
     }

@@ -1,12 +1,10 @@
 //! A fault at every operation, and a power cut during every operation: nothing acknowledged is lost, a failed write or
 //! sync stops the log, and what was in flight is there whole or not at all.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
-
-use support::{Fault, MemIo, Model, append, create, dir, entry, open, options, size};
+use fake_disk::{Disk, Fault};
 use wal::{Batch, Entry, Error, HardState, NextSegment, Options, Recovered, Upkeep, Wal, exists};
+
+use crate::support::{Model, append, create, dir, entry, open, options, size};
 
 /// What was promised so far.
 #[derive(Default)]
@@ -63,7 +61,7 @@ impl Run {
     }
 
     /// Creates, appends over several segments, replaces, releases, seals, closes, opens and goes on.
-    fn script(&mut self, io: &MemIo, options: &Options) -> Result<(), Error> {
+    fn script(&mut self, io: &Disk, options: &Options) -> Result<(), Error> {
         let mut wal = create(io, options)?;
         self.created = true;
         self.write(&mut wal, 1)?;
@@ -96,15 +94,15 @@ impl Run {
     }
 
     fn check(&self, recovered: &Recovered) -> Result<(), String> {
-        let with = self.in_flight.as_ref().map(|model| model.agrees(recovered, self.released_before));
+        let with = self.in_flight.as_ref().map(|model| model.check(recovered, self.released_before));
         if with.is_some_and(|agrees| agrees.is_ok()) {
             return Ok(());
         }
-        self.acknowledged.agrees(recovered, self.released_before)
+        self.acknowledged.check(recovered, self.released_before)
     }
 
     /// Opens what is left, checks it, and goes on.
-    fn reopen(&mut self, io: &MemIo, options: &Options, what: &str) {
+    fn reopen(&mut self, io: &Disk, options: &Options, what: &str) {
         if !self.created && !exists(dir(), io).unwrap() {
             return;
         }
@@ -148,7 +146,7 @@ fn small() -> Options {
 }
 
 fn operations() -> u64 {
-    let io = MemIo::default();
+    let io = Disk::default();
     Run::default().script(&io, &small()).unwrap();
     io.operations()
 }
@@ -157,11 +155,11 @@ fn operations() -> u64 {
 fn a_fault_at_every_operation() {
     let mut stopped = 0;
     let mut mended = 0;
-    for number in 1..=operations() {
+    for number in 0..operations() {
         for fault in [Fault::Eio, Fault::Enospc, Fault::Short] {
             let what = format!("{fault:?} at operation {number}");
-            let io = MemIo::default();
-            io.fail_at(number, fault, number);
+            let io = Disk::default();
+            io.fail_at(number, fault);
             let mut run = Run::default();
             match run.script(&io, &small()) {
                 // Upkeep failed, and was done again.
@@ -170,7 +168,7 @@ fn a_fault_at_every_operation() {
                     assert!(matches!(error, Error::Io { .. }), "{what}: {error}");
                     assert!(error.to_string().contains("/log"), "{what}: {error} names no path");
                     stopped += 1;
-                    run.reopen(&io.killed(), &small(), &format!("{what}, killed"));
+                    run.reopen(&io.fork(), &small(), &format!("{what}, killed"));
                     run.reopen(&io.power_cut(number), &small(), &format!("{what}, power cut"));
                 }
             }
@@ -182,19 +180,19 @@ fn a_fault_at_every_operation() {
 #[test]
 fn power_fails_during_every_operation() {
     let seeds = size("GRAVEN_WAL_CRASH_SEEDS", 12);
-    for number in 1..=operations() {
+    for number in 0..operations() {
         for seed in 0..seeds {
             let what = format!("operation {number} seed {seed}");
-            let io = MemIo::default();
-            io.fail_at(number, Fault::PowerCut, seed);
+            let io = Disk::default();
+            io.stop_at(number, Fault::Interrupted);
             let mut run = Run { begins: seed % 4 < 2, ..Run::default() };
             let result = run.script(&io, &small());
-            let left = io.power_cut(seed);
+            let left = io.power_cut(seed + number * seeds);
             assert!(result.is_err() || run.refusals == 0, "{what}: nothing works after the power cut");
             // Power fails again while the log is being opened, at an operation chosen by the seed.
             if seed % 2 == 1 && exists(dir(), &left).unwrap() {
-                let again = left.killed();
-                again.fail_at(1 + seed * 7 % 23, Fault::PowerCut, seed);
+                let again = left.fork();
+                again.stop_at(seed * 7 % 23, Fault::Interrupted);
                 let mut second = Run {
                     begins: run.begins,
                     created: true,
@@ -215,7 +213,7 @@ fn power_fails_during_every_operation() {
                         }
                     }
                 }
-                second.reopen(&again.power_cut(seed), &small(), &format!("{what}, twice"));
+                second.reopen(&again.power_cut(seed + number * seeds), &small(), &format!("{what}, twice"));
             } else {
                 run.reopen(&left, &small(), &what);
             }
@@ -228,7 +226,7 @@ fn power_fails_during_every_operation() {
 #[test]
 fn without_space_appends_are_refused_until_there_is_some() {
     for upkeep in [Upkeep::Inline, Upkeep::Thread] {
-        let io = MemIo::default();
+        let io = Disk::default();
         let options = Options { upkeep, ..small() };
         let mut wal = create(&io, &options).unwrap();
         let mut model = Model::default();
@@ -243,7 +241,7 @@ fn without_space_appends_are_refused_until_there_is_some() {
         while wal.stats().rotations == 0 {
             put(&mut wal, &mut model).unwrap();
         }
-        io.set_full(true);
+        io.configure(|disk| disk.full = true);
         let error = loop {
             if let Err(error) = put(&mut wal, &mut model) {
                 break error;
@@ -257,11 +255,11 @@ fn without_space_appends_are_refused_until_there_is_some() {
             assert!(path.extension().is_some_and(|ending| ending == "new"), "{error}");
         }
         assert!(matches!(wal.stats().next_segment, NextSegment::Refused { errno: Some(28), .. }));
-        io.set_full(false);
+        io.configure(|disk| disk.full = false);
         put(&mut wal, &mut model).unwrap();
         drop(wal);
         let (_, recovered) = open(&io, &options).unwrap();
-        model.agrees(&recovered, 0).unwrap();
+        model.check(&recovered, 0).unwrap();
     }
 }
 
@@ -270,12 +268,12 @@ fn without_space_appends_are_refused_until_there_is_some() {
 #[test]
 fn what_is_not_missing_space_stops_the_log() {
     let (mut stopped, mut syncs) = (0, 0);
-    for number in 1..40 {
+    for number in 0..39 {
         for (fault, waited_out) in [(Fault::Enospc, true), (Fault::Eio, false)] {
-            let io = MemIo::default();
+            let io = Disk::default();
             let mut wal = create(&io, &small()).unwrap();
             // The second segment is ready; the third is prepared when the second is begun.
-            io.fail_at(number, fault, number);
+            io.fail_at(number, fault);
             let error = loop {
                 let next = [entry(wal.last_index() + 1, 1, 800)];
                 match append(&mut wal, &next) {

@@ -1,16 +1,12 @@
 //! Logs that earlier releases wrote stay readable: `fixtures/` holds one of each format.
 //!
-//! `GRAVEN_WRITE_FIXTURE=1 cargo test -p graven-wal --test format` writes the current one, when there is a new format.
-
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
+//! `GRAVEN_WRITE_FIXTURE=1 cargo test -p graven-wal format::version_1` writes the current one, when there is a new format.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use support::entry;
+use crate::support::entry;
 use wal::{Batch, Fill, HardState, Metadata, Options, OsIo, SegmentContent, Start, Upkeep, Wal, inspect};
 
 const LAST: u64 = 44;

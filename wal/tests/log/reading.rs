@@ -1,7 +1,5 @@
 //! Long segments are read by several threads, ahead of the scan, and what a former life left in them is not kept.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fake_disk::{Disk, Image, Op};
+use mutants::WalFault;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use wal::{Error, Options, SegmentContent, inspect};
 
-use crate::disk::{Disk, Image, Op, dir};
-use crate::planted::{Fault, must_find};
-use crate::programme::{each_seed, scaled};
-use crate::wal::{Error, Options, SegmentContent, inspect};
-use crate::workload::{Life, Model, Promise, open};
+use super::workload::{Life, Promise, open};
+use super::{each_seed, must_find, scaled};
+use crate::support::{Model, dir};
 
 const BLOCK: usize = 4096;
 
@@ -37,24 +38,20 @@ impl Log {
         life.run(40).map_err(|error| error.to_string())?;
         let image = disk.image();
         let mut versions: BTreeMap<_, Vec<Vec<u8>>> = BTreeMap::new();
-        let mut earlier = Vec::new();
-        for op in disk.ops() {
-            match op {
-                Op::Write { file, offset, bytes, .. } => {
-                    for at in (0..bytes.len()).step_by(BLOCK) {
-                        versions.entry((file, offset + at)).or_default().push(bytes[at..at + BLOCK].to_vec());
-                    }
+        let earlier = life.history.into_iter().map(|promise| promise.acknowledged).collect();
+        for op in disk.journal() {
+            if let Op::Write { file, offset, bytes } | Op::WriteDurable { file, offset, bytes } = op {
+                for (at, block) in (offset as usize..).step_by(BLOCK).zip(bytes.chunks(BLOCK)) {
+                    versions.entry((file, at)).or_default().push(block.to_vec());
                 }
-                Op::Promise(promise) => earlier.push(promise.acknowledged.clone()),
-                _ => {}
             }
         }
-        let walk = inspect(dir(), Arc::new(Disk::of(image.clone()))).map_err(|error| error.to_string())?;
+        let walk = inspect(dir(), Arc::new(Disk::new(image.clone()))).map_err(|error| error.to_string())?;
         let mut last = None;
         let mut all_frames = Vec::new();
         for segment in &walk.segments {
             if let SegmentContent::Frames { end, frames, .. } = &segment.content {
-                let file = image.file(segment.file.file_name().unwrap().to_str().unwrap()).unwrap();
+                let file = image.names[segment.file.file_name().unwrap().to_str().unwrap()];
                 last = Some((file, (*end as usize - 1) / BLOCK * BLOCK));
                 all_frames.extend(frames.iter().map(|frame| {
                     // Sectors hold 504 bytes of frames each.
@@ -106,7 +103,7 @@ enum Class {
 
 impl Log {
     fn judge(&self, image: Image) -> Result<Verdict, String> {
-        match open(&Disk::of(image), &self.options) {
+        match open(&Disk::new(image), &self.options) {
             Err(Error::Io { source, .. }) => Err(format!("an I/O error: {source}")),
             Err(_) => Ok(Verdict::Refused),
             Ok((_, recovered)) => {
@@ -114,14 +111,7 @@ impl Log {
                     Ok(_) => return Ok(Verdict::Harmless),
                     Err(lost) => lost,
                 };
-                let as_before = |model: &Model| {
-                    let then = Promise {
-                        acknowledged: model.clone(),
-                        released_before: self.promise.released_before,
-                        ..Promise::default()
-                    };
-                    then.check(&recovered).is_ok()
-                };
+                let as_before = |model: &Model| model.matches(&recovered, self.promise.released_before);
                 if self.earlier.iter().any(as_before) {
                     return Ok(Verdict::Older { reported: recovered.torn_tail.is_some() });
                 }
@@ -171,7 +161,8 @@ fn run(seed: u64) -> Result<[u64; 3], String> {
     let twin = Log::new(seed, true)?;
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut count = Count::default();
-    let segments = log.image.segments();
+    let segments =
+        log.image.names.clone().into_iter().filter(|(name, _)| name.ends_with(".wal")).collect::<Vec<_>>();
     for (name, file) in &segments {
         bytes(&log, name, *file, &mut rng, &mut count)?;
         lengths(&log, name, *file, &mut rng, &mut count)?;
@@ -183,7 +174,7 @@ fn run(seed: u64) -> Result<[u64; 3], String> {
         }
         let what = || format!("frame at {from} of file {file} from a log of the same shape");
         log.damage(Class::Bytes, &[(file, from / BLOCK * BLOCK)], &mut count, what, |image| {
-            image.put(file, from, &twin.image.files[file][from..to]);
+            image.write(file, from, &twin.image.files[file][from..to]);
         })?;
     }
     Ok([count.refused, count.harmless, count.older])
@@ -195,13 +186,13 @@ fn bytes(log: &Log, name: &str, file: usize, rng: &mut ChaCha8Rng, count: &mut C
         let bit = rng.random_range(0..8);
         let what = || format!("bit {bit} of byte {at} of {name}");
         log.damage(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
-            Arc::make_mut(&mut image.files[file])[at] ^= 1 << bit;
+            image.file_mut(file)[at] ^= 1 << bit;
         })?;
     }
     for at in (0..length - 7).step_by(8) {
         let what = || format!("zeros at {at} of {name}");
         log.damage(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
-            Arc::make_mut(&mut image.files[file])[at..at + 8].fill(0);
+            image.file_mut(file)[at..at + 8].fill(0);
         })?;
     }
     Ok(())
@@ -219,13 +210,13 @@ fn lengths(
         let cut = rng.random_range(0..length);
         let what = || format!("{name} cut at {cut}");
         log.damage(Class::Length, &[(file, cut)], count, what, |image| {
-            Arc::make_mut(&mut image.files[file]).truncate(cut);
+            image.file_mut(file).truncate(cut);
         })?;
         let mut junk = vec![0; rng.random_range(1..5000)];
         rng.fill_bytes(&mut junk);
         let what = || format!("{} bytes behind {name}", junk.len());
         log.damage(Class::Length, &[(file, length)], count, what, |image| {
-            Arc::make_mut(&mut image.files[file]).extend_from_slice(&junk);
+            image.file_mut(file).extend_from_slice(&junk);
         })?;
     }
     Ok(())
@@ -246,19 +237,19 @@ fn blocks(
                 log.damage(Class::Blocks, &[(file, at), (*other, other_at)], count, what, |image| {
                     let ours = image.files[file][at..at + BLOCK].to_vec();
                     let theirs = image.files[*other][other_at..other_at + BLOCK].to_vec();
-                    image.put(file, at, &theirs);
-                    image.put(*other, other_at, &ours);
+                    image.write(file, at, &theirs);
+                    image.write(*other, other_at, &ours);
                 })?;
             }
         }
         for (version, old) in log.versions.get(&(file, at)).into_iter().flatten().enumerate() {
             let what = || format!("block {at} of {name} as of write {version}");
-            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.put(file, at, old))?;
+            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, old))?;
         }
-        if let Some(other) = twin.image.file(name) {
+        if let Some(&other) = twin.image.names.get(name) {
             let theirs = &twin.image.files[other][at..at + BLOCK];
             let what = || format!("block {at} of {name} from a log of the same shape");
-            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.put(file, at, theirs))?;
+            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, theirs))?;
         }
     }
     Ok(())
@@ -267,7 +258,7 @@ fn blocks(
 #[test]
 fn everything_is_refused_or_harmless() {
     let logs = scaled(12);
-    let [refused, harmless, older] = each_seed(logs, run).unwrap_or_else(|words| panic!("{words}"));
+    let [refused, harmless, older] = each_seed(logs, run);
     let all = refused + harmless + older;
     println!(
         "{logs} logs: {all} damages, {refused} refused, {harmless} harmless, {older} pass for an older log"
@@ -277,7 +268,7 @@ fn everything_is_refused_or_harmless() {
 
 #[test]
 fn planted_faults_are_found() {
-    for fault in [Fault::IgnoresChain, Fault::IgnoresChecksum, Fault::CutsTooMuch] {
-        must_find(fault, || (0..6).try_for_each(|seed| run(seed).map(|_| ())));
+    for fault in [WalFault::IgnoresChain, WalFault::IgnoresChecksum, WalFault::CutsTooMuch] {
+        must_find(fault, 6, run);
     }
 }

@@ -1,14 +1,12 @@
 //! Damage is always detected; what was acknowledged is never silently dropped.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
-use support::{Fault, MemIo, Model, SECTOR, append, create, dir, entry, open, options, size};
+use fake_disk::{Disk, Fault, SECTOR};
 use wal::{Batch, Entry, Error, Evidence, HardState, Metadata, Options, SegmentContent, Start, Wal, inspect};
+
+use crate::support::{self, Model, append, contents, create, dir, entry, open, options, size};
 
 const SEGMENT: u64 = 8 << 10;
 
@@ -25,7 +23,7 @@ fn name(id: u64) -> String {
 
 /// A log of several segments that ends within one, with the index from which on it was kept.
 struct Built {
-    io: MemIo,
+    io: Disk,
     options: Options,
     model: Model,
     released_before: u64,
@@ -34,7 +32,7 @@ struct Built {
 }
 
 fn build(files: Files, entries: u64, sealed: bool) -> Built {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
     let mut model = Model::default();
@@ -68,10 +66,10 @@ fn build(files: Files, entries: u64, sealed: bool) -> Built {
 }
 
 impl Built {
-    fn check(&self, io: &MemIo) -> Result<bool, String> {
+    fn check(&self, io: &Disk) -> Result<bool, String> {
         match open(io, &self.options) {
             Ok((_, recovered)) => {
-                self.model.agrees(&recovered, self.released_before)?;
+                self.model.check(&recovered, self.released_before)?;
                 Ok(recovered.torn_tail.is_some())
             }
             Err(_) => Ok(true),
@@ -91,7 +89,7 @@ fn one_flipped_bit_anywhere() {
         let all_bits = (files, sealed) == (Files::Fresh, false) || size("GRAVEN_WAL_ALL_BITS", 0) > 0;
         let built = build(files, 55, sealed);
         assert!(built.newest > built.oldest + 1, "several segments");
-        let before = built.io.image();
+        let before = contents(&built.io);
         let mut detected = 0u64;
         let mut harmless = 0u64;
         for segment in built.segments() {
@@ -100,7 +98,7 @@ fn one_flipped_bit_anywhere() {
                     if !all_bits && bit as usize != (byte + byte / 8) % 8 {
                         continue;
                     }
-                    built.io.flip(&segment, byte, bit);
+                    built.io.flip_bits(&segment, byte, 1 << bit);
                     let seen = built.check(&built.io);
                     let seen = seen
                         .unwrap_or_else(|lost| panic!("{files:?} {segment} byte {byte} bit {bit}: {lost}"));
@@ -109,11 +107,11 @@ fn one_flipped_bit_anywhere() {
                     } else {
                         harmless += 1
                     }
-                    built.io.flip(&segment, byte, bit);
+                    built.io.flip_bits(&segment, byte, 1 << bit);
                 }
             }
         }
-        assert!(built.io.image() == before, "opening a damaged log leaves it as it was");
+        assert!(contents(&built.io) == before, "opening a damaged log leaves it as it was");
         assert!(detected > 2 * harmless, "{detected} detected, {harmless} in unwritten parts");
     }
 }
@@ -141,13 +139,13 @@ impl LastWrite {
             let (mut wal, _) = open(&built.io, &built.options).unwrap();
             let first = wal.last_index() + 1;
             let last: Vec<Entry> = (first..first + 3).map(|index| entry(index, 9, 650)).collect();
-            let before = built.io.killed();
+            let before = built.io.fork();
             append(&mut wal, &last).unwrap();
             if (wal.stats().rotations == 1) == (place == Place::NextSegment) {
                 drop(wal);
-                let after = built.io.image();
+                let after = contents(&built.io);
                 let changed =
-                    |name: &&String| before.image().get(*name).is_some_and(|old| *old != after[*name]);
+                    |name: &&String| contents(&before).get(*name).is_some_and(|old| *old != after[*name]);
                 let segment = after.keys().find(changed).unwrap().clone();
                 let mut with = built.model.clone();
                 with.append(&last, None);
@@ -167,13 +165,13 @@ impl LastWrite {
     /// Puts these bytes into the segment and opens: the log must be as before the batch, or with it. Says which; then
     /// appends once more and opens again.
     fn recovers(&self, bytes: Vec<u8>, what: &str) -> bool {
-        let io = self.built.io.killed();
-        io.set_bytes(&self.segment, bytes);
+        let io = self.built.io.fork();
+        io.put_file(&self.segment, bytes);
         let (mut wal, recovered) =
             open(&io, &self.built.options).unwrap_or_else(|error| panic!("{what}: refused: {error}"));
-        let whole = self.with.agrees(&recovered, self.built.released_before).is_ok();
+        let whole = self.with.check(&recovered, self.built.released_before).is_ok();
         let mut model = if whole { self.with.clone() } else { self.built.model.clone() };
-        model.agrees(&recovered, self.built.released_before).unwrap_or_else(|lost| panic!("{what}: {lost}"));
+        model.check(&recovered, self.built.released_before).unwrap_or_else(|lost| panic!("{what}: {lost}"));
         let next = [entry(wal.last_index() + 1, 12, 100)];
         append(&mut wal, &next).unwrap();
         model.append(&next, None);
@@ -181,7 +179,7 @@ impl LastWrite {
         let (_, recovered) =
             open(&io, &self.built.options).unwrap_or_else(|error| panic!("{what}, then: {error}"));
         model
-            .agrees(&recovered, self.built.released_before)
+            .check(&recovered, self.built.released_before)
             .unwrap_or_else(|lost| panic!("{what}, then: {lost}"));
         assert_eq!(recovered.torn_tail, None, "{what}: what was torn is behind a new segment");
         whole
@@ -190,8 +188,8 @@ impl LastWrite {
     /// A file has its full length before it is used, so that its early end is no write that was cut short. Only while
     /// its header is missing it may have been made for another length.
     fn refuses_to_end_at(&self, cut: usize, what: &str) {
-        let io = self.built.io.killed();
-        io.set_bytes(&self.segment, self.after[..cut].to_vec());
+        let io = self.built.io.fork();
+        io.put_file(&self.segment, self.after[..cut].to_vec());
         match open(&io, &self.built.options) {
             Ok(_) => assert!(cut < SECTOR || cut == self.after.len(), "{what}: accepted"),
             Err(Error::Damaged(damage)) => {
@@ -272,9 +270,9 @@ fn the_last_batch_is_safe_without_a_seal() {
     for (kind, write) in LastWrite::each() {
         for byte in write.changed() {
             for bit in 0..8 {
-                let io = write.built.io.killed();
-                io.set_bytes(&write.segment, write.after.clone());
-                io.flip(&write.segment, byte, bit);
+                let io = write.built.io.fork();
+                io.put_file(&write.segment, write.after.clone());
+                io.flip_bits(&write.segment, byte, 1 << bit);
                 let error = open(&io, &write.built.options).err();
                 let error = error.unwrap_or_else(|| panic!("{kind}: byte {byte} bit {bit} was not noticed"));
                 let Error::Damaged(damage) = error else { panic!("{kind}: byte {byte} bit {bit}: {error}") };
@@ -285,13 +283,13 @@ fn the_last_batch_is_safe_without_a_seal() {
     }
 }
 
-fn refused(io: &MemIo, options: &Options, what: &str) -> Error {
-    let before = io.image();
+fn refused(io: &Disk, options: &Options, what: &str) -> Error {
+    let before = contents(&io);
     let error = match open(io, options) {
         Ok(_) => panic!("{what}: not noticed"),
         Err(error) => error,
     };
-    assert!(io.image() == before, "{what}: a refused log was changed");
+    assert!(contents(&io) == before, "{what}: a refused log was changed");
     error
 }
 
@@ -310,10 +308,10 @@ fn a_later_frame_vouches_even_for_a_sector_that_is_gone() {
         let last_frame = frames.next_back().unwrap().offset as usize;
         let mut vouched = 0;
         for sector in 1..=used {
-            let io = built.io.killed();
+            let io = built.io.fork();
             let mut damaged = bytes.clone();
             damaged[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
-            io.set_bytes(&segment, damaged);
+            io.put_file(&segment, damaged);
             match open(&io, &built.options) {
                 Err(Error::Damaged(damage)) => {
                     assert!(damage.evidence != Evidence::WholeOnDisk, "{damage}");
@@ -328,7 +326,7 @@ fn a_later_frame_vouches_even_for_a_sector_that_is_gone() {
                 Ok((_, recovered)) => {
                     assert!(recovered.torn_tail.is_some(), "sector {sector} of {used}");
                     if sealed {
-                        built.model.agrees(&recovered, 0).unwrap();
+                        built.model.check(&recovered, 0).unwrap();
                     } else {
                         // No frame began in a later sector: it would have vouched.
                         assert_eq!(recovered.entries, built.model.entries[..recovered.entries.len()]);
@@ -349,8 +347,8 @@ fn missing_segments() {
     for files in [Files::Fresh, Files::Recycled] {
         let built = build(files, 75, true);
         for id in built.oldest..=built.newest {
-            let io = built.io.killed();
-            io.delete(&name(id));
+            let io = built.io.fork();
+            io.remove_files(|file| file == name(id));
             let error = refused(&io, &built.options, "missing");
             assert!(
                 matches!(error, Error::MissingSegment { id: missing, .. } if missing == id),
@@ -359,8 +357,8 @@ fn missing_segments() {
             assert!(error.to_string().contains(&name(id)), "{error}");
         }
         // Without the one that was made ready, nothing is missing.
-        let io = built.io.killed();
-        io.delete(&name(built.newest + 1));
+        let io = built.io.fork();
+        io.remove_files(|file| file == name(built.newest + 1));
         assert_eq!(built.check(&io), Ok(false));
     }
 }
@@ -371,11 +369,11 @@ fn swapped_and_duplicated_segments() {
         let built = build(files, 75, true);
         for a in built.oldest..=built.newest + 1 {
             for b in built.oldest..=built.newest + 2 {
-                let io = built.io.killed();
+                let io = built.io.fork();
                 if a < b && b <= built.newest + 1 {
                     let (one, two) = (io.bytes(&name(a)), io.bytes(&name(b)));
-                    io.set_bytes(&name(a), two);
-                    io.set_bytes(&name(b), one);
+                    io.put_file(&name(a), two);
+                    io.put_file(&name(b), one);
                     let error = refused(&io, &built.options, "swapped");
                     assert!(
                         matches!(&error, Error::Misplaced { path, expected, .. } if path.ends_with(name(*expected)))
@@ -383,10 +381,10 @@ fn swapped_and_duplicated_segments() {
                         "{error}"
                     );
                 }
-                let io = built.io.killed();
+                let io = built.io.fork();
                 if a != b {
                     let copy = io.bytes(&name(a));
-                    io.set_bytes(&name(b), copy);
+                    io.put_file(&name(b), copy);
                     refused(&io, &built.options, &format!("{a} copied over {b}"));
                 }
             }
@@ -398,7 +396,7 @@ fn swapped_and_duplicated_segments() {
 fn a_segment_of_another_log() {
     let built = build(Files::Fresh, 75, true);
     for foreign_metadata in [support::metadata(), Metadata(Bytes::from_static(b"cluster 8 member 9"))] {
-        let other = MemIo::default();
+        let other = Disk::default();
         let start = Start::default();
         let mut wal =
             Wal::create(dir(), Arc::new(other.clone()), foreign_metadata, start, built.options.clone())
@@ -408,8 +406,8 @@ fn a_segment_of_another_log() {
         }
         drop(wal);
         for id in built.oldest..=built.newest {
-            let io = built.io.killed();
-            io.set_bytes(&name(id), other.bytes(&name(id)));
+            let io = built.io.fork();
+            io.put_file(&name(id), other.bytes(&name(id)));
             let error = refused(&io, &built.options, "foreign");
             assert!(matches!(error, Error::Foreign { .. } | Error::Damaged(_)), "{error}");
         }
@@ -425,13 +423,13 @@ fn junk_behind_the_end() {
             let whole = built.io.bytes(&segment);
             // Appended to the file.
             for junk in [&b"x"[..], &[0xff; 5000], &whole[..4096]] {
-                let io = built.io.killed();
-                io.set_bytes(&segment, [&whole[..], junk].concat());
+                let io = built.io.fork();
+                io.put_file(&segment, [&whole[..], junk].concat());
                 let error = refused(&io, &built.options, "longer file");
                 assert!(matches!(&error, Error::Damaged(damage) if damage.offset == SEGMENT), "{error}");
             }
             // Written over the unwritten part, right behind the last frame and further on.
-            let (wal, _) = open(&built.io.killed(), &built.options).unwrap();
+            let (wal, _) = open(&built.io.fork(), &built.options).unwrap();
             drop(wal);
             let last_stamp = (0..whole.len() / SECTOR).rfind(|sector| {
                 let fresh = whole[sector * SECTOR..(sector + 1) * SECTOR].iter().any(|&b| b != 0);
@@ -442,13 +440,13 @@ fn junk_behind_the_end() {
                 if !from.is_multiple_of(97) {
                     continue;
                 }
-                let io = built.io.killed();
+                let io = built.io.fork();
                 let mut bytes = whole.clone();
                 bytes[from..from + 600].fill(0x5a);
-                io.set_bytes(&segment, bytes);
+                io.put_file(&segment, bytes);
                 match open(&io, &built.options) {
                     Ok((_, recovered)) => {
-                        built.model.agrees(&recovered, built.released_before).unwrap();
+                        built.model.check(&recovered, built.released_before).unwrap();
                         assert!(recovered.torn_tail.is_some(), "junk at {from} was not noticed");
                     }
                     Err(error) => assert!(matches!(error, Error::Damaged(_)), "{error}"),
@@ -461,7 +459,7 @@ fn junk_behind_the_end() {
 /// A recycled file holds sound frames of its former life, at every place where ours could end.
 #[test]
 fn stale_frames_of_a_recycled_segment_are_never_taken() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = Options { spares: 4, ..options(SEGMENT) };
     let mut wal = create(&io, &options).unwrap();
     let mut model = Model::default();
@@ -475,8 +473,8 @@ fn stale_frames_of_a_recycled_segment_are_never_taken() {
             released_before = index - 10;
             wal.release_before(released_before).unwrap();
         }
-        let (_, recovered) = open(&io.killed(), &options).unwrap();
-        model.agrees(&recovered, released_before).unwrap();
+        let (_, recovered) = open(&io.fork(), &options).unwrap();
+        model.check(&recovered, released_before).unwrap();
         assert_eq!(recovered.entries.last().unwrap().index, index);
         assert_eq!(recovered.torn_tail, None);
     }
@@ -498,11 +496,11 @@ fn a_damaged_log_is_refused_until_it_has_begun_anew() {
         });
         let (path, offset) = frame.unwrap();
         let segment = path.file_name().unwrap().to_str().unwrap();
-        built.io.flip(segment, offset as usize + 20, 3);
-        built.io.fail_at(number, Fault::Eio, 0);
+        built.io.flip_bits(segment, offset as usize + 20, 1 << 3);
+        built.io.fail_at(number - 1, Fault::Eio);
         let outcome = wal.release_all();
         let reached = built.io.operations() >= number;
-        let left = built.io.killed();
+        let left = built.io.fork();
         drop(wal);
         match open(&left, &built.options) {
             Ok((_, recovered)) => {

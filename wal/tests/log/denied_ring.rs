@@ -19,7 +19,7 @@ fn falls_back_where_the_ring_is_refused() {
     for errno in [EPERM, ENOSYS] {
         let dir = tempfile::tempdir().unwrap();
         let status = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "child", "--nocapture", "--test-threads", "1"])
+            .args(["--exact", "denied_ring::child", "--nocapture", "--test-threads", "1"])
             .env(CHILD, format!("{errno} {}", dir.path().display()))
             .status()
             .unwrap();

@@ -1,18 +1,16 @@
 //! The scrubber finds every damage to what is durable, and nothing where there is none, also while the log goes on.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
-
 use std::sync::Arc;
 
-use support::{MemIo, SECTOR, append, create, dir, entry, options};
+use fake_disk::{Disk, SECTOR};
 use wal::{Batch, Error, Fill, Metadata, Options, OsIo, Scrub, Start, Upkeep, Wal};
+
+use crate::support::{self, append, contents, create, dir, entry, options};
 
 const SEGMENT: u64 = 16 << 10;
 
 /// Several segments, recycled ones among them, open.
-fn build(io: &MemIo) -> (Wal, Options) {
+fn build(io: &Disk) -> (Wal, Options) {
     let options = options(SEGMENT);
     let mut wal = create(io, &options).unwrap();
     for index in 1..=220 {
@@ -44,14 +42,14 @@ fn round(scrub: &mut Scrub, slice: u64) -> Result<u64, Error> {
 
 #[test]
 fn every_damaged_sector_is_found_at_its_place() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let (wal, options) = build(&io);
     let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());
     for slice in [1, 4096, 12288, 1 << 20] {
         let bytes = round(&mut scrub, slice).unwrap();
         assert!(bytes > 3 * SEGMENT, "{bytes} bytes with slices of {slice}");
     }
-    let before = io.image();
+    let before = contents(&io);
     let newest = wal.stats().rotations + 1;
     let oldest = newest + 1 - wal.stats().segments;
     let mut found = 0;
@@ -59,11 +57,11 @@ fn every_damaged_sector_is_found_at_its_place() {
         let name = format!("{id:016x}.wal");
         let bytes = io.bytes(&name);
         // With options of its own: the watch belongs to the log that is open.
-        let (_, recovered) = support::open(&io.killed(), &support::options(SEGMENT)).unwrap();
+        let (_, recovered) = support::open(&io.fork(), &support::options(SEGMENT)).unwrap();
         for byte in (0..bytes.len()).step_by(61) {
-            io.flip(&name, byte, (byte % 8) as u32);
+            io.flip_bits(&name, byte, 1 << (byte % 8));
             let seen = round(&mut scrub, 8192);
-            let lost = support::open(&io.killed(), &support::options(SEGMENT));
+            let lost = support::open(&io.fork(), &support::options(SEGMENT));
             match (seen, lost) {
                 (Err(error), _) => {
                     found += 1;
@@ -82,17 +80,17 @@ fn every_damaged_sector_is_found_at_its_place() {
                     assert!(damage.offset >= end, "{name} byte {byte}: {error}");
                 }
             }
-            io.flip(&name, byte, (byte % 8) as u32);
+            io.flip_bits(&name, byte, 1 << (byte % 8));
         }
     }
     assert!(found > 800, "{found} found");
-    assert!(io.image() == before);
+    assert!(contents(&io) == before);
     round(&mut scrub, 4096).unwrap();
 }
 
 /// File offset after the last sound frame.
-fn wal_end(id: u64, io: &MemIo) -> u64 {
-    let walk = wal::inspect(dir(), Arc::new(io.killed())).unwrap();
+fn wal_end(id: u64, io: &Disk) -> u64 {
+    let walk = wal::inspect(dir(), Arc::new(io.fork())).unwrap();
     let segment = walk.segments.into_iter().find(|segment| segment.id == id).unwrap();
     match segment.content {
         wal::SegmentContent::Frames { end, .. } => end,
@@ -102,23 +100,23 @@ fn wal_end(id: u64, io: &MemIo) -> u64 {
 
 #[test]
 fn lost_files_and_lost_sectors() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let (wal, options) = build(&io);
     let newest = wal.stats().rotations + 1;
     let oldest = newest + 1 - wal.stats().segments;
     for id in oldest..=newest {
         let name = format!("{id:016x}.wal");
-        let gone = io.killed();
-        gone.delete(&name);
+        let gone = io.fork();
+        gone.remove_files(|file| file == name);
         let error = round(&mut Scrub::new(dir(), Arc::new(gone), options.watch.clone()), 4096).unwrap_err();
         assert!(matches!(error, Error::Damaged(_)), "{error}");
         // Not even the very last sector may be missing: the log that is open vouches for it.
         let used = wal_end(id, &io).div_ceil(SECTOR as u64) as usize;
         for sector in 0..used {
-            let zeroed = io.killed();
+            let zeroed = io.fork();
             let mut bytes = io.bytes(&name);
             bytes[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
-            zeroed.set_bytes(&name, bytes);
+            zeroed.put_file(&name, bytes);
             let mut scrub = Scrub::new(dir(), Arc::new(zeroed), options.watch.clone());
             round(&mut scrub, 4096).unwrap_err();
         }
@@ -129,7 +127,7 @@ fn lost_files_and_lost_sectors() {
 #[test]
 fn the_log_goes_on() {
     for slice in [4096, 8192, 20480] {
-        let io = MemIo::default();
+        let io = Disk::default();
         let options = options(SEGMENT);
         let mut wal = create(&io, &options).unwrap();
         let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());
@@ -186,7 +184,7 @@ fn beside_a_log_on_real_files() {
 /// A write that was cut short stays where it was, in any of its sectors, when the log goes on in another segment.
 #[test]
 fn a_torn_tail_is_no_damage() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
     append(&mut wal, &[entry(1, 1, 300)]).unwrap();
@@ -203,8 +201,8 @@ fn a_torn_tail_is_no_damage() {
         let mut torn = before.clone();
         let kept = written.iter().enumerate().filter(|(number, _)| subset >> number & 1 == 1);
         kept.for_each(|(_, at)| torn[sector(*at)].copy_from_slice(&after[sector(*at)]));
-        let cut = io.killed();
-        cut.set_bytes(name, torn);
+        let cut = io.fork();
+        cut.put_file(name, torn);
         let options = support::options(SEGMENT);
         let (mut wal, recovered) = support::open(&cut, &options).unwrap();
         assert_eq!((recovered.entries.len(), recovered.torn_tail.is_some()), (1, true), "{subset:b}");
@@ -216,22 +214,22 @@ fn a_torn_tail_is_no_damage() {
 
 #[test]
 fn after_everything_is_released_no_damage_before_it_matters() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let (mut wal, options) = build(&io);
     let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());
     assert!(scrub.log_bytes().unwrap() >= round(&mut scrub, 8192).unwrap() / 2);
     let tail = wal.stats().rotations + 1;
     for id in [tail - 1, tail] {
-        io.flip(&format!("{id:016x}.wal"), 5000, 3);
+        io.flip_bits(&format!("{id:016x}.wal"), 5000, 1 << 3);
     }
     round(&mut scrub, 8192).unwrap_err();
-    support::open(&io.killed(), &support::options(SEGMENT)).err().unwrap();
+    support::open(&io.fork(), &support::options(SEGMENT)).err().unwrap();
     wal.release_all().unwrap();
     assert_eq!((wal.first_index(), wal.last_index(), wal.stats().segments), (223, 222, 1));
-    let (_, recovered) = support::open(&io.killed(), &support::options(SEGMENT)).unwrap();
+    let (_, recovered) = support::open(&io.fork(), &support::options(SEGMENT)).unwrap();
     assert_eq!((recovered.start.index, recovered.entries.len()), (222, 0));
     append(&mut wal, &[entry(223, 1, 300)]).unwrap();
     round(&mut scrub, 8192).unwrap();
-    let (_, recovered) = support::open(&io.killed(), &support::options(SEGMENT)).unwrap();
+    let (_, recovered) = support::open(&io.fork(), &support::options(SEGMENT)).unwrap();
     assert_eq!(recovered.entries, [entry(223, 1, 300)]);
 }

@@ -1,24 +1,22 @@
 //! Random appends, truncations, releases, seals, reopenings and power cuts against a naive model, in memory and with every
 //! method on real files.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
-
 use std::path::Path;
 use std::sync::Arc;
 
+use fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use support::{MemIo, Model, entry, metadata, size};
 use wal::{Batch, Entry, Fill, HardState, Io, Method, Options, OsIo, Start, Upkeep, Wal};
 
-enum Disk {
-    Memory(MemIo),
+use crate::support::{self, Model, entry, metadata, size};
+
+enum Storage {
+    Memory(Disk),
     Real(OsIo),
 }
 
-impl Disk {
+impl Storage {
     fn io(&self) -> Arc<dyn Io> {
         match self {
             Self::Memory(io) => Arc::new(io.clone()),
@@ -27,7 +25,7 @@ impl Disk {
     }
 }
 
-fn play(disk: &mut Disk, dir: &Path, options: &Options, seed: u64, steps: u64) {
+fn play(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64) {
     let what = format!("seed {seed}, {options:?}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let start = Start { index: rng.random_range(0..3) * 100, term: 1 };
@@ -75,10 +73,10 @@ fn play(disk: &mut Disk, dir: &Path, options: &Options, seed: u64, steps: u64) {
             _ => {
                 let first = wal.first_index();
                 drop(wal);
-                if let Disk::Memory(io) = disk
+                if let Storage::Memory(io) = disk
                     && rng.random_bool(0.5)
                 {
-                    *disk = Disk::Memory(io.power_cut(seed + step));
+                    *disk = Storage::Memory(io.power_cut(seed + step));
                 }
                 let (opened, recovered) = Wal::open(dir, disk.io(), options.clone())
                     .unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -110,7 +108,7 @@ fn in_memory() {
             spares: (seed % 4) as usize,
             ..support::options(8192)
         };
-        play(&mut Disk::Memory(MemIo::default()), support::dir(), &options, seed, 400);
+        play(&mut Storage::Memory(Disk::default()), support::dir(), &options, seed, 400);
     }
 }
 
@@ -123,7 +121,7 @@ fn on_real_files_with_every_method() {
         for (upkeep, fill) in [(Upkeep::Inline, Fill::Zeros { pace: 0 }), (Upkeep::Thread, Fill::Allocate)] {
             let dir = tempfile::tempdir().unwrap();
             let options = Options { segment_bytes: 16384, method, upkeep, fill, ..Options::default() };
-            play(&mut Disk::Real(OsIo::new()), dir.path(), &options, seed as u64, 150);
+            play(&mut Storage::Real(OsIo::new()), dir.path(), &options, seed as u64, 150);
         }
     }
 }

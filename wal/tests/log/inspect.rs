@@ -1,15 +1,15 @@
 //! The read-only walk says what opening would say, and shows every sound frame of a damaged log.
 
-mod support;
-
 use std::sync::Arc;
 
-use support::{MemIo, append, create, dir, entry, open, options};
+use fake_disk::Disk;
 use wal::{Error, SegmentContent, inspect};
+
+use crate::support::{append, contents, create, dir, entry, open, options};
 
 #[test]
 fn shows_every_frame_and_the_verdict() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(8192);
     let mut wal = create(&io, &options).unwrap();
     let entries: Vec<_> = (1..=40).map(|index| entry(index, 2, 300)).collect();
@@ -17,7 +17,7 @@ fn shows_every_frame_and_the_verdict() {
         append(&mut wal, std::slice::from_ref(entry)).unwrap();
     }
     wal.close().unwrap();
-    let before = io.image();
+    let before = contents(&io);
 
     let walk = inspect(dir(), Arc::new(io.clone())).unwrap();
     let mut found = Vec::new();
@@ -36,9 +36,9 @@ fn shows_every_frame_and_the_verdict() {
     let summary = walk.rest.verdict.unwrap();
     assert_eq!((summary.start.index, summary.last_index, summary.torn_tail), (0, 40, None));
     assert!(matches!(walk.segments.last().unwrap().content, SegmentContent::Unused));
-    assert!(io.image() == before);
+    assert!(contents(&io) == before);
 
-    io.flip("0000000000000001.wal", 2000, 3);
+    io.flip_bits("0000000000000001.wal", 2000, 1 << 3);
     let walk = inspect(dir(), Arc::new(io.clone())).unwrap();
     let SegmentContent::Frames { frames, end, .. } = &walk.segments[0].content else { panic!("no frames") };
     assert!(!frames.is_empty() && *end <= 2000);

@@ -1,19 +1,14 @@
 //! Space is foreseen: what can be appended for sure is told, a refused append leaves the log as it was, what could not be
 //! prepared is tried again by itself, and nothing that nobody needs stays behind.
 
-#![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
-
-#[path = "support/hooked.rs"]
-mod hooked;
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use hooked::{Hooked, Operation};
-use support::{Fault, MemIo, Model, append, create, dir, entry, metadata, open, options};
-use wal::{Batch, Entry, Error, Fill, Method, NextSegment, Options, Scrub, Start, Upkeep, Wal};
+use fake_disk::{Disk, Fault, Hooked, Operation, Outcome};
+use wal::{Access, Batch, Entry, Error, Fill, Io, Method, NextSegment, Options, Scrub, Start, Upkeep, Wal};
+
+use crate::support::{Model, append, contents, create, dir, entry, metadata, open, options};
 
 const SEGMENT: u64 = 16 << 10;
 /// Data of an entry; with its framing and what is left behind at the end of a segment it needs less than twice that.
@@ -27,9 +22,13 @@ fn put(wal: &mut Wal, model: &mut Model) -> Result<(), Error> {
 }
 
 /// Waits until the segment after the one in use has its name, without asking for it; and then until the log has it.
-fn await_next(io: &MemIo, wal: &mut Wal) {
+fn await_next(io: &Disk, wal: &mut Wal) {
     // The first segment is 1.
-    io.await_name(&format!("{:016x}.wal", wal.stats().rotations + 2));
+    let (name, started) = (format!("{:016x}.wal", wal.stats().rotations + 2), Instant::now());
+    while !io.names().contains(&name) {
+        assert!(started.elapsed() < Duration::from_secs(60), "{name} does not appear");
+        std::thread::sleep(Duration::from_millis(1));
+    }
     wal.await_segment().unwrap();
     assert_eq!(wal.stats().next_segment, NextSegment::Ready);
 }
@@ -37,12 +36,12 @@ fn await_next(io: &MemIo, wal: &mut Wal) {
 #[test]
 fn headroom_is_a_promise() {
     for upkeep in [Upkeep::Inline, Upkeep::Thread] {
-        let io = MemIo::default();
+        let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
         let mut model = Model::default();
         await_next(&io, &mut wal);
-        io.set_full(true);
+        io.configure(|disk| disk.full = true);
         let mut before = wal.headroom();
         assert!(before > SEGMENT * 19 / 10 && before < SEGMENT * 2, "{before} bytes");
         while wal.headroom() >= 2 * DATA as u64 {
@@ -75,11 +74,11 @@ fn headroom_is_a_promise() {
             append(&mut wal, &small).unwrap();
             model.append(&small, None);
         }
-        let left = io.image();
+        let left = contents(&io);
         put(&mut wal, &mut model).unwrap_err();
-        assert!(io.image() == left, "a refusal writes nothing");
+        assert!(contents(&io) == left, "a refusal writes nothing");
 
-        io.set_full(false);
+        io.configure(|disk| disk.full = false);
         if upkeep == Upkeep::Thread {
             // Nobody asks: the thread tries by itself.
             await_next(&io, &mut wal);
@@ -91,7 +90,7 @@ fn headroom_is_a_promise() {
         put(&mut wal, &mut model).unwrap();
         drop(wal);
         let (_, recovered) = open(&io, &options).unwrap();
-        model.agrees(&recovered, 0).unwrap();
+        model.check(&recovered, 0).unwrap();
     }
 }
 
@@ -99,14 +98,14 @@ fn headroom_is_a_promise() {
 #[test]
 fn released_segments_help_at_once() {
     for upkeep in [Upkeep::Inline, Upkeep::Thread] {
-        let io = MemIo::default();
+        let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
         let mut model = Model::default();
         while wal.stats().rotations < 3 {
             put(&mut wal, &mut model).unwrap();
         }
-        io.set_full(true);
+        io.configure(|disk| disk.full = true);
         while put(&mut wal, &mut model).is_ok() {}
         let released_before = wal.last_index() - 5;
         for _ in 0..2 {
@@ -120,13 +119,13 @@ fn released_segments_help_at_once() {
         }
         drop(wal);
         let (_, recovered) = open(&io, &options).unwrap();
-        model.agrees(&recovered, released_before).unwrap();
+        model.check(&recovered, released_before).unwrap();
     }
 }
 
 #[test]
 fn files_that_nobody_needs_go_away() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
     let mut model = Model::default();
@@ -138,7 +137,7 @@ fn files_that_nobody_needs_go_away() {
     // A first write into the prepared file that was cut short: its header did not make it.
     let (mut wal, _) = open(&io, &options).unwrap();
     let io = loop {
-        let before = io.killed();
+        let before = io.fork();
         put(&mut wal, &mut model.clone()).unwrap();
         if wal.stats().rotations > 0 {
             break before;
@@ -148,13 +147,13 @@ fn files_that_nobody_needs_go_away() {
     drop(wal);
     let mut torn = io.bytes("0000000000000004.wal");
     torn[512..].copy_from_slice(&written.bytes("0000000000000004.wal")[512..]);
-    io.set_bytes("0000000000000004.wal", torn);
+    io.put_file("0000000000000004.wal", torn);
     // Processes that ended while they made segments ready.
-    io.set_bytes("0000000000000005.new", vec![0; 5000]);
-    io.set_bytes("0000000000000009.new", vec![0; 16384]);
+    io.put_file("0000000000000005.new", vec![0; 5000]);
+    io.put_file("0000000000000009.new", vec![0; 16384]);
 
     let (mut wal, recovered) = open(&io, &options).unwrap();
-    model.agrees(&recovered, 0).unwrap();
+    model.check(&recovered, 0).unwrap();
     assert!(io.bytes("0000000000000004.wal").iter().all(|&byte| byte == 0), "made anew");
     wal.release_before(10).unwrap();
     put(&mut wal, &mut model).unwrap();
@@ -166,14 +165,14 @@ fn files_that_nobody_needs_go_away() {
 
 /// A log with spares, on which an operation fails while it goes on for three segments; how that ended, and what was done since.
 fn go_on_with(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Vec<String>) {
-    let io = MemIo::default();
+    let io = Disk::default();
     let mut wal = create(&io, &options(SEGMENT)).unwrap();
     let mut model = Model::default();
     while wal.stats().rotations < 3 {
         put(&mut wal, &mut model).unwrap();
     }
     wal.release_before(wal.last_index() - 2).unwrap();
-    io.fail_at(number, fault, 0);
+    io.fail_at(number - 1, fault);
     let mut result = Ok(());
     while wal.stats().rotations < 6 && result.is_ok() {
         result = put(&mut wal, &mut model);
@@ -250,13 +249,16 @@ fn descriptors_may_run_out() {
 /// The name of the segment that was prepared may not be durable when it is adopted: whoever gave it was killed right after.
 #[test]
 fn an_adopted_segment_keeps_its_name() {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
     put(&mut wal, &mut Model::default()).unwrap();
     drop(wal);
     let prepared = "0000000000000002.wal";
-    io.forget_sync_of_directory();
+    let (temporary, path) = (dir().join("0000000000000002.new"), dir().join(prepared));
+    io.rename(&path, &temporary).unwrap();
+    io.sync_dir(dir()).unwrap();
+    io.rename(&temporary, &path).unwrap();
     assert!((0..20).any(|seed| !io.power_cut(seed).names().contains(&prepared.to_owned())));
     let (wal, _) = open(&io, &options).unwrap();
     assert_eq!(wal.stats().next_segment, NextSegment::Ready);
@@ -269,10 +271,16 @@ fn an_adopted_segment_keeps_its_name() {
 #[test]
 fn files_are_filled_directly() {
     for method in [Method::Auto, Method::Ring, Method::DirectDsync, Method::Dsync, Method::Fdatasync] {
-        let io = MemIo::default();
+        let (sender, created_with) = std::sync::mpsc::channel();
+        let io = Hooked::around(Disk::default(), move |operation, method| {
+            if operation == Operation::Open(Access::Create) {
+                sender.send(method).unwrap();
+            }
+            Ok(Outcome::Proceed)
+        });
         let options = Options { method, fill: Fill::Zeros { pace: 0 }, ..options(SEGMENT) };
-        drop(create(&io, &options).unwrap());
-        assert_eq!(io.created_with(), [Method::DirectDsync; 2], "{method:?}");
+        Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options).unwrap();
+        assert_eq!(created_with.try_iter().collect::<Vec<_>>(), [Method::DirectDsync; 2], "{method:?}");
     }
 }
 
@@ -280,8 +288,8 @@ fn files_are_filled_directly() {
 #[test]
 fn segments_are_filled_where_that_helps() {
     let operations = |fill, copies_on_write| {
-        let io = MemIo::default();
-        io.set_copies_on_write(copies_on_write);
+        let io = Disk::default();
+        io.configure(|disk| disk.copy_on_write = copies_on_write);
         drop(create(&io, &Options { fill, ..options(SEGMENT) }).unwrap());
         io.operations()
     };
@@ -303,12 +311,14 @@ fn a_promise_of_space_is_not_taken_for_space() {
             counted.fetch_add(usize::from(operation == Operation::Write), Ordering::Relaxed);
             Ok(())
         });
-        io.only_promises = only_promises;
+        io.sparse_allocation = only_promises;
         let dir = tempfile::tempdir().unwrap();
         let fill = Fill::Zeros { pace: 16 << 20 };
         let options = Options { segment_bytes: BYTES, fill, ..Options::default() };
         let mut wal = Wal::create(dir.path(), Arc::new(io), metadata(), Start::default(), options).unwrap();
         while wal.stats().rotations < 3 {
+            // Waits at once, so that the result does not depend on how fast the appends are.
+            wal.await_segment().unwrap();
             let data = vec![7; 1 << 20].into();
             let entry = Entry { index: wal.last_index() + 1, term: 1, kind: 0, data };
             wal.append(&Batch { entries: &[entry], hard_state: None }).unwrap();
@@ -358,7 +368,7 @@ fn a_wait_for_the_next_segment_is_seen() {
 /// Segments that are begun while the disk is full, `fault` being an operation that fails for want of space and no more
 /// than once. And what was done.
 fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
-    let io = MemIo::default();
+    let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
     let mut model = Model::default();
@@ -368,9 +378,8 @@ fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
     let released_before = wal.last_index() - 2;
     wal.release_before(released_before).unwrap();
     put(&mut wal, &mut model).unwrap();
-    io.set_full(true);
-    io.restart_count();
-    io.fail_at(fault.unwrap_or(u64::MAX), Fault::Enospc, 0);
+    io.configure(|disk| disk.full = true);
+    io.fail_at(fault.map_or(u64::MAX, |number| number - 1), Fault::Enospc);
     let mut refusals = 0;
     while refusals < 3 {
         match put(&mut wal, &mut model) {
@@ -382,9 +391,9 @@ fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
     let rotations = wal.stats().rotations;
     drop(wal);
     let trace = io.trace();
-    io.restart_count();
+    io.clear_faults();
     let (_, recovered) = open(&io, &options).unwrap();
-    model.agrees(&recovered, released_before).unwrap();
+    model.check(&recovered, released_before).unwrap();
     (rotations - 6, trace)
 }
 
@@ -415,9 +424,9 @@ fn no_spare_is_lost_on_a_full_disk() {
 fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
     let (mut refused, mut found) = (0, 0);
     for seed in 0..200 {
-        let mut io = MemIo::default();
-        io.set_copies_on_write(true);
-        io.set_seed(seed * 1000);
+        let mut io = Disk::default();
+        io.configure(|disk| disk.copy_on_write = true);
+        io.configure(|disk| disk.seed = seed * 1000);
         let upkeep = if seed % 10 == 0 { Upkeep::Thread } else { Upkeep::Inline };
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
@@ -426,7 +435,7 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
             put(&mut wal, &mut model).unwrap();
         }
         for round in 0..3 {
-            io.set_full(true);
+            io.configure(|disk| disk.full = true);
             let next = [entry(wal.last_index() + 1, 2 + round, DATA + 1000 * (seed % 3) as usize)];
             let mut with = model.clone();
             with.append(&next, None);
@@ -447,19 +456,19 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
             }
             // The same process goes on, or another one finds the disk as full.
             if (seed + round) % 3 != 0 {
-                io = if (seed + round) % 3 == 1 { io.killed() } else { io.power_cut(seed) };
-                io.set_copies_on_write(true);
-                io.set_full(true);
+                io = if (seed + round) % 3 == 1 { io.fork() } else { io.power_cut(seed) };
+                io.configure(|disk| disk.copy_on_write = true);
+                io.configure(|disk| disk.full = true);
                 let recovered;
                 (wal, recovered) = open(&io, &options).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-                if with.agrees(&recovered, 0).is_ok() {
+                if with.check(&recovered, 0).is_ok() {
                     (model, found) = (with, found + 1);
                 } else {
-                    model.agrees(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
+                    model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
                 }
                 put(&mut wal, &mut model).unwrap_err();
             }
-            io.set_full(false);
+            io.configure(|disk| disk.full = false);
             put(&mut wal, &mut model).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
         // What was passed over is no damage to who reads the log again.
@@ -467,7 +476,7 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
         while !scrub.slice(1 << 20).unwrap_or_else(|error| panic!("seed {seed}: {error}")).round_done {}
         drop(wal);
         let (_, recovered) = open(&io, &options).unwrap();
-        model.agrees(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
+        model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     }
     println!("{refused} appends refused, {found} of them found whole");
     assert!(refused == 1200 && found > 0);

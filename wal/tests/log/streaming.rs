@@ -1,19 +1,17 @@
 //! What is shown of a log while it is being opened is what comes back in the end, and following changes nothing about
 //! what is refused, and why.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
-
-mod support;
-
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use support::{MemIo, append, create, dir, entry, options};
+use fake_disk::Disk;
 use wal::{
     Entry, Error, Fill, HardState, Io, Metadata, Options, OsIo, Passage, Recovered, Start, Upkeep, Wal,
 };
+
+use crate::support::{append, contents, create, dir, entry, options};
 
 /// What was shown, as a log.
 #[derive(Default)]
@@ -58,8 +56,8 @@ fn fill(wal: &mut Wal, appends: u64, bytes: usize) {
     }
 }
 
-fn small() -> (MemIo, Options) {
-    let io = MemIo::default();
+fn small() -> (Disk, Options) {
+    let io = Disk::default();
     let options = options(16 << 10);
     let mut wal = create(&io, &options).unwrap();
     fill(&mut wal, 73, 100);
@@ -109,7 +107,7 @@ fn all_but_the_last_append(open: impl Fn(u64) -> (Shown, Result<(Wal, Recovered)
 #[test]
 fn everything_is_shown_but_the_last_append() {
     let (io, options) = small();
-    all_but_the_last_append(|after| follow(dir(), Arc::new(io.killed()), &options, after));
+    all_but_the_last_append(|after| follow(dir(), Arc::new(io.fork()), &options, after));
     let (dir, options) = large();
     all_but_the_last_append(|after| follow(dir.path(), Arc::new(OsIo::new()), &options, after));
 }
@@ -126,16 +124,16 @@ fn outcome(opened: Result<(Wal, Recovered), Error>) -> String {
 fn damage_is_judged_as_without_following() {
     let (io, options) = small();
     let (mut refused, mut shown_before) = (0, 0);
-    let mut compare = |damaged: &MemIo, what: &str| {
-        let plain = outcome(Wal::open(dir(), Arc::new(damaged.killed()), options.clone()));
+    let mut compare = |damaged: &Disk, what: &str| {
+        let plain = outcome(Wal::open(dir(), Arc::new(damaged.fork()), options.clone()));
         for after in [0, 200] {
-            let followed = damaged.killed();
-            let before = followed.image();
+            let followed = damaged.fork();
+            let before = contents(&followed);
             let (shown, opened) = follow(dir(), Arc::new(followed.clone()), &options, after);
             if opened.is_err() {
                 refused += 1;
                 shown_before += usize::from(shown.passages > 0);
-                assert!(followed.image() == before, "{what}: a refused log was changed");
+                assert!(contents(&followed) == before, "{what}: a refused log was changed");
             }
             assert_eq!(outcome(opened), plain, "{what}, after {after}");
         }
@@ -143,22 +141,22 @@ fn damage_is_judged_as_without_following() {
     for name in io.names() {
         let bytes = io.bytes(&name);
         for at in (0..bytes.len()).step_by(97) {
-            let damaged = io.killed();
-            damaged.flip(&name, at, at as u32 % 8);
+            let damaged = io.fork();
+            damaged.flip_bits(&name, at, 1 << (at % 8));
             compare(&damaged, &format!("{name}, byte {at}"));
         }
         for sector in (0..bytes.len()).step_by(2048) {
-            let damaged = io.killed();
+            let damaged = io.fork();
             let mut without = bytes.clone();
             without[sector..sector + 512].fill(0);
-            damaged.set_bytes(&name, without);
+            damaged.put_file(&name, without);
             compare(&damaged, &format!("{name}, no sector at {sector}"));
         }
-        let damaged = io.killed();
-        damaged.set_bytes(&name, bytes[..bytes.len() / 2].to_vec());
+        let damaged = io.fork();
+        damaged.put_file(&name, bytes[..bytes.len() / 2].to_vec());
         compare(&damaged, &format!("{name} cut"));
-        let damaged = io.killed();
-        damaged.delete(&name);
+        let damaged = io.fork();
+        damaged.remove_files(|file| file == name);
         compare(&damaged, &format!("{name} missing"));
     }
     assert!(

@@ -1,0 +1,77 @@
+//! Fails each operation of a workload once, with each fault. A failed write or sync must stop the log, and the acknowledged
+//! batches must survive both a restart and a power cut.
+
+use fake_disk::{Disk, Fault};
+use mutants::WalFault;
+use wal::exists;
+
+use super::workload::Life;
+use super::{each_seed, must_find, scaled};
+use crate::support::dir;
+
+const STEPS: u64 = 14;
+const FAULTS: [Fault; 5] = [Fault::Eio, Fault::Enospc, Fault::Short, Fault::LosesData, Fault::Full];
+
+/// Runs one workload once for each operation and fault.
+fn run(seed: u64, faults: &[Fault]) -> Result<[u64; 3], String> {
+    let new = || Life { abandons: true, ..Life::new(Disk::default(), seed) };
+    let mut without_faults = new();
+    without_faults.run(STEPS).map_err(|error| error.to_string())?;
+    let (mut stopped, mut survived, mut lost) = (0, 0, 0);
+    for number in 0..without_faults.disk.operations() {
+        for &fault in faults {
+            let mut life = new();
+            life.disk.fail_at(number, fault);
+            if life.run(STEPS).is_ok() {
+                survived += 1;
+                continue;
+            }
+            stopped += 1;
+            lost += u64::from(fault == Fault::LosesData);
+            check_recovery(life).map_err(|message| format!("{fault:?} at operation {number}: {message}"))?;
+        }
+    }
+    Ok([stopped, survived, lost])
+}
+
+/// Checks a power cut right after the failure, and after each of two restarts that keep the page cache.
+fn check_recovery(mut life: Life) -> Result<(), String> {
+    life.disk.clear_faults();
+    let gone = |disk: &Disk| !exists(dir(), disk).unwrap_or(true);
+    if !life.promise.created && (gone(&Disk::new(life.disk.durable_image())) || gone(&life.disk)) {
+        return Ok(());
+    }
+    let power_cut = |life: &Life, seed, steps| {
+        Life::again(Disk::new(life.disk.durable_image()), life.options.clone(), life.promise.clone(), seed)
+            .resume(steps)
+    };
+    power_cut(&life, 1, 3).map_err(|message| format!("power cut: {message}"))?;
+    life.resume(0).map_err(|message| format!("restart: {message}"))?;
+    power_cut(&life, 2, 3).map_err(|message| format!("restart, then power cut: {message}"))?;
+    life.resume(3).map_err(|message| format!("second restart: {message}"))?;
+    // These appends went to files that the previous process had named.
+    power_cut(&life, 3, 1).map_err(|message| format!("second restart, then power cut: {message}"))
+}
+
+#[test]
+fn every_operation_fails_once() {
+    let scripts = scaled(60);
+    let [stopped, survived, lost] = each_seed(scripts, |seed| run(seed, &FAULTS));
+    println!("{scripts} scripts: {stopped} runs stopped, {survived} continued, {lost} syncs lost data");
+    assert!(stopped > scaled(4000) && survived > scaled(1500) && lost > scaled(600));
+}
+
+/// After a failed sync, the page cache shows data that the device does not have.
+#[test]
+fn a_sync_that_fails_and_loses_data_stops_the_log() {
+    let [_, _, lost] = each_seed(scaled(150), |seed| run(1000 + seed, &[Fault::LosesData]));
+    println!("{lost} syncs lost data");
+    assert!(lost > scaled(1500));
+}
+
+#[test]
+fn planted_faults_are_found() {
+    for fault in [WalFault::GoesOn, WalFault::ReadsCache, WalFault::TrustsNames] {
+        must_find(fault, 10, |seed| run(seed, &FAULTS));
+    }
+}

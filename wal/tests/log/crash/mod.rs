@@ -1,0 +1,58 @@
+//! Crash tests: generated workloads meet power cuts, I/O errors and corruption, and the log is then opened.
+//!
+//! The opened log must contain exactly the acknowledged batches, plus at most the batch that was in flight. Corruption must be
+//! rejected or harmless. Each kind of test also runs against planted faults, and must find them.
+//!
+//! `GRAVEN_CRASH_SCALE` (default 1) multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
+
+mod corruption;
+mod faults;
+mod power_cuts;
+mod workload;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+/// Multiplies by `GRAVEN_CRASH_SCALE`.
+pub(crate) fn scaled(default: u64) -> u64 {
+    let scale = std::env::var("GRAVEN_CRASH_SCALE").ok().and_then(|scale| scale.parse::<f64>().ok());
+    ((default as f64 * scale.unwrap_or(1.0)).ceil() as u64).max(1)
+}
+
+/// Runs the seeds on two threads and sums their counts. Panics at the first failure, with its seed.
+fn each_seed<const N: usize>(seeds: u64, run: impl Fn(u64) -> Result<[u64; N], String> + Sync) -> [u64; N] {
+    let next = AtomicU64::new(0);
+    let work = || {
+        let mut sums = [0; N];
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds {
+                return sums;
+            }
+            let counts = run(seed).unwrap_or_else(|message| {
+                next.store(seeds, Ordering::Relaxed);
+                panic!("seed {seed}: {message}")
+            });
+            sums = std::array::from_fn(|at| sums[at] + counts[at]);
+        }
+    };
+    thread::scope(|scope| {
+        let other = scope.spawn(work);
+        let (ours, theirs) = (work(), other.join().expect("the other thread's seeds pass"));
+        std::array::from_fn(|at| ours[at] + theirs[at])
+    })
+}
+
+/// Plants a fault, and asserts that `run` fails or panics for one of the seeds.
+fn must_find<T>(fault: impl Into<mutants::Fault>, seeds: u64, run: impl Fn(u64) -> Result<T, String>) {
+    let fault = fault.into();
+    mutants::plant_fault(Some(fault));
+    let found = catch_unwind(AssertUnwindSafe(|| (0..seeds).try_for_each(|seed| run(seed).map(drop))));
+    mutants::plant_fault(None);
+    match found {
+        Ok(Ok(())) => panic!("{fault:?} was not found"),
+        Ok(Err(message)) => println!("{fault:?} is found: {message}"),
+        Err(_) => println!("{fault:?} is found by an assertion"),
+    }
+}

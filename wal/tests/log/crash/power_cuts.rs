@@ -1,0 +1,169 @@
+//! Cuts the power at every sync of a workload, and opens each state that the unsynced sectors and directory changes allow:
+//! all of them where they are few, or else a random sample.
+
+use fake_disk::{Disk, Fault, Image, Note, Op, crash_points};
+use mutants::{Mutant, WalFault};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use wal::{Options, exists};
+
+use super::workload::{Life, Promise, open};
+use super::{each_seed, must_find, scaled};
+use crate::support::{Model, dir};
+
+/// Steps of a workload.
+const STEPS: u64 = 26;
+/// One state in this many is crashed again, during and after its recovery.
+const SECOND_CRASH_ONE_IN: u64 = 40;
+/// An append tries this many segments before it reports a full disk.
+const MAX_SEGMENT_ATTEMPTS: u32 = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Crash {
+    First,
+    Second,
+}
+
+struct Explorer<'a> {
+    options: &'a Options,
+    rng: ChaCha8Rng,
+    first_states: u64,
+    second_states: u64,
+    torn_tails: u64,
+}
+
+impl Explorer<'_> {
+    /// Checks each crash point of a workload that began on `start`. `initial` applies until its first note.
+    fn explore(&mut self, start: Image, life: &Life, initial: &Promise, crash: Crash) -> Result<(), String> {
+        let max_states = if crash == Crash::First { 1024 } else { 6 };
+        crash_points(start, &life.disk.journal(), |point| {
+            let promise = match point.notes.last() {
+                Some(&Note::Expectation(at)) => &life.history[at],
+                _ => initial,
+            };
+            let mut images = point.images_with_reordered_names(&mut self.rng, max_states).into_iter();
+            images
+                .try_for_each(|image| self.check(image, promise, crash))
+                .map_err(|message| format!("crash point {}: {message}", point.number))
+        })
+    }
+
+    fn check(&mut self, image: Image, promise: &Promise, crash: Crash) -> Result<(), String> {
+        match crash {
+            Crash::First => self.first_states += 1,
+            Crash::Second => self.second_states += 1,
+        }
+        let disk = Disk::new(image.clone());
+        if !exists(dir(), &disk).map_err(|error| error.to_string())? {
+            return if promise.created { Err("the log is gone".to_owned()) } else { Ok(()) };
+        }
+        let (wal, recovered) = open(&disk, self.options).map_err(|error| format!("rejected: {error}"))?;
+        let model = promise.check(&recovered)?.clone();
+        self.torn_tails += u64::from(recovered.torn_tail.is_some());
+        drop(wal);
+        let (_, again) =
+            open(&disk, self.options).map_err(|error| format!("rejected the second time: {error}"))?;
+        if again.entries != recovered.entries || again.hard_state != recovered.hard_state {
+            return Err("the second open recovered other contents".to_owned());
+        }
+        if crash == Crash::First && self.rng.random_range(0..SECOND_CRASH_ONE_IN) == 0 {
+            self.crash_again(image, promise, model)?;
+        }
+        Ok(())
+    }
+
+    /// Crashes the recovery, and the appends after it.
+    fn crash_again(&mut self, image: Image, promise: &Promise, model: Model) -> Result<(), String> {
+        let seed = self.rng.random_range(0..u64::MAX);
+        let mut life =
+            Life::again(Disk::recording(image.clone()), self.options.clone(), promise.clone(), seed);
+        life.resume(3).map_err(|message| format!("resuming: {message}"))?;
+        // The first crash has decided whether the batch in flight is in the log.
+        let mut decided = promise.clone();
+        decided.settle(model);
+        self.explore(image, &life, &decided, Crash::Second)
+            .map_err(|message| format!("second crash: {message}"))
+    }
+}
+
+fn explore(mut life: Life, seed: u64) -> Result<[u64; 3], String> {
+    life.abandons = true;
+    life.run(STEPS).map_err(|error| error.to_string())?;
+    let rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut explorer =
+        Explorer { options: &life.options, rng, first_states: 0, second_states: 0, torn_tails: 0 };
+    explorer.explore(Image::default(), &life, &Promise::default(), Crash::First)?;
+    Ok([explorer.first_states, explorer.second_states, explorer.torn_tails])
+}
+
+fn run(seed: u64) -> Result<[u64; 3], String> {
+    explore(Life::new(Disk::recording(Image::default()), seed), seed)
+}
+
+/// A workload, and the number of a random one of its operations after the log's creation.
+fn with_random_operation(seed: u64) -> Result<(Life, u64), String> {
+    let operations = |steps| {
+        let mut life = Life::new(Disk::default(), seed);
+        life.run(steps).map(|()| life.disk.operations()).map_err(|error| error.to_string())
+    };
+    let number = ChaCha8Rng::seed_from_u64(seed).random_range(operations(0)?..operations(STEPS)?);
+    Ok((Life::new(Disk::recording(Image::default()), seed), number))
+}
+
+/// Runs the seeds, and prints and returns the counts of first states, second states and torn tails.
+fn campaign(seeds: u64, run: impl Fn(u64) -> Result<[u64; 3], String> + Sync) -> [u64; 3] {
+    let [states, twice, torn] = each_seed(seeds, run);
+    println!("{seeds} workloads: {states} crash states, {twice} of a second crash, {torn} torn writes cut");
+    [states, twice, torn]
+}
+
+#[test]
+fn survives_a_power_cut_at_every_sync() {
+    let [states, twice, torn] = campaign(scaled(800), run);
+    assert!(states + twice >= scaled(100_000) && twice * 10 >= states && torn * 4 >= states);
+}
+
+/// The sectors of the failed write may be on the device, or not, at every later crash point.
+#[test]
+fn survives_power_cuts_after_a_write_fails_with_enospc() {
+    let [states, twice, _] = campaign(scaled(300), |seed| {
+        let (life, number) = with_random_operation(seed)?;
+        life.disk.fail_at(number, Fault::Full);
+        explore(life, seed)
+    });
+    assert!(states + twice >= scaled(30_000));
+}
+
+/// An append fails in every segment that it tries, and a different batch follows. If that batch overwrote the failed one, a
+/// power cut could leave sectors of both.
+#[test]
+fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
+    let run = |seed| {
+        let (mut life, number) = with_random_operation(seed)?;
+        let (mut operations, mut failures) = (0, 0);
+        life.disk.set_hook(move |op| {
+            operations += 1;
+            let fails = operations > number
+                && failures < MAX_SEGMENT_ATTEMPTS
+                && matches!(op, Op::WriteDurable { .. });
+            failures += u32::from(fails);
+            fails.then_some(Fault::Full)
+        });
+        life.moves_on = true;
+        explore(life, seed)
+    };
+    // Three partial writes stay pending at every later crash point, so few workloads give many states.
+    let [states, twice, _] = campaign(scaled(40), run);
+    assert!(states + twice >= scaled(50_000));
+    must_find(WalFault::StaysInPlace, 100, run);
+}
+
+#[test]
+fn planted_faults_are_found() {
+    must_find(Mutant::LogNotSynced, 40, run);
+    for fault in
+        [WalFault::KeepsOldHeader, WalFault::ForgetsDirectory, WalFault::ReleasesEarly, WalFault::ShowsEarly]
+    {
+        must_find(fault, 40, run);
+    }
+}

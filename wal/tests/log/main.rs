@@ -1,0 +1,22 @@
+//! The log's tests, on real files and on the fake disk.
+
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
+
+mod append;
+mod corruption;
+mod crash;
+mod denied_ring;
+mod faults;
+mod format;
+mod handoff;
+mod inspect;
+mod model;
+mod probe;
+mod reading;
+mod scrub;
+mod space;
+mod streaming;
+mod support;
+
+// The log's `handoff.rs` is compiled here against `crate::sync`.
+use handoff::sync;

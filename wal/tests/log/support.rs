@@ -1,0 +1,99 @@
+//! Builds logs on the fake disk, and models their contents.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fake_disk::Disk;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use wal::{Batch, Entry, Error, Fill, HardState, Metadata, Options, Recovered, Start, Upkeep, Wal};
+
+/// The log's directory on the fake disk.
+pub(crate) fn dir() -> &'static Path {
+    Path::new("/log")
+}
+
+/// The files by name.
+pub(crate) fn contents(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
+    disk.names().into_iter().map(|name| (name.clone(), disk.bytes(&name))).collect()
+}
+
+/// Small segments, everything in a fixed order.
+pub(crate) fn options(segment_bytes: u64) -> Options {
+    Options { segment_bytes, upkeep: Upkeep::Inline, fill: Fill::Allocate, ..Options::default() }
+}
+
+pub(crate) fn metadata() -> Metadata {
+    Metadata(Bytes::from_static(b"cluster 1 member 2"))
+}
+
+pub(crate) fn create(io: &Disk, options: &Options) -> Result<Wal, Error> {
+    Wal::create(dir(), Arc::new(io.clone()), metadata(), Start::default(), options.clone())
+}
+
+pub(crate) fn open(io: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
+    Wal::open(dir(), Arc::new(io.clone()), options.clone())
+}
+
+/// An entry whose content follows from its index, term and length.
+pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
+    let mut data = vec![0; bytes];
+    ChaCha8Rng::seed_from_u64(index << 32 | term << 16 | bytes as u64).fill_bytes(&mut data);
+    // Zeros too, as whole sectors: they must not pass for sectors that were never written.
+    if index.is_multiple_of(3) {
+        data.fill(0);
+    }
+    Entry { index, term, kind: (index % 3) as u8, data: Bytes::from(data) }
+}
+
+pub(crate) fn append(wal: &mut Wal, entries: &[Entry]) -> Result<(), Error> {
+    wal.append(&Batch { entries, hard_state: None })
+}
+
+/// What a log must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Model {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) hard_state: Option<HardState>,
+}
+
+impl Model {
+    pub(crate) fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) {
+        if let Some(first) = entries.first() {
+            self.entries.retain(|entry| entry.index < first.index);
+            self.entries.extend_from_slice(entries);
+        }
+        self.hard_state = hard_state.or(self.hard_state);
+    }
+
+    /// Whether the recovered log equals the model, apart from released entries.
+    pub(crate) fn matches(&self, recovered: &Recovered, released_before: u64) -> bool {
+        let first = recovered.start.index + 1;
+        first <= released_before.max(1)
+            && self.hard_state == recovered.hard_state
+            && self.entries.iter().filter(|entry| entry.index >= first).eq(&recovered.entries)
+    }
+
+    /// [`Model::matches`], with a description of any difference.
+    pub(crate) fn check(&self, recovered: &Recovered, released_before: u64) -> Result<(), String> {
+        if self.matches(recovered, released_before) {
+            return Ok(());
+        }
+        let positions = |entries: &[Entry]| entries.iter().map(|e| (e.index, e.term)).collect::<Vec<_>>();
+        Err(format!(
+            "recovered {:?} {:?} after {}; expected {:?} {:?}, released before {released_before}",
+            positions(&recovered.entries),
+            recovered.hard_state,
+            recovered.start.index,
+            positions(&self.entries),
+            self.hard_state,
+        ))
+    }
+}
+
+/// The size of a heavy test: from the environment, or the one given.
+pub(crate) fn size(name: &str, usual: u64) -> u64 {
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
+}
