@@ -1,12 +1,12 @@
-//! What goes into the log and comes back out of it.
+//! The data that the log stores.
 
 use bytes::Bytes;
 
-/// Opaque bytes fixed when the log is created and repeated in every segment (at most 256): who the log belongs to.
+/// Opaque bytes (at most 256) that identify the log's owner. They are fixed at creation and repeated in every segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata(pub Bytes);
 
-/// A place in the log: an entry's index and the term it carries.
+/// An entry's index and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
     /// Index of the entry; 0 is before the first.
@@ -18,38 +18,38 @@ pub struct Position {
 /// The position just before the first entry of a log.
 pub type Start = Position;
 
-/// One entry. The log keeps kind and data as they are.
+/// One entry. The log does not interpret its kind or data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Place in the log; consecutive.
+    /// Index in the log; indexes are consecutive.
     pub index: u64,
-    /// Term under which it was proposed.
+    /// The term in which it was proposed.
     pub term: u64,
-    /// The caller's own distinction between kinds of entries.
+    /// The entry type, defined by the caller.
     pub kind: u8,
     /// Content.
     pub data: Bytes,
 }
 
-/// What must survive beside the entries; the newest wins.
+/// Raft's persistent state. The newest one applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Current term.
     pub term: u64,
-    /// Who was voted for in that term; 0 for nobody.
+    /// The candidate voted for in this term, or 0.
     pub vote: u64,
     /// Highest index known to be committed.
     pub commit: u64,
 }
 
-/// What one append makes durable, whole or not at all.
+/// The data that one append makes durable atomically.
 ///
-/// Entries are consecutive. The first follows the last entry of the log, or lies before it: then everything from its
-/// index on is replaced.
+/// Entries are consecutive. If the first does not follow the log's last entry, it replaces the entries from its index
+/// on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Batch<'a> {
     /// Entries, in order; may be empty.
     pub entries: &'a [Entry],
-    /// The hard state from now on, if it changed.
+    /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
 }

@@ -1,4 +1,4 @@
-//! Everything that can go wrong, with what the caller can do about it.
+//! The log's errors, and what the caller can do about them.
 
 use std::fmt;
 use std::io;
@@ -6,47 +6,46 @@ use std::path::PathBuf;
 
 /// An error of the log.
 ///
-/// After [`Error::Io`] the log is poisoned: nothing can be appended before it was opened again, and the process is
-/// expected to end. [`Error::NoSegment`], [`Error::TooLarge`] and [`Error::Order`] are refusals before anything
-/// was written; the log stays usable. Everything else comes from opening and means that the log was left as it was.
+/// After [`Error::Io`] the log is poisoned: appends fail until it is reopened, and the process is expected to exit.
+/// [`Error::NoSegment`], [`Error::TooLarge`] and [`Error::Order`] reject a batch, and the log stays usable. The other
+/// errors come from opening, and leave the files unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file operation failed. A sync is never tried again: what the device then holds is unknown.
+    /// A file operation failed. A failed sync is never retried, because the device's contents are then unknown.
     #[error("{operation} {path} at offset {offset}: {source}")]
     Io {
-        /// What was attempted: `write`, `read`, `open`, `rename`...
+        /// The operation: `write`, `read`, `open`, `rename`...
         operation: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// File offset, 0 where there is none.
+        /// File offset, or 0 if none applies.
         offset: u64,
-        /// What the system said. A short write appears as [`io::ErrorKind::WriteZero`].
+        /// The OS error. A short write appears as [`io::ErrorKind::WriteZero`].
         source: io::Error,
     },
-    /// An earlier operation failed; it is repeated here.
-    #[error("the log is stopped since this failed: {operation} {path} at offset {offset}: {message}")]
+    /// An earlier operation failed; this repeats its error.
+    #[error("the log is stopped after an earlier failure: {operation} {path} at offset {offset}: {message}")]
     Poisoned {
-        /// What had been attempted.
+        /// The operation that failed.
         operation: &'static str,
         /// The file.
         path: PathBuf,
         /// File offset.
         offset: u64,
-        /// The system's error number, if there was one.
+        /// The errno, if any.
         errno: Option<i32>,
-        /// What the system had said.
+        /// The OS error's text.
         message: String,
     },
-    /// There is no space for the next segment, or the process is out of file descriptors. Nothing was written, the log is not
-    /// poisoned, and the next append that needs the segment tries again. Where it could not be prepared for another
-    /// reason, that is [`Error::Io`].
+    /// There is no space or no file descriptor for the next segment. The batch is not appended, the log is not
+    /// poisoned, and the next append that needs the segment retries. Other preallocation failures are [`Error::Io`].
     #[error("no room for the next segment: {operation} {path}: {source}")]
     NoSegment {
-        /// What was attempted.
+        /// The operation that failed.
         operation: &'static str,
-        /// The file being prepared.
+        /// The file being preallocated or written.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// The batch does not fit into one segment.
@@ -54,7 +53,7 @@ pub enum Error {
     TooLarge {
         /// Bytes of the batch with its framing.
         bytes: u64,
-        /// The most a frame may have.
+        /// The maximum frame size.
         limit: u64,
     },
     /// Entries are not consecutive, leave a gap after the last entry, or replace entries that were released.
@@ -62,19 +61,19 @@ pub enum Error {
     Order {
         /// Index of the entry.
         found: u64,
-        /// Lowest index that may come here.
+        /// Lowest acceptable index.
         lowest: u64,
-        /// Highest index that may come here.
+        /// Highest acceptable index.
         highest: u64,
     },
-    /// Metadata longer than the header has room for.
+    /// The metadata does not fit into a segment header.
     #[error("metadata has {bytes} bytes, more than 256")]
     MetadataTooLong {
         /// Its length.
         bytes: usize,
     },
-    /// There is a log in the directory already.
-    #[error("{dir} holds a log already")]
+    /// The directory already contains a log.
+    #[error("{dir} already contains a log")]
     Exists {
         /// The directory.
         dir: PathBuf,
@@ -85,37 +84,37 @@ pub enum Error {
         /// The directory.
         dir: PathBuf,
     },
-    /// Bytes that had been durable are not what was written.
+    /// Data that was durable is corrupt.
     #[error(transparent)]
-    Damaged(#[from] Box<Damage>),
-    /// A segment that the log needs is not there.
+    Damaged(#[from] Box<Corruption>),
+    /// A segment that the log needs is missing.
     #[error("segment {id} is missing: {path} was expected ({evidence})")]
     MissingSegment {
         /// Its id.
         id: u64,
-        /// Where it would be.
+        /// Its expected path.
         path: PathBuf,
-        /// Why it is known to have existed.
+        /// How recovery knows that it existed.
         evidence: String,
     },
-    /// A file holds another segment than its name says: swapped, copied or renamed.
-    #[error("{path} holds segment {found}, expected segment {expected}")]
+    /// A file's header names another segment than its file name: it was swapped, copied or renamed.
+    #[error("{path} contains segment {found}, expected segment {expected}")]
     Misplaced {
         /// The file.
         path: PathBuf,
-        /// Id by its name.
+        /// Id in the file name.
         expected: u64,
-        /// Id by its header.
+        /// Id in the header.
         found: u64,
     },
-    /// A segment does not continue the one before: it comes from another log.
+    /// A segment does not continue the previous one: it comes from another log.
     #[error("{path} belongs to another log: expected {expected}, found {found}")]
     Foreign {
         /// The file.
         path: PathBuf,
-        /// What would have continued this log.
+        /// The values that would continue this log.
         expected: String,
-        /// What the file says.
+        /// The values in the file.
         found: String,
     },
     /// Written by a later release.
@@ -125,64 +124,64 @@ pub enum Error {
         path: PathBuf,
         /// Its version.
         found: u32,
-        /// The newest version understood.
+        /// The newest supported version.
         supported: u32,
     },
 }
 
 impl Error {
-    /// Whether the log refuses everything from now on.
+    /// Whether the log is poisoned and rejects every further call.
     pub fn is_fatal(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Poisoned { .. })
     }
 }
 
-/// Damaged bytes: where, what should be there, and how it is known that it was.
+/// The location of corrupt data, and the evidence that it was once durable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path} is damaged at offset {offset}: expected {expected}, found {found} ({evidence})")]
-pub struct Damage {
+pub struct Corruption {
     /// The file.
     pub path: PathBuf,
-    /// File offset of the damaged frame or header.
+    /// File offset of the corrupt frame or header.
     pub offset: u64,
-    /// What should be there.
+    /// The expected contents.
     pub expected: String,
-    /// What is there.
+    /// The actual contents.
     pub found: String,
-    /// Why this is no torn write of something that was never acknowledged.
+    /// Why this is not an unacknowledged torn write.
     pub evidence: Evidence,
 }
 
-/// How damage is told from a write that power cut short.
+/// How recovery distinguishes corruption from a torn write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Evidence {
-    /// A frame that was begun only after the damaged one was durable.
+    /// A later frame exists. Its write began only after the corrupt one was durable.
     LaterFrame {
         /// File offset of the later frame.
         offset: u64,
         /// Its sequence.
         sequence: u64,
     },
-    /// A sector behind the damaged frame that only a later write can have written.
+    /// A sector after the corrupt frame was written, which takes a later write.
     LaterWrite {
         /// File offset of the sector.
         offset: u64,
     },
-    /// A segment that was begun or prepared only after the damaged bytes were durable.
+    /// A later segment exists. It was started or preallocated only after the corrupt bytes were durable.
     LaterSegment {
         /// Its id.
         id: u64,
     },
-    /// The log, open since, had made frames up to this sequence durable.
+    /// The open log has made the frames up to this sequence durable.
     Acknowledged {
         /// The newest sequence known durable.
         sequence: u64,
     },
-    /// Every sector of the write is there, so that it was not cut short.
+    /// Every sector of the write is present, so the write is not torn.
     WholeOnDisk,
-    /// The file has its name, which it gets only after the bytes were durable.
+    /// The file has its final name, which it gets only after the bytes are durable.
     Named,
-    /// The content contradicts itself or what came before although its checksum holds.
+    /// The checksum matches, but the contents contradict themselves or earlier frames.
     Contradiction,
 }
 
@@ -190,18 +189,18 @@ impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LaterFrame { offset, sequence } => {
-                write!(f, "frame {sequence} at offset {offset} was written after it was durable")
+                write!(f, "frame {sequence} at offset {offset} was written later")
             }
             Self::LaterWrite { offset } => {
-                write!(f, "the sector at offset {offset} was written after it was durable")
+                write!(f, "the sector at offset {offset} was written later")
             }
-            Self::LaterSegment { id } => write!(f, "segment {id} came after it was durable"),
+            Self::LaterSegment { id } => write!(f, "segment {id} was created later"),
             Self::Acknowledged { sequence } => {
-                write!(f, "all frames up to {sequence} had been made durable by the log that is open")
+                write!(f, "the open log has synced all frames up to {sequence}")
             }
             Self::WholeOnDisk => f.write_str("all its sectors were written"),
-            Self::Named => f.write_str("the file got its name after they were durable"),
-            Self::Contradiction => f.write_str("its checksum holds but its content contradicts the log"),
+            Self::Named => f.write_str("the file is named only after this data is durable"),
+            Self::Contradiction => f.write_str("its checksum matches but its content contradicts the log"),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! A read-only walk over a log that nobody has open: for tools, and for people with a damaged one.
+//! Read-only inspection of a closed log, also of a corrupt one, for tools.
 //!
-//! It needs the memory of one segment at a time, however long the log is.
+//! [`walk`] keeps only one segment in memory at a time.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,38 +8,38 @@ use std::sync::Arc;
 use crate::batch::{Entry, HardState, Metadata, Start};
 use crate::error::Error;
 use crate::io::{Access, Io};
-use crate::reading::{ReadSegment, Wanted, read};
+use crate::reading::{ReadRequest, ReadSegment, read};
 use crate::recovered::TornTail;
 use crate::recovery::{Keep, Recovery};
-use crate::scan::{Frame, Successor, sound_frames};
-use crate::segment::lanes::Foreign;
+use crate::scan::{Frame, Successor, valid_frames};
+use crate::segment::lanes::ForeignSectors;
 use crate::segment::name::Name;
 use crate::segment::sector::offset_of;
 use crate::terms::Terms;
 
-/// Everything found, and the verdict that opening would give.
+/// The contents of a log directory, and the result that recovery would have.
 #[derive(Debug)]
 pub struct Inspection {
     /// Files named as segments, oldest first.
     pub segments: Vec<SegmentReport>,
     /// Everything else.
-    pub rest: Walk,
+    pub rest: WalkResult,
 }
 
-/// What a walk over a log leaves when every segment was shown.
+/// The findings of [`walk`], apart from the segments.
 #[derive(Debug)]
-pub struct Walk {
+pub struct WalkResult {
     /// Released segments kept for reuse.
     pub spares: Vec<PathBuf>,
-    /// Files that were being made ready; worthless.
+    /// Files whose preallocation did not finish; they contain no data.
     pub unfinished: Vec<PathBuf>,
-    /// Names that are no business of the log's.
+    /// Files that do not belong to the log.
     pub others: Vec<PathBuf>,
-    /// What opening would recover, or why it would refuse.
+    /// The result that recovery would have.
     pub verdict: Result<Summary, Error>,
 }
 
-/// What a sound log holds.
+/// The contents of a valid log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// As given when the log was created.
@@ -50,15 +50,15 @@ pub struct Summary {
     pub last_index: u64,
     /// The newest hard state.
     pub hard_state: Option<HardState>,
-    /// A last write that was cut short.
+    /// The last write, if it was torn.
     pub torn_tail: Option<TornTail>,
-    /// The lowest segment that is needed; those below were released.
+    /// The oldest segment that is needed; earlier ones were released.
     pub oldest: u64,
     terms: Terms,
 }
 
 impl Summary {
-    /// The term of an index of the log, or of the one before its first; `None` for any other.
+    /// The term at an index from `start` to `last_index`, or else `None`.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         (self.start.index..=self.last_index).contains(&index).then(|| self.terms.at(index))
     }
@@ -69,37 +69,37 @@ impl Summary {
 pub struct SegmentReport {
     /// Its path.
     pub file: PathBuf,
-    /// Id by its name.
+    /// Id in the file name.
     pub id: u64,
-    /// What it is.
+    /// Its contents.
     pub content: SegmentContent,
 }
 
-/// What a file that is named as a segment holds.
+/// The contents of a segment file.
 #[derive(Debug)]
 pub enum SegmentContent {
-    /// Made ready for use, not begun.
+    /// Preallocated, and not yet written.
     Unused,
-    /// A sound header, and frames up to the first that does not hold.
+    /// A valid header, and the frames before the first invalid one.
     Frames {
         /// The position before its first entry.
         start: Start,
-        /// Length of the file by its header.
+        /// File length according to the header.
         file_bytes: u64,
-        /// Lowest segment that was needed when it was begun.
+        /// The oldest segment that was needed when this one was started.
         oldest: u64,
-        /// The hard state carried over from before.
+        /// The hard state carried over from the previous segment.
         hard_state: Option<HardState>,
-        /// Its sound frames, in order.
+        /// Its valid frames, in order.
         frames: Vec<FrameReport>,
         /// File offset after the last of them.
         end: u64,
     },
-    /// The header does not hold, or the file cannot be read.
+    /// The header is invalid, or the file cannot be read.
     Unreadable(Error),
 }
 
-/// One sound frame.
+/// One valid frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameReport {
     /// File offset.
@@ -110,7 +110,7 @@ pub struct FrameReport {
     pub sequence: u64,
     /// Highest sequence known durable when it was written.
     pub watermark: u64,
-    /// Lowest segment needed.
+    /// The oldest segment that is needed.
     pub oldest: u64,
     /// The position before its first entry.
     pub before: Start,
@@ -118,21 +118,21 @@ pub struct FrameReport {
     pub entries: Vec<Entry>,
     /// The hard state it sets.
     pub hard_state: Option<HardState>,
-    /// Whether it only vouches for what is before it.
+    /// Whether it is a seal, which only confirms that earlier frames are durable.
     pub seal: bool,
     /// Its checksum, the next frame's seed.
     pub checksum: u32,
 }
 
-/// Walks over a log without changing anything. Fails only if the directory cannot be listed.
+/// Inspects a log without changing it. Fails only if the directory cannot be listed.
 pub fn inspect(dir: &Path, io: Arc<dyn Io>) -> Result<Inspection, Error> {
     let mut segments = Vec::new();
     let rest = walk(dir, io, &mut |segment| segments.push(segment))?;
     Ok(Inspection { segments, rest })
 }
 
-/// As [`inspect`], but shows one segment after the other and keeps none of them.
-pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) -> Result<Walk, Error> {
+/// Like [`inspect`], but passes each segment to `each` and keeps none.
+pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) -> Result<WalkResult, Error> {
     let recovery = Recovery { dir, io: &io, access: Access::Read };
     let names = io.list(dir).map_err(|source| recovery.failed("list", dir.to_path_buf(), 0, source))?;
     let (mut ids, mut spares, mut unfinished, mut others) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -153,26 +153,26 @@ pub fn walk(dir: &Path, io: Arc<dyn Io>, each: &mut dyn FnMut(SegmentReport)) ->
     for files in [&mut spares, &mut unfinished, &mut others] {
         files.sort_unstable();
     }
-    let verdict = recovery.run(Keep::Terms).map(|image| Summary {
-        metadata: image.metadata,
-        start: image.start,
-        last_index: image.last.index,
-        hard_state: image.hard_state,
-        torn_tail: image.torn_tail,
-        oldest: image.newest.oldest,
-        terms: image.terms,
+    let verdict = recovery.run(Keep::Terms).map(|state| Summary {
+        metadata: state.metadata,
+        start: state.start,
+        last_index: state.last.index,
+        hard_state: state.hard_state,
+        torn_tail: state.torn_tail,
+        oldest: state.newest.oldest,
+        terms: state.terms,
     });
-    Ok(Walk { spares, unfinished, others, verdict })
+    Ok(WalkResult { spares, unfinished, others, verdict })
 }
 
-/// One segment alone, as if it were the newest of its log: what is in it, and whether it ends as a segment may.
-/// `None` if it has no segment's name.
+/// Inspects one segment as if it were the newest of its log. Returns its contents and whether its end is valid, or
+/// `None` if the file name is not a segment's.
 pub fn inspect_segment(path: &Path, io: Arc<dyn Io>) -> Option<(SegmentReport, Result<(), Error>)> {
     let name = path.file_name()?.to_str()?;
     let Name::Segment(id) = Name::parse(name) else { return None };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let recovery = Recovery { dir, io: &io, access: Access::Read };
-    let verdict = recovery.head(id, None).and_then(|header| match header {
+    let verdict = recovery.read_header(id, None).and_then(|header| match header {
         Some(header) => recovery.segment(&header, &Successor::Nothing, &mut |_| {}).map(drop),
         None => Ok(()),
     });
@@ -181,12 +181,17 @@ pub fn inspect_segment(path: &Path, io: Arc<dyn Io>) -> Option<(SegmentReport, R
 }
 
 fn content(recovery: &Recovery<'_>, id: u64, next: Option<u64>) -> Result<SegmentContent, Error> {
-    let Some(header) = recovery.head(id, next)? else { return Ok(SegmentContent::Unused) };
-    let wanted = Wanted { id, file_bytes: header.file_bytes, access: Access::Read, foreign: Foreign::Keep };
-    let ReadSegment { path, lanes, .. } = read(recovery, wanted)?;
+    let Some(header) = recovery.read_header(id, next)? else { return Ok(SegmentContent::Unused) };
+    let request = ReadRequest {
+        id,
+        file_bytes: header.file_bytes,
+        access: Access::Read,
+        foreign: ForeignSectors::Keep,
+    };
+    let ReadSegment { path, lanes, .. } = read(recovery, request)?;
     let (start, oldest, hard_state, file_bytes) =
         (header.start, header.oldest, header.hard_state, header.file_bytes);
-    let scanned = sound_frames(&path, header, lanes);
+    let scanned = valid_frames(&path, header, lanes);
     let end = offset_of(scanned.end);
     let frames = scanned.frames.into_iter().map(FrameReport::from).collect();
     Ok(SegmentContent::Frames { start, file_bytes, oldest, hard_state, frames, end })

@@ -1,28 +1,30 @@
-//! The write-ahead log: the only place where something becomes durable on its own.
+//! The write-ahead log. An entry is durable once it is here.
 //!
-//! It keeps numbered entries, each with a term, and a small hard state beside them. It knows nothing of consensus, of what
-//! is in an entry, of tasks or of time; its caller is one thread.
+//! The log stores numbered entries, each with a term, and a small hard state. It knows nothing of consensus, of entry
+//! contents, of async tasks or of time. One thread uses it.
 //!
-//! # What it promises
+//! # Guarantees
 //!
-//! * [`Wal::append`] makes a batch durable with one write, whole or not at all. When it returns `Ok`, the batch survives
-//!   `kill -9` and a power cut.
-//! * [`Wal::begin`] leaves the device to its work and returns, [`Wal::finish`] waits for it: what lies between costs no time of
-//!   its own. Nothing is acknowledged before `finish` has returned `Ok`.
-//! * What was acknowledged comes back from [`Wal::open`] unchanged, or opening fails with an error that names file, offset and
-//!   what was expected. Nothing acknowledged is ever dropped silently.
-//! * A write that power cut short is cut off and reported ([`Recovered::torn_tail`]); it had not been acknowledged.
-//! * The first failed or short write ends it: every later call returns [`Error::Poisoned`]. A sync is never repeated.
-//! * Opening writes nothing into the log's files; opening twice gives the same.
-//! * Rotation, allocation and reuse of segments happen beside the appends. An append waits for them only when it
-//!   needs a segment that is not ready, and is refused with [`Error::NoSegment`] if there is no space for one.
+//! * [`Wal::append`] makes a batch durable atomically, with one write. When it returns `Ok`, the batch survives `kill
+//!   -9` and a power cut.
+//! * [`Wal::begin`] starts that write and [`Wal::finish`] waits for it, so the caller can work in between. Nothing is
+//!   acknowledged before `finish` returns `Ok`.
+//! * [`Wal::open`] recovers every acknowledged batch unchanged, or fails with an error that names the file, the offset
+//!   and the expected contents. It never drops acknowledged data silently.
+//! * A torn write, which was never acknowledged, is discarded and reported ([`Recovered::torn_tail`]).
+//! * The first failed or short write poisons the log: every later call returns [`Error::Poisoned`]. A sync is never
+//!   retried.
+//! * Opening does not write to the log's segments, and opening twice gives the same result.
+//! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not
+//!   ready, and fails with [`Error::NoSegment`] if there is no space for one.
 //!
-//! # What it assumes
+//! # Assumptions
 //!
-//! * A device writes a sector of 512 bytes or does not; it does not invent content. Sectors of one write may land in any order.
-//! * A write that the device reported durable is.
-//! * The file system applies renames atomically and in order, and has them durable after a sync of the directory.
-//! * The caller holds the lock on the directory, and the directory exists.
+//! * A device writes a sector of 512 bytes atomically, and does not invent data. The sectors of one write may land in
+//!   any order.
+//! * A write is durable once the device reports it so.
+//! * The file system applies renames atomically and in order, and a sync of the directory makes them durable.
+//! * The directory exists, and the caller has locked it.
 //!
 //! # Example
 //!
@@ -52,74 +54,80 @@
 //! # }
 //! ```
 //!
-//! # How it is laid out
+//! # Layout
 //!
 //! ```text
 //! 0000000000000004.wal   segment 4: header, frame 97, frame 98 ...
-//! 0000000000000005.wal   segment 5, the newest: header, frame 131, frame 132, then nothing of ours
-//! 0000000000000006.wal   made ready: its header is zeros
+//! 0000000000000005.wal   segment 5, the newest: header, frame 131, frame 132, then unwritten sectors
+//! 0000000000000006.wal   preallocated: its header is zeros
 //! 0000000000000003.spare released, to become segment 7
 //! ```
 //!
-//! One append is one frame. A frame has a header with its own checksum, and a checksum over all of it; each holds the
-//! checksum of the frame before it, also across segments. Every sector ends with a stamp that depends on the segment's id
-//! and the sector's place. The formats stand at their code: `segment/sector.rs`, `segment/header.rs`, `segment/frame.rs`.
+//! One append is one frame. A frame has a header with its own checksum, and a checksum over all of it. Each header
+//! contains the previous frame's checksum, also across segments. Every sector ends with a *stamp* derived from the
+//! segment id and the sector number, which shows whether this segment wrote the sector. The formats are documented in
+//! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
 //!
-//! # How damage is told from a torn write
+//! # Corruption or torn write
 //!
-//! One write is in flight at a time, so whatever was written later proves that everything before it was durable. The end of the
-//! newest segment is judged in this order (`scan.rs`):
+//! Only one write is in flight at a time, so any later write proves that everything before it was durable. Recovery
+//! classifies the end of the newest segment in this order (`scan.rs`):
 //!
-//! | found where the next frame should be | verdict |
+//! | found where the next frame should be | result |
 //! |---|---|
-//! | anything but a sound frame, and a later frame, a later write or a later segment | damaged |
-//! | a frame header, and a sector of its frame bears no stamp of ours | torn: cut, reported |
-//! | a frame header, and every sector of its frame is there | damaged |
-//! | bytes other than zero in a sector we stamped | damaged: a frame header lies within one sector, it cannot be torn |
-//! | a stamp that is ours but for a few bits | damaged |
-//! | a frame that holds although a sector within it bears no stamp (it would have held zeros) | torn: cut, reported |
-//! | zeros, or a sector of a former life | the end |
-//! | that, and sectors of ours, or junk in a fresh file, behind it | torn: cut, reported |
+//! | no valid frame, but a later frame, write or segment exists | corrupt |
+//! | a frame header, and a sector of its frame has no stamp | torn |
+//! | a frame header, and every sector of its frame is stamped | corrupt |
+//! | other nonzero bytes in a stamped sector | corrupt: a frame header lies within one sector and cannot be torn |
+//! | a stamp with a few wrong bits | corrupt |
+//! | a valid frame with an unstamped inner sector (whose payload is all zeros) | torn |
+//! | zeros, or a stale sector of a recycled file | the end of the log |
+//! | the same, followed by stamped sectors, or by garbage in a fresh file | torn |
 //!
-//! So even in the last frame, with nothing after it, every flipped bit is noticed and no torn write is refused. What
-//! cannot be told from a torn write is the loss of *whole sectors*, replaced by zeros or by older content, at the very end:
-//! the last frame's, or the one in which it begins, with what else begins there. Nothing that was written later remains
-//! to vouch for them. [`Wal::seal`] closes that gap. It writes a
-//! frame that holds nothing and reaches into a further sector; from then on the loss of any sector of the last
-//! batch is noticed. Call it when the log is idle and before closing. Beyond any log's own knowledge are: the loss of
-//! everything since some instant (an older image of the disk; the newest segment, all its frames and the prepared file
-//! gone together). The caller's own record of what it applied is the witness for that.
+//! So even in the last frame, recovery detects every flipped bit and accepts every torn write. One kind of corruption
+//! looks like a torn write: *whole sectors* at the very end revert to zeros or older contents. These are the last
+//! frame's sectors, including its first one with any other frames that begin there. No later write proves that they
+//! were durable. [`Wal::seal`] closes that gap: it writes an empty frame that extends into the next sector, after which
+//! the loss of any sector of the last batch is detected. Call it when the log is idle and before closing.
 //!
-//! [`Wal::open_following`] shows appends before this verdict is complete. It is the same code that decides in the same order
-//! afterwards, so that following changes nothing about what is refused, and why.
+//! No log can detect the loss of everything after some instant: an older disk image, or the newest segment and the
+//! preallocated file missing together. The caller must check its applied index against the log for that.
 //!
-//! Between files: ids are consecutive; a header says which id it is, where the previous segment ends and with which checksum;
-//! every frame names the oldest segment still needed. A missing, swapped, copied or foreign segment contradicts one
-//! of these. Stale frames of a recycled file fail by stamp, segment id, place and sequence. A file that is shorter or longer
-//! than its header says is damaged: it had its full length before it got its name; junk over unwritten parts of a recycled file looks like its former life and is not looked at.
+//! [`Wal::open_streaming`] delivers batches before this classification is complete. The same code then decides in the
+//! same order, so streaming does not change which logs are rejected, or with which error.
+//!
+//! Across files, segment ids are consecutive. A header records its own id, and the previous segment's end and last
+//! checksum. Every frame names the oldest segment still needed. A missing, swapped, copied or foreign segment
+//! contradicts one of these. Stale frames in a recycled file have the wrong stamp, segment id, position and sequence. A
+//! file whose length differs from its header is corrupt, because it had its full length before it got its name. Garbage
+//! in the unwritten part of a recycled file looks like stale data and is ignored.
 //!
 //! # Why a crash at any point is harmless
 //!
-//! * *During an append:* the frame is whole, or it is torn and cut. After a cut the rest of that segment is never used
-//!   again: the next append begins the next segment, whose header says where this one ended. Nothing needs to be
-//!   wiped, so that a crash during recovery changes nothing.
-//! * *During rotation:* the header of a segment travels in the same write as its first frame. If either did not make it,
-//!   the segment was not begun, and its file is put aside and made anew: what one opening prepares must not be taken for a
-//!   witness at the next.
-//! * *While a segment is made ready:* it has another name until it is whole and durable, and its header is zeros before it
-//!   gets its name.
-//! * *During a release:* the next frame records what is no longer needed, and only then files are renamed. The rename is durable before
-//!   the content is touched. What a crash leaves is released again at the next opening.
-//! * *During creation:* the first segment gets its name after its header is durable. Before, there is no log.
+//! * *During an append:* the frame is complete, or it is torn and discarded. The rest of a segment with a torn frame is
+//!   never used: the next append starts the next segment, whose header records where this one ended. Recovery wipes
+//!   nothing, so a crash during recovery changes nothing.
+//! * *During rotation:* a segment's header and its first frame are one write. If either is missing, the segment was not
+//!   started. Its file is retired and recreated, so that the next recovery does not mistake a newly preallocated file
+//!   for evidence of a later write.
+//! * *During preallocation:* the file has a temporary name until it is complete and durable, and its header is zeroed
+//!   before it is renamed.
+//! * *During a release:* the next frame records which segments are no longer needed, and only then are their files
+//!   renamed. The rename is durable before the contents change. The next open releases any files that a crash left.
+//! * *During creation:* the first segment gets its name after its header is durable. Until then there is no log.
 
-mod ahead;
 mod batch;
+mod read_ahead;
+#[rustfmt::skip]
+mod deprecated;
 mod error;
-mod failed;
 mod inspect;
 mod io;
 mod log;
+mod maintenance;
+mod monitor;
 mod options;
+mod poison;
 mod probe;
 mod reading;
 mod recovered;
@@ -131,22 +139,23 @@ mod stats;
 mod sync;
 mod tail;
 mod terms;
-mod upkeep;
-mod watch;
 
-pub use ahead::Passage;
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
-pub use error::{Damage, Error, Evidence};
+pub use deprecated::*;
+pub use error::{Corruption, Error, Evidence};
 pub use inspect::{
-    FrameReport, Inspection, SegmentContent, SegmentReport, Summary, Walk, inspect, inspect_segment, walk,
+    FrameReport, Inspection, SegmentContent, SegmentReport, Summary, WalkResult, inspect, inspect_segment,
+    walk,
 };
 pub use io::{
-    Access, AlignedBuffer, Chosen, File, Io, Method, OsIo, Overwriting, RingSync, RingWriter, UnderWay,
+    Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting, RingSync,
+    RingWriter,
 };
 pub use log::{Wal, exists, metadata};
-pub use options::{Fill, Options, Upkeep};
+pub use monitor::SyncMonitor;
+pub use options::{Fill, Maintenance, Options};
 pub use probe::{Probe, ProbeRow, Timing, probe};
+pub use read_ahead::RecoveredBatch;
 pub use recovered::{Recovered, TornTail};
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
-pub use watch::Watch;

@@ -1,50 +1,50 @@
-//! Options: values only.
+//! The log's options.
 
 use std::time::Instant;
 
 use crate::io::Method;
-use crate::watch::Watch;
+use crate::monitor::SyncMonitor;
 
-/// How the log is to behave. The defaults are for production.
+/// The log's configuration. The defaults are for production.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Length of a segment file, a multiple of 4096, at least two blocks. A batch must fit into one.
     pub segment_bytes: u64,
     /// How appends are made durable.
     pub method: Method,
-    /// Who prepares the next segment and recycles released ones.
-    pub upkeep: Upkeep,
+    /// Where maintenance runs: preallocating the next segment and recycling released ones.
+    pub upkeep: Maintenance,
     /// Whether new segments are written with zeros before use.
     pub fill: Fill,
-    /// How many released segments are kept for reuse at least. A log that grows long between two releases keeps as many as it
-    /// had, until [`Wal::rest`](crate::Wal::rest): what is used again needs no zeros.
+    /// The minimum number of released segments kept for reuse. A log that grows longer between two releases keeps as
+    /// many as it used, until [`Wal::trim_spares`](crate::Wal::trim_spares), because a recycled segment needs no zeros.
     pub spares: usize,
-    /// Where the latency of syncs is read from; the log needs no time for anything else.
+    /// The clock for sync latencies, the log's only use of time.
     pub clock: fn() -> Instant,
-    /// Shows the log to other threads; keep a clone.
-    pub watch: Watch,
+    /// Exposes the log's progress to other threads; keep a clone.
+    pub watch: SyncMonitor,
 }
 
-/// Where the work beside the appends is done.
+/// Where segments are preallocated and recycled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Upkeep {
-    /// On a thread of the log's own: appends never wait for it, unless no segment is ready.
+pub enum Maintenance {
+    /// On the log's own thread. Appends wait for it only if no segment is ready.
     Thread,
-    /// Within the calls themselves, in a fixed order: for simulation and tests of faults.
+    /// In the calling thread, in a fixed order: for simulation and fault tests.
     Inline,
 }
 
-/// What new segment files hold.
+/// How new segment files are initialized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fill {
-    /// Zeros that were written: a later append then changes no file system metadata. Left out where it is useless, on
-    /// file systems that copy on write.
+    /// Written with zeros, so that appends change no file system metadata. Skipped on copy-on-write file systems, where
+    /// it is useless.
     Zeros {
-        /// Bytes a second at most, when the appends come near the end of their segment; an eighth of it before. 0 for
-        /// no limit.
+        /// The limit in bytes a second once the appends catch up with the fill, and an eighth of it before. 0 means no
+        /// limit.
         pace: u64,
     },
-    /// Allocated only, where writing zeros is not worth the time (tests).
+    /// Only allocated, where writing zeros is not worth the time (tests).
     Allocate,
 }
 
@@ -53,11 +53,11 @@ impl Default for Options {
         Self {
             segment_bytes: 64 << 20,
             method: Method::Auto,
-            upkeep: Upkeep::Thread,
+            upkeep: Maintenance::Thread,
             fill: Fill::Zeros { pace: 100 << 20 },
             spares: 2,
             clock: Instant::now,
-            watch: Watch::default(),
+            watch: SyncMonitor::default(),
         }
     }
 }

@@ -1,11 +1,10 @@
-//! Which durable-write method is fastest here: measured, not believed.
+//! Measures which method of durable writes is fastest on this disk.
 //!
-//! The methods take turns, so that whatever else the machine does meets all of them alike. A turn is two writes, of which the
-//! second counts: the first meets what the method before it left behind (a device that waited through a slow one answers late,
-//! which made the one after it look twice as slow). They write
-//! where the log will: whole blocks, one after the other, in a file of the log's directory that was written with zeros.
-//! The decision is a pure function of the table ([`pick`]): the usual order stays unless another method is clearly faster,
-//! so that two starts on one machine seldom differ.
+//! The methods alternate, so that other load affects them equally. Each sample is two writes, and only the second
+//! counts: the first absorbs the previous method's effects (a device that idled during a slow method responds late,
+//! which made the next method look twice as slow). The writes resemble the log's: consecutive whole blocks of a
+//! zero-filled file in the log's directory. [`pick`] keeps the preferred order unless another method is clearly faster,
+//! so that restarts on one machine seldom differ.
 
 use std::io;
 use std::path::Path;
@@ -14,30 +13,30 @@ use std::time::{Duration, Instant};
 use crate::io::{Access, AlignedBuffer, File, Io, Method};
 use crate::segment::sector::BLOCK;
 
-/// The methods in the order in which they are preferred. What the order is worth: research on this path found direct
-/// writes fastest or level everywhere, and a ring no faster with one write in flight.
+/// The methods in order of preference. In measurements, direct writes were never slower than the others, and io_uring
+/// was no faster with one write in flight.
 const PREFERRED: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
-/// Rounds that count, at most...
+/// The maximum number of measured rounds.
 const ROUNDS: usize = 48;
-/// ...after this one, in which a method may find out that the kernel does not know it.
+/// Unmeasured first rounds, in which a method may turn out to be unsupported.
 const WARM_UP: usize = 1;
-/// A median of fewer writes says nothing.
-const FEWEST: usize = 5;
-/// The measurement ends after this time, whatever came of it by then; only a write under way is waited for. Making the file comes
-/// before it and takes a few milliseconds; on a device so busy that it takes long, there is still something to go by.
+/// A median of fewer writes is ignored.
+const MIN_SAMPLES: usize = 5;
+/// The measurement stops after this time, once the current write completes. Creating the file does not count, so that a
+/// busy device still gives some samples.
 const BUDGET: Duration = Duration::from_millis(250);
-/// A method earlier in the order keeps its place unless its median is longer than the best one by more than this.
+/// A preferred method wins unless its median exceeds the best one by more than this.
 const MARGIN_PERCENT: u32 = 10;
-/// Pieces in which the file is filled before the measurement.
+/// The size of the writes that fill the file before the measurement.
 const FILL_BYTES: usize = 256 << 10;
 const NAME: &str = "probe.tmp";
 
-/// What the methods take here, and which one to use.
+/// The methods' latencies, and the method to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// One row a method, in the order of preference.
     pub rows: Vec<ProbeRow>,
-    /// For [`crate::Options::method`]. [`Method::Auto`] where nothing could be measured.
+    /// For [`crate::Options::method`]. [`Method::Auto`] if nothing could be measured.
     pub picked: Method,
 }
 
@@ -46,23 +45,23 @@ pub struct Probe {
 pub struct ProbeRow {
     /// The method.
     pub method: Method,
-    /// What its writes took, or why it cannot be used, in the system's words.
+    /// Its latencies, or the error that makes it unusable.
     pub outcome: Result<Timing, String>,
 }
 
-/// What durable writes of one block took.
+/// Latencies of durable writes of one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Writes measured.
     pub writes: u32,
-    /// Half of them took no longer.
+    /// The median.
     pub median: Duration,
-    /// All but one in a hundred took no longer.
+    /// The 99th percentile.
     pub p99: Duration,
 }
 
-/// Measures the methods against each other in the log's directory, which exists, in about a quarter of a second at most. Never
-/// fails: what cannot be used is a row that says why. The file it needs is removed, and one left by a crash is used again.
+/// Compares the methods in the log's directory, which must exist, in about a quarter of a second at most. Never fails:
+/// an unusable method gets a row with its error. Removes its temporary file, and reuses one that a crash left.
 pub fn probe(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> Probe {
     let rows = match measure(dir, io, clock) {
         Ok(rows) => rows,
@@ -71,7 +70,7 @@ pub fn probe(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> Probe {
             PREFERRED.map(row).to_vec()
         }
     };
-    // What stays behind is written over the next time.
+    // If this fails, the next probe overwrites the file.
     let _ = io.remove(&dir.join(NAME));
     Probe { picked: pick(&rows), rows }
 }
@@ -79,7 +78,7 @@ pub fn probe(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> Probe {
 /// The first method in the order that is not clearly slower than the fastest.
 fn pick(rows: &[ProbeRow]) -> Method {
     let median = |row: &ProbeRow| match &row.outcome {
-        Ok(timing) if timing.writes as usize >= FEWEST => Some(timing.median),
+        Ok(timing) if timing.writes as usize >= MIN_SAMPLES => Some(timing.median),
         _ => None,
     };
     let Some(best) = rows.iter().filter_map(median).min() else {
@@ -90,9 +89,9 @@ fn pick(rows: &[ProbeRow]) -> Method {
     picked.expect("the best one is within the limit").method
 }
 
-struct Contender {
+struct Candidate {
     method: Method,
-    /// Gone once it failed.
+    /// `None` after a failure.
     file: Option<Box<dyn File>>,
     failed: Option<String>,
     latencies: Vec<Duration>,
@@ -102,33 +101,33 @@ fn measure(dir: &Path, io: &dyn Io, clock: fn() -> Instant) -> io::Result<Vec<Pr
     let path = dir.join(NAME);
     fill(&path, io)?;
     let started = clock();
-    let mut contenders = PREFERRED.map(|method| match io.open(&path, Access::Write, method) {
-        Ok(file) => Contender { method, file: Some(file), failed: None, latencies: Vec::new() },
+    let mut candidates = PREFERRED.map(|method| match io.open(&path, Access::Write, method) {
+        Ok(file) => Candidate { method, file: Some(file), failed: None, latencies: Vec::new() },
         Err(error) => {
-            Contender { method, file: None, failed: Some(error.to_string()), latencies: Vec::new() }
+            Candidate { method, file: None, failed: Some(error.to_string()), latencies: Vec::new() }
         }
     });
     let block = AlignedBuffer::new(BLOCK);
     let mut offset = 0;
     'rounds: for round in 0..WARM_UP + ROUNDS {
-        for contender in &mut contenders {
+        for candidate in &mut candidates {
             let before = clock();
             if before.saturating_duration_since(started) > BUDGET {
                 break 'rounds;
             }
-            contender.write(offset, block.as_ref());
+            candidate.write(offset, block.as_ref());
             let between = clock();
-            contender.write(offset, block.as_ref());
-            if round >= WARM_UP && contender.file.is_some() {
-                contender.latencies.push(clock().saturating_duration_since(between));
+            candidate.write(offset, block.as_ref());
+            if round >= WARM_UP && candidate.file.is_some() {
+                candidate.latencies.push(clock().saturating_duration_since(between));
             }
             offset += BLOCK as u64;
         }
     }
-    Ok(contenders.into_iter().map(Contender::row).collect())
+    Ok(candidates.into_iter().map(Candidate::row).collect())
 }
 
-/// Space that was written before, as a segment's is.
+/// Fills the file with zeros, like a segment.
 fn fill(path: &Path, io: &dyn Io) -> io::Result<()> {
     let bytes = (PREFERRED.len() * (WARM_UP + ROUNDS) * BLOCK) as u64;
     let mut file = io.open(path, Access::Create, Method::DirectDsync)?;
@@ -136,16 +135,16 @@ fn fill(path: &Path, io: &dyn Io) -> io::Result<()> {
     let zeros = AlignedBuffer::new(FILL_BYTES);
     let mut offset = 0;
     while offset < bytes {
-        let piece = (bytes - offset).min(FILL_BYTES as u64) as usize;
-        if file.write(offset, &zeros.as_ref()[..piece])? != piece {
+        let chunk = (bytes - offset).min(FILL_BYTES as u64) as usize;
+        if file.write(offset, &zeros.as_ref()[..chunk])? != chunk {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        offset += piece as u64;
+        offset += chunk as u64;
     }
     file.sync()
 }
 
-impl Contender {
+impl Candidate {
     fn write(&mut self, offset: u64, block: &[u8]) {
         let Some(file) = &mut self.file else { return };
         let failed = match file.write_durable(offset, block) {
@@ -182,7 +181,7 @@ impl Contender {
 mod tests {
     use super::*;
 
-    /// Rows in the order of preference; 0 microseconds stand for a method that failed.
+    /// Rows in order of preference; 0 microseconds means that the method failed.
     fn table(medians: [u64; 4], writes: u32) -> Vec<ProbeRow> {
         let row = |(method, micros): (Method, u64)| {
             let time = Duration::from_micros(micros);
@@ -193,18 +192,18 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_order_stays_unless_another_is_clearly_faster() {
+    fn keeps_the_preferred_order_unless_another_is_clearly_faster() {
         let cases = [
-            // All level: the first.
+            // All equal: the first wins.
             ([80, 80, 80, 80], Method::DirectDsync),
-            // Faster within the margin, and exactly at it: noise.
+            // A difference up to the margin is noise.
             ([88, 80, 80, 80], Method::DirectDsync),
-            // Beyond it.
+            // Beyond the margin.
             ([89, 80, 81, 82], Method::Dsync),
             ([200, 190, 150, 80], Method::Ring),
-            // Not the fastest, but before it in the order and as good.
+            // Within the margin of the fastest, and preferred to it.
             ([120, 85, 100, 80], Method::Dsync),
-            // Refused methods are passed over.
+            // Failed methods are skipped.
             ([0, 90, 100, 95], Method::Dsync),
             ([0, 0, 100, 0], Method::Fdatasync),
             ([0, 0, 0, 0], Method::Auto),
@@ -215,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn too_few_writes_decide_nothing() {
-        assert_eq!(pick(&table([500, 400, 300, 100], FEWEST as u32 - 1)), Method::Auto);
-        assert_eq!(pick(&table([500, 400, 300, 100], FEWEST as u32)), Method::Ring);
+    fn ignores_too_few_samples() {
+        assert_eq!(pick(&table([500, 400, 300, 100], MIN_SAMPLES as u32 - 1)), Method::Auto);
+        assert_eq!(pick(&table([500, 400, 300, 100], MIN_SAMPLES as u32)), Method::Ring);
     }
 }

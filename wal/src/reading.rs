@@ -1,4 +1,4 @@
-//! Reads one file of a log as fast as the device gives it: several reads at a time, while what came is looked at.
+//! Reads one file with several concurrent reads, while the caller scans the parts that have arrived.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,56 +8,56 @@ use std::thread;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File};
 use crate::recovery::Recovery;
-use crate::segment::lanes::{Foreign, Lanes, PART_BYTES, Part};
+use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES, Part};
 use crate::segment::sector::BLOCK;
 
-/// Reads of one file under way at a time.
+/// Concurrent reads of one file.
 const READERS: usize = 3;
-/// Up to so many bytes a thread costs more than it saves.
-pub(crate) const ALONE_BYTES: u64 = 4 << 20;
+/// Up to this size, a thread costs more than it saves.
+pub(crate) const SINGLE_THREAD_BYTES: u64 = 4 << 20;
 
 /// A file to read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ReadRequest {
     pub(crate) id: u64,
-    /// Bytes that it should have, which are the most that is read of it.
+    /// The expected length; no more than this is read.
     pub(crate) file_bytes: u64,
-    /// `Access::Read`, or what is read is made durable first.
+    /// With any access but `Access::Read`, the file is synced before it is read.
     pub(crate) access: Access,
-    pub(crate) foreign: Foreign,
+    pub(crate) foreign: ForeignSectors,
 }
 
-/// A file that is being read, or was.
+/// A file whose parts may still be arriving.
 pub(crate) struct ReadSegment {
     pub(crate) path: PathBuf,
-    /// Its real length.
+    /// Its actual length.
     pub(crate) file_bytes: u64,
     pub(crate) lanes: Arc<Lanes>,
 }
 
-/// Reads one file whole.
-pub(crate) fn read(recovery: &Recovery<'_>, wanted: Wanted) -> Result<ReadSegment, Error> {
-    read_while(recovery, wanted, |segment| segment)
+/// Reads a whole file.
+pub(crate) fn read(recovery: &Recovery<'_>, request: ReadRequest) -> Result<ReadSegment, Error> {
+    read_while(recovery, request, |segment| segment)
 }
 
-/// Reads one file whole, and meanwhile does `work` with what is there; `work` waits where it needs more. What it came to is
-/// worthless, and not returned, where reading failed.
+/// Reads a whole file while `work` runs on it; `work` blocks on parts that have not arrived. If a read fails, the
+/// result of `work` is discarded.
 pub(crate) fn read_while<R>(
     recovery: &Recovery<'_>,
-    wanted: Wanted,
+    request: ReadRequest,
     work: impl FnOnce(ReadSegment) -> R,
 ) -> Result<R, Error> {
-    let (path, mut file) = recovery.open(wanted.id, wanted.access)?;
-    if wanted.access != Access::Read {
-        // What is read from here on may be relied on: it must not be only in a cache.
+    let (path, mut file) = recovery.open(request.id, request.access)?;
+    if request.access != Access::Read {
+        // The caller will rely on this data, so it must not be only in a cache.
         file.sync().map_err(|source| recovery.failed("sync", path.clone(), 0, source))?;
     }
     let file_bytes = file.length().map_err(|source| recovery.failed("measure", path.clone(), 0, source))?;
-    let bytes = file_bytes.min(wanted.file_bytes);
+    let bytes = file_bytes.min(request.file_bytes);
     let lanes = Arc::new(Lanes::new(bytes));
     let reading = Reading {
         recovery,
-        wanted,
+        request,
         path: &path,
         bytes,
         lanes: &lanes,
@@ -65,22 +65,22 @@ pub(crate) fn read_while<R>(
         failure: Mutex::default(),
     };
     let segment = ReadSegment { path: path.clone(), file_bytes, lanes: Arc::clone(&lanes) };
-    let done = if bytes <= ALONE_BYTES {
+    let done = if bytes <= SINGLE_THREAD_BYTES {
         reading.run(&*file);
         work(segment)
     } else {
         thread::scope(|scope| {
             let mut helpers = (1..READERS).map_while(|_| {
-                let (_, file) = recovery.open(wanted.id, Access::Read).ok()?;
+                let (_, file) = recovery.open(request.id, Access::Read).ok()?;
                 let reading = &reading;
                 thread::Builder::new().spawn_scoped(scope, move || reading.run(&*file)).ok()
             });
-            // One that does not come leaves its share to the others; all of it to this thread, if there is none.
+            // If a helper cannot start, the others read its share. Without helpers this thread reads everything.
             let helped = helpers.by_ref().count() > 0;
             if helped {
                 let reading = &reading;
                 let spawned = thread::Builder::new().spawn_scoped(scope, move || reading.run(&*file));
-                // The helpers do without it.
+                // If this thread cannot start, the helpers read its share.
                 drop(spawned);
             } else {
                 reading.run(&*file);
@@ -95,22 +95,22 @@ pub(crate) fn read_while<R>(
 /// One file, read by several threads.
 struct Reading<'a> {
     recovery: &'a Recovery<'a>,
-    wanted: Wanted,
+    request: ReadRequest,
     path: &'a Path,
     bytes: u64,
     lanes: &'a Lanes,
-    /// Number of the next part that nobody reads yet.
+    /// The next unclaimed part.
     next: AtomicUsize,
     failure: Mutex<Option<Error>>,
 }
 
 impl Reading<'_> {
-    /// Reads parts until there is none left. Every part that is taken is there in the end, if only as zeros beside a failure:
-    /// somebody may wait for it.
+    /// Reads parts until none is left. Sets every claimed part, to zeros after a failure, because another thread may
+    /// wait for it.
     fn run(&self, file: &dyn File) {
-        let _whatever_happens = FillIfPanicking(self.lanes);
-        let most = self.bytes.next_multiple_of(BLOCK as u64).min(PART_BYTES as u64) as usize;
-        let mut buffer = AlignedBuffer::new(most);
+        let _guard = FillIfPanicking(self.lanes);
+        let max_len = self.bytes.next_multiple_of(BLOCK as u64).min(PART_BYTES as u64) as usize;
+        let mut buffer = AlignedBuffer::new(max_len);
         loop {
             let at = self.next.fetch_add(1, Ordering::Relaxed);
             if at >= self.lanes.parts() {
@@ -124,7 +124,7 @@ impl Reading<'_> {
             match file.read_at(offset, buffer.as_mut()) {
                 Ok(read) => {
                     let read = (self.bytes - offset).min(read as u64) as usize;
-                    self.lanes.fill(at, self.wanted.id, &buffer.as_ref()[..read], self.wanted.foreign);
+                    self.lanes.fill(at, self.request.id, &buffer.as_ref()[..read], self.request.foreign);
                 }
                 Err(source) => {
                     self.fail(self.recovery.failed("read", self.path.to_path_buf(), offset, source));
@@ -143,7 +143,7 @@ impl Reading<'_> {
     }
 }
 
-/// Nobody waits for a thread that is gone; its panic is passed on once all have ended.
+/// Unblocks waiting threads if a reader panics. The panic propagates when all readers have exited.
 struct FillIfPanicking<'a>(&'a Lanes);
 
 impl Drop for FillIfPanicking<'_> {

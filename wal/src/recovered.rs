@@ -1,4 +1,4 @@
-//! What an opened log says of itself.
+//! The result of recovery.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use crate::scan::{self, Scanned};
 use crate::segment::frame;
 use crate::segment::sector::offset_of;
 
-/// What a log held when it was opened.
+/// The contents of a log when it was opened.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// As given when the log was created.
@@ -16,20 +16,20 @@ pub struct Recovered {
     pub hard_state: Option<HardState>,
     /// All entries that are still in the log, consecutive, the first right after `start`.
     pub entries: Vec<Entry>,
-    /// The last write, if it was cut short. It had never been acknowledged.
+    /// The last write, if it was torn.
     pub torn_tail: Option<TornTail>,
     /// The position before the first entry.
     pub start: Start,
 }
 
-/// A write that was cut short: not part of the log, never acknowledged.
+/// An incomplete last write. It was never acknowledged and is not part of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment.
     pub file: PathBuf,
     /// File offset at which it begins.
     pub offset: u64,
-    /// Bytes of it, as far as they can be told.
+    /// Its length, as far as it is known.
     pub bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! From a directory of files to the log they hold.
+//! Recovers the log from the files in its directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,24 +6,24 @@ use std::thread;
 
 use mutants::fault;
 
-use crate::ahead::{Ahead, Follower, Job};
 use crate::batch::{Entry, HardState, Metadata, Position};
-use crate::error::{Damage, Error, Evidence};
+use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io, Method};
-use crate::reading::{ReadSegment, Wanted, read_while};
+use crate::read_ahead::{BatchConsumer, Job, ReadAhead};
+use crate::reading::{ReadRequest, ReadSegment, read_while};
 use crate::recovered::TornTail;
-use crate::scan::{Frame, Scanned, Successor, Tail, refute, scan};
+use crate::scan::{Frame, Scanned, Successor, Tail, check_never_started, scan};
 use crate::segment::header::{NotAHeader, SegmentHeader, VERSION};
-use crate::segment::lanes::{Foreign, Lanes};
+use crate::segment::lanes::{ForeignSectors, Lanes};
 use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, LaneWriter, Mark, SECTOR, offset_of};
 use crate::terms::{Terms, runs};
 
-/// What the log remembers of a live segment.
+/// The index range of a live segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentInfo {
     pub(crate) id: u64,
-    /// Highest index of any entry in it, replaced or not, or of the entry before it.
+    /// The highest index in it, including replaced entries, or the index before it.
     pub(crate) highest: u64,
     /// The position before the lowest entry in it.
     pub(crate) floor: Position,
@@ -34,7 +34,7 @@ impl SegmentInfo {
         Self { id, highest: start.index, floor: start }
     }
 
-    /// Takes note of a frame with entries.
+    /// Adds a frame with entries.
     pub(crate) fn extend(&mut self, before: Position, last: u64) {
         self.highest = self.highest.max(last);
         if before.index < self.floor.index {
@@ -43,20 +43,20 @@ impl SegmentInfo {
     }
 }
 
-/// The file after the newest segment.
+/// The preallocated file after the newest segment.
 pub(crate) struct Blank {
     pub(crate) id: u64,
-    /// Whether it can be used as it is: whole, and free of a first write that was cut short.
+    /// It has the full length and contains no torn first write.
     pub(crate) usable: bool,
-    /// Whether it holds anything but zeros.
+    /// It contains data other than zeros.
     pub(crate) recycled: bool,
 }
 
-/// Everything that a directory holds.
-pub(crate) struct Image {
+/// The recovered state of a directory.
+pub(crate) struct RecoveredState {
     pub(crate) metadata: Metadata,
     pub(crate) start: Position,
-    /// Empty unless they were to be kept.
+    /// Empty unless [`Keep::Entries`] was requested.
     pub(crate) entries: Vec<Entry>,
     /// The position of the last entry.
     pub(crate) last: Position,
@@ -67,22 +67,22 @@ pub(crate) struct Image {
     pub(crate) newest: Scanned,
     pub(crate) torn_tail: Option<TornTail>,
     pub(crate) blank: Option<Blank>,
-    /// Segments that were released, but not yet renamed when the process ended.
+    /// Segments that were released, but not yet renamed when the process exited.
     pub(crate) released: Vec<u64>,
     pub(crate) spares: Vec<u64>,
-    /// Files that were being made ready.
-    pub(crate) strays: Vec<u64>,
+    /// Files whose preallocation did not finish.
+    pub(crate) unfinished: Vec<u64>,
 }
 
-/// The files of a directory by their names.
+/// The ids in a directory's file names.
 #[derive(Default)]
 pub(crate) struct Listing {
     pub(crate) segments: Vec<u64>,
     pub(crate) spares: Vec<u64>,
-    pub(crate) strays: Vec<u64>,
+    pub(crate) unfinished: Vec<u64>,
 }
 
-/// What of the entries is wanted in an [`Image`].
+/// How much of the entries a [`RecoveredState`] keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Entries,
@@ -90,55 +90,55 @@ pub(crate) enum Keep {
     Terms,
 }
 
-/// Reads a directory. Writing is never needed; `Access::Write` makes what is read durable first.
+/// Reads a directory, and never writes. With `Access::Write` it syncs the newest segment before reading it.
 pub(crate) struct Recovery<'a> {
     pub(crate) dir: &'a Path,
     pub(crate) io: &'a Arc<dyn Io>,
     pub(crate) access: Access,
 }
 
-/// Headers and names, all that is known before content is read.
-struct Heads {
-    /// Of the segments that were begun, in ascending order.
+/// The segment headers and file names, which are read before any frames.
+struct Headers {
+    /// The headers of the started segments, in ascending order.
     headers: Vec<SegmentHeader>,
-    /// The last file, where it was not begun.
+    /// The last file, if it has no header.
     blank: Option<u64>,
     spares: Vec<u64>,
-    strays: Vec<u64>,
+    unfinished: Vec<u64>,
 }
 
 impl Recovery<'_> {
-    pub(crate) fn run(&self, keep: Keep) -> Result<Image, Error> {
-        let heads = self.heads()?;
-        let jobs = self.jobs(&heads, None);
-        thread::scope(|scope| self.image(&heads, Ahead::start(self, &jobs, scope), keep))
+    pub(crate) fn run(&self, keep: Keep) -> Result<RecoveredState, Error> {
+        let all_headers = self.all_headers()?;
+        let jobs = self.jobs(&all_headers, None);
+        thread::scope(|scope| self.replay_all(&all_headers, ReadAhead::start(self, &jobs, scope), keep))
     }
 
-    /// As `run`, with all entries; shows frames as they are found sound, from the first on that is needed. The verdict is the
-    /// same, in the same order.
-    pub(crate) fn run_following(&self, follower: Follower<'_>) -> Result<Image, Error> {
-        let heads = self.heads()?;
-        let jobs = self.jobs(&heads, Some(follower.after));
+    /// Like `run` with all entries, but also delivers valid frames from the first needed one on. The checks and their
+    /// order are the same.
+    pub(crate) fn run_streaming(&self, consumer: BatchConsumer<'_>) -> Result<RecoveredState, Error> {
+        let all_headers = self.all_headers()?;
+        let jobs = self.jobs(&all_headers, Some(consumer.after));
         thread::scope(|scope| {
-            let ahead = Ahead::follow(self, &jobs, scope, follower.show);
-            self.image(&heads, ahead, Keep::Entries)
+            let ahead = ReadAhead::stream(self, &jobs, scope, consumer.on_batch);
+            self.replay_all(&all_headers, ahead, Keep::Entries)
         })
     }
 
-    /// Whose log it is, from the headers alone: nothing else of it was looked at.
+    /// Reads only the segment headers.
     pub(crate) fn metadata(&self) -> Result<Metadata, Error> {
-        Ok(self.heads()?.newest().metadata.clone())
+        Ok(self.all_headers()?.newest().metadata.clone())
     }
 
-    fn heads(&self) -> Result<Heads, Error> {
-        let Listing { segments: ids, spares, strays } = self.list()?;
+    fn all_headers(&self) -> Result<Headers, Error> {
+        let Listing { segments: ids, spares, unfinished } = self.list()?;
         if ids.is_empty() {
             return Err(Error::NotFound { dir: self.dir.to_path_buf() });
         }
         let mut headers = Vec::with_capacity(ids.len());
         let mut blank = None;
         for (at, &id) in ids.iter().enumerate() {
-            match self.head(id, ids.get(at + 1).copied())? {
+            match self.read_header(id, ids.get(at + 1).copied())? {
                 Some(header) => headers.push(header),
                 None => blank = Some(id),
             }
@@ -146,19 +146,19 @@ impl Recovery<'_> {
         if headers.is_empty() {
             return Err(self.no_segment_at_all(blank));
         }
-        Ok(Heads { headers, blank, spares, strays })
+        Ok(Headers { headers, blank, spares, unfinished })
     }
 
-    /// What has to be read, the needed first. Without `after`, the newest segment: it says what else is. With it, the segments that
-    /// hold what follows this index, so that it can be shown at once; nobody has released them, since nobody releases what is
-    /// still needed.
-    fn jobs<'a>(&self, heads: &'a Heads, after: Option<u64>) -> Vec<Job<'a>> {
-        let headers = &heads.headers;
-        let newest = heads.newest();
+    /// Lists the files to read, most urgent first. Without `after`, that is the newest segment, which names the others
+    /// that are needed. With `after`, it is the segments that contain later entries, so that streaming starts at once.
+    /// These cannot have been released, because the caller still needs them.
+    fn jobs<'a>(&self, all_headers: &'a Headers, after: Option<u64>) -> Vec<Job<'a>> {
+        let headers = &all_headers.headers;
+        let newest = all_headers.newest();
         let job = move |at: usize| {
             let successor = match headers.get(at + 1) {
-                Some(next) => Successor::Begun(next),
-                None => heads.blank.map_or(Successor::Nothing, Successor::Prepared),
+                Some(next) => Successor::Started(next),
+                None => all_headers.blank.map_or(Successor::Nothing, Successor::Preallocated),
             };
             Job::Segment(&headers[at], successor)
         };
@@ -172,36 +172,42 @@ impl Recovery<'_> {
                 holds.unwrap_or(0).max(gap.map_or(0, |at| at + 1))
             }
         };
-        let blank = heads.blank.map(|id| Job::Blank(Self::wanted_blank(id, newest)));
+        let blank = all_headers.blank.map(|id| Job::Blank(Self::blank_request(id, newest)));
         (first..=last).map(job).chain(blank).chain((needed..first).map(job)).collect()
     }
 
-    fn image(&self, heads: &Heads, mut ahead: Ahead<'_>, keep: Keep) -> Result<Image, Error> {
-        let mut headers = &heads.headers[..];
-        let successor = heads.blank.map_or(Successor::Nothing, Successor::Prepared);
-        let mut newest = ahead.segment(heads.newest(), &successor)?;
+    fn replay_all(
+        &self,
+        all_headers: &Headers,
+        mut ahead: ReadAhead<'_>,
+        keep: Keep,
+    ) -> Result<RecoveredState, Error> {
+        let mut headers = &all_headers.headers[..];
+        let successor = all_headers.blank.map_or(Successor::Nothing, Successor::Preallocated);
+        let mut newest = ahead.segment(all_headers.newest(), &successor)?;
         let torn_tail = TornTail::of(&newest);
         let blank;
         if newest.frames.is_empty() && !newest.header.bare {
-            // A header travels with its first frame: that write was cut short, and the segment was not begun. Its file is
-            // made anew under the same id, so that a prepared successor always vouches for a first frame.
+            // A header is written with its first frame, so that write was torn and the segment was not started. Its
+            // file is recreated under the same id, so that a preallocated successor always proves a durable first
+            // frame.
             let id = newest.header.id;
             headers = &headers[..headers.len() - 1];
             blank = Some(Blank { id, usable: false, recycled: true });
-            newest = self.unbegun(id, headers.last())?;
+            newest = self.unstarted(id, headers.last())?;
         } else {
-            blank = heads.blank.map(|id| self.blank(&mut ahead, id, &newest)).transpose()?;
+            blank = all_headers.blank.map(|id| self.blank(&mut ahead, id, &newest)).transpose()?;
         }
         let blank_id = blank.as_ref().map(|blank| blank.id);
 
         let released = self.check_complete(headers, &newest, blank_id)?;
         let mut replay = Replay::new(keep);
         for pair in headers.windows(2).skip(released.len()) {
-            let mut scanned = ahead.segment(&pair[0], &Successor::Begun(&pair[1]))?;
+            let mut scanned = ahead.segment(&pair[0], &Successor::Started(&pair[1]))?;
             replay.segment(&mut scanned)?;
         }
         replay.segment(&mut newest)?;
-        Ok(Image {
+        Ok(RecoveredState {
             metadata: newest.header.metadata.clone(),
             start: replay.start,
             entries: replay.entries,
@@ -213,19 +219,19 @@ impl Recovery<'_> {
             torn_tail,
             blank,
             released,
-            spares: heads.spares.clone(),
-            strays: heads.strays.clone(),
+            spares: all_headers.spares.clone(),
+            unfinished: all_headers.unfinished.clone(),
         })
     }
 
-    /// The newest segment where the one after it was not begun, although its header is there.
-    fn unbegun(&self, id: u64, before: Option<&SegmentHeader>) -> Result<Scanned, Error> {
+    /// Scans the segment before `id`, which has a header but was not started.
+    fn unstarted(&self, id: u64, before: Option<&SegmentHeader>) -> Result<Scanned, Error> {
         let header = before.filter(|before| before.id + 1 == id);
         let header = header.ok_or_else(|| self.no_segment_at_all(Some(id)))?;
-        self.segment(header, &Successor::Prepared(id), &mut |_| {})
+        self.segment(header, &Successor::Preallocated(id), &mut |_| {})
     }
 
-    /// Everything in ascending order.
+    /// Lists the ids in ascending order.
     pub(crate) fn list(&self) -> Result<Listing, Error> {
         let names = self
             .io
@@ -236,63 +242,69 @@ impl Recovery<'_> {
             match Name::parse(&name) {
                 Name::Segment(id) => listing.segments.push(id),
                 Name::Spare(id) => listing.spares.push(id),
-                Name::New(id) => listing.strays.push(id),
+                Name::New(id) => listing.unfinished.push(id),
                 Name::Other => {}
             }
         }
         listing.segments.sort_unstable();
         listing.spares.sort_unstable();
-        listing.strays.sort_unstable();
+        listing.unfinished.sort_unstable();
         Ok(listing)
     }
 
-    /// The header of a segment file; `None` for the last file where it was never begun.
-    pub(crate) fn head(&self, id: u64, next: Option<u64>) -> Result<Option<SegmentHeader>, Error> {
+    /// Reads a segment's header. Returns `None` for the last file if it was never started.
+    pub(crate) fn read_header(&self, id: u64, next: Option<u64>) -> Result<Option<SegmentHeader>, Error> {
         let (path, file) = self.open(id, Access::Read)?;
         let mut block = AlignedBuffer::new(BLOCK);
         let read =
             file.read_at(0, block.as_mut()).map_err(|source| self.failed("read", path.clone(), 0, source))?;
         let lanes = Lanes::new(BLOCK as u64);
-        lanes.fill(0, id, &block.as_ref()[..read], Foreign::Keep);
-        let damaged = |found: &str, evidence| -> Error {
+        lanes.fill(0, id, &block.as_ref()[..read], ForeignSectors::Keep);
+        let corrupt = |found: &str, evidence| -> Error {
             let expected = format!("the header of segment {id}");
-            Box::new(Damage { path: path.clone(), offset: 0, expected, found: found.to_owned(), evidence })
-                .into()
+            Box::new(Corruption {
+                path: path.clone(),
+                offset: 0,
+                expected,
+                found: found.to_owned(),
+                evidence,
+            })
+            .into()
         };
         let unless_last = |found| match next {
-            Some(next) => Err(damaged(found, Evidence::LaterSegment { id: next })),
+            Some(next) => Err(corrupt(found, Evidence::LaterSegment { id: next })),
             None => Ok(None),
         };
         let mark = lanes.mark_at(0);
         match SegmentHeader::decode(&lanes.get(0, LANE as u64)) {
             Ok(header) if header.id != id => Err(Error::Misplaced { path, expected: id, found: header.id }),
             Ok(header) if mark == Mark::Ours => Ok(Some(header)),
-            Ok(_) if mark == Mark::Near => {
-                Err(damaged("its sector's stamp is another", Evidence::WholeOnDisk))
+            Ok(_) if mark == Mark::Corrupt => {
+                Err(corrupt("its sector's stamp is wrong", Evidence::WholeOnDisk))
             }
             Ok(_) => unless_last("its sector's stamp is missing"),
             Err(NotAHeader::Newer(found)) => Err(Error::NewerVersion { path, found, supported: VERSION }),
             Err(NotAHeader::Blank) if mark == Mark::Foreign => unless_last("zeros"),
-            Err(NotAHeader::Damaged(found)) if mark == Mark::Foreign => unless_last(found),
-            Err(NotAHeader::Damaged(found)) => Err(damaged(found, Evidence::WholeOnDisk)),
-            Err(NotAHeader::Blank) => Err(damaged("zeros under its stamp", Evidence::WholeOnDisk)),
+            Err(NotAHeader::Corrupt(found)) if mark == Mark::Foreign => unless_last(found),
+            Err(NotAHeader::Corrupt(found)) => Err(corrupt(found, Evidence::WholeOnDisk)),
+            Err(NotAHeader::Blank) => Err(corrupt("zeros under its stamp", Evidence::WholeOnDisk)),
         }
     }
 
-    /// Reads a segment that was begun, and shows its frames as they are found sound; from the first on again, where more of the file
-    /// turns out to be needed than was kept. Its content is kept in memory if nothing was begun after it.
+    /// Reads a started segment and passes its valid frames to `on_frame`. If the scan needs sectors that the read
+    /// skipped, it starts again from the first frame. Keeps the contents in memory only for the newest segment.
     pub(crate) fn segment(
         &self,
         header: &SegmentHeader,
         successor: &Successor<'_>,
-        sound: &mut dyn FnMut(&Frame),
+        on_frame: &mut dyn FnMut(&Frame),
     ) -> Result<Scanned, Error> {
-        let newest = !matches!(successor, Successor::Begun(_));
-        let mut wanted = self.wanted(header, newest);
+        let newest = !matches!(successor, Successor::Started(_));
+        let mut request = self.request(header, newest);
         loop {
-            let (scanned, missed) = read_while(self, wanted, |ReadSegment { path, file_bytes, lanes }| {
+            let (scanned, missed) = read_while(self, request, |ReadSegment { path, file_bytes, lanes }| {
                 let kept = Arc::clone(&lanes);
-                (scan(&path, header.clone(), kept, file_bytes, successor, sound), lanes.missed())
+                (scan(&path, header.clone(), kept, file_bytes, successor, on_frame), lanes.missed())
             })?;
             if !missed {
                 let mut scanned = scanned?;
@@ -301,38 +313,37 @@ impl Recovery<'_> {
                 }
                 return Ok(scanned);
             }
-            wanted.foreign = Foreign::Keep;
+            request.foreign = ForeignSectors::Keep;
         }
     }
 
-    /// How a segment that was begun is read.
-    fn wanted(&self, header: &SegmentHeader, newest: bool) -> Wanted {
-        Wanted {
+    fn request(&self, header: &SegmentHeader, newest: bool) -> ReadRequest {
+        ReadRequest {
             id: header.id,
             file_bytes: header.file_bytes,
             access: if newest { self.access } else { Access::Read },
-            // In a file that was new, content without a stamp says something.
-            foreign: if header.recycled { Foreign::LeaveOut } else { Foreign::Keep },
+            // In a fresh file, data without a stamp is significant.
+            foreign: if header.recycled { ForeignSectors::Skip } else { ForeignSectors::Keep },
         }
     }
 
-    /// The prepared file only has to be free of stamps of ours.
-    fn wanted_blank(id: u64, newest: &SegmentHeader) -> Wanted {
-        Wanted { id, file_bytes: newest.file_bytes, access: Access::Read, foreign: Foreign::LeaveOut }
+    /// For the preallocated file, only its stamps matter.
+    fn blank_request(id: u64, newest: &SegmentHeader) -> ReadRequest {
+        ReadRequest { id, file_bytes: newest.file_bytes, access: Access::Read, foreign: ForeignSectors::Skip }
     }
 
-    /// Looks at the file that was made ready after the newest segment. Frames in it are those of a first write that was cut short:
-    /// one at most, and without the header. A second one shows that the header had been there.
-    fn blank(&self, ahead: &mut Ahead<'_>, id: u64, newest: &Scanned) -> Result<Blank, Error> {
-        let usual = newest.header.file_bytes;
+    /// Checks the preallocated file after the newest segment. A torn first write can leave at most one frame there,
+    /// without the header. A second frame proves that the header was durable.
+    fn blank(&self, ahead: &mut ReadAhead<'_>, id: u64, newest: &Scanned) -> Result<Blank, Error> {
+        let expected_bytes = newest.header.file_bytes;
         let ReadSegment { path, file_bytes: bytes, lanes } =
-            ahead.blank(Self::wanted_blank(id, &newest.header))?;
-        let usable = bytes == usual && lanes.written() == 0;
+            ahead.blank(Self::blank_request(id, &newest.header))?;
+        let usable = bytes == expected_bytes && lanes.written() == 0;
         let recycled = !lanes.is_blank();
         if !usable {
             let header = SegmentHeader {
                 id,
-                file_bytes: bytes.max(usual),
+                file_bytes: bytes.max(expected_bytes),
                 start: Position::default(),
                 sequence: newest.sequence + 1,
                 oldest: 0,
@@ -343,13 +354,13 @@ impl Recovery<'_> {
                 bare: true,
                 recycled: true,
             };
-            refute(&path, header, lanes)?;
+            check_never_started(&path, header, lanes)?;
         }
         Ok(Blank { id, usable, recycled })
     }
 
-    /// Every segment from the oldest that is needed to the newest is there, and the prepared one is the next. Returns those below,
-    /// which were released.
+    /// Checks that the segments from the oldest needed to the newest exist, and that the preallocated one follows them.
+    /// Returns the older, released ones.
     fn check_complete(
         &self,
         headers: &[SegmentHeader],
@@ -377,9 +388,9 @@ impl Recovery<'_> {
             Some(id) if id > 1 => Error::MissingSegment {
                 id: id - 1,
                 path: Name::Segment(id - 1).in_dir(self.dir),
-                evidence: format!("segment {id} was prepared to follow it"),
+                evidence: format!("segment {id} was preallocated after it"),
             },
-            _ => Box::new(Damage {
+            _ => Box::new(Corruption {
                 path: Name::Segment(1).in_dir(self.dir),
                 offset: 0,
                 expected: "the header of segment 1".to_owned(),
@@ -392,7 +403,7 @@ impl Recovery<'_> {
 
     pub(crate) fn open(&self, id: u64, access: Access) -> Result<(PathBuf, Box<dyn File>), Error> {
         let path = Name::Segment(id).in_dir(self.dir);
-        // Directly, whatever the appends use: after a sync that failed, the page cache shows what the device never got.
+        // Always with direct I/O: after a failed sync, the page cache shows data that the device does not have.
         let method = Method::DirectDsync;
         fault!(WalFault::ReadsCache, let method = Method::Dsync);
         match self.io.open(&path, access, method) {
@@ -412,13 +423,13 @@ impl Recovery<'_> {
     }
 }
 
-impl Heads {
+impl Headers {
     fn newest(&self) -> &SegmentHeader {
-        self.headers.last().expect("a log without any is refused before")
+        self.headers.last().expect("a log without segments was rejected")
     }
 }
 
-/// Runs the frames of consecutive segments into one log.
+/// Replays the frames of consecutive segments into one log.
 struct Replay {
     keep: Keep,
     start: Position,
@@ -431,19 +442,19 @@ struct Replay {
 
 impl Replay {
     fn new(keep: Keep) -> Self {
-        let nowhere = Position::default();
+        let zero = Position::default();
         Self {
             keep,
-            start: nowhere,
+            start: zero,
             entries: Vec::new(),
-            last: nowhere,
-            terms: Terms::new(nowhere),
+            last: zero,
+            terms: Terms::new(zero),
             hard_state: None,
             segments: Vec::new(),
         }
     }
 
-    /// Takes the entries out of the frames if they are to be kept.
+    /// Moves the entries out of the frames if they are to be kept.
     fn segment(&mut self, scanned: &mut Scanned) -> Result<(), Error> {
         let header = &scanned.header;
         if self.segments.is_empty() {
@@ -465,7 +476,7 @@ impl Replay {
             if let Err(found) = self.frame(frame) {
                 let offset = offset_of(frame.position);
                 let expected = format!("a frame that continues the log at index {}", self.last.index + 1);
-                return Err(scanned.damage(offset, expected, found, Evidence::Contradiction));
+                return Err(scanned.corruption(offset, expected, found, Evidence::Contradiction));
             }
         }
         self.segments.push(info);
@@ -487,7 +498,7 @@ impl Replay {
         }
         if let Some(last) = frame.entries.last() {
             if before.index < self.start.index {
-                // Replaced entries that are in segments released since.
+                // The frame replaced entries in segments that have since been released.
                 self.begin_at(before);
             }
             self.terms.truncate(before.index);
@@ -508,7 +519,7 @@ impl Replay {
     }
 }
 
-/// Reads the content of the newest segment's last, partial block back into a buffer.
+/// Restores the newest segment's last, partial block into a buffer. Returns the block's offset.
 pub(crate) fn restore_block(newest: &Scanned, buffer: &mut AlignedBuffer) -> u64 {
     let base = offset_of(newest.end) / BLOCK as u64 * BLOCK as u64;
     let from = base / SECTOR as u64 * LANE as u64;
@@ -520,7 +531,7 @@ pub(crate) fn restore_block(newest: &Scanned, buffer: &mut AlignedBuffer) -> u64
     base
 }
 
-/// Whether a segment's tail can be appended to.
+/// Whether appends can continue in this segment.
 pub(crate) fn is_open(newest: &Scanned) -> bool {
     newest.tail == Tail::Clean
 }

@@ -1,21 +1,21 @@
-//! Counters, as plain values.
+//! The log's counters.
 
 use std::time::Duration;
 
-use crate::io::Chosen;
+use crate::io::EffectiveMethod;
 
-/// What the log did since it was opened.
+/// Counters since the log was opened.
 #[derive(Clone, Debug)]
 pub struct Stats {
     /// Appends that wrote a frame; one durable write each.
     pub batches: u64,
     /// Entries appended.
     pub entries: u64,
-    /// Bytes given to the device by appends, whole blocks.
+    /// Bytes that appends wrote to the device, in whole blocks.
     pub bytes: u64,
     /// Durable writes, seals included.
     pub syncs: u64,
-    /// Segments begun.
+    /// Segments started.
     pub rotations: u64,
     /// Rotations that had to wait because no segment was ready.
     pub waits: u64,
@@ -23,35 +23,35 @@ pub struct Stats {
     pub sync_latency: Histogram,
     /// Live segments.
     pub segments: u64,
-    /// The method in use and what was refused.
-    pub chosen: Chosen,
-    /// Whether the next segment is ready, or why it cannot be prepared.
+    /// The method in use, and the reason for any fallback.
+    pub chosen: EffectiveMethod,
+    /// Whether the next segment is ready, or why its preallocation failed.
     pub next_segment: NextSegment,
-    /// Released segments that could not be put aside. They are released again at the next opening.
+    /// Failures to retire or recycle a released segment. The next open releases it again.
     pub upkeep_failures: u64,
 }
 
-/// Foresight of space: the segment after the current one.
+/// The state of the next segment's preallocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextSegment {
-    /// Being prepared.
+    /// In progress.
     Preparing,
     /// Open, allocated, durable in its directory.
     Ready,
-    /// There was no space for it, or no file descriptor. That is tried again at intervals; the current segment can still be
+    /// Failed for lack of space or file descriptors, and is retried with backoff. The current segment can still be
     /// filled.
     Refused {
-        /// The system's error number, if there was one: 28 is `ENOSPC`, 122 `EDQUOT`, 24 `EMFILE`.
+        /// The errno, if any: 28 is `ENOSPC`, 122 `EDQUOT`, 24 `EMFILE`.
         errno: Option<i32>,
-        /// What failed, with the path and the system's words.
+        /// The operation, the path and the OS error.
         reason: String,
     },
-    /// Preparing it failed for another reason. The current segment can still be filled; the append that needs the next
-    /// one is the last if it fails again, and after a failed sync it does.
+    /// Failed for another reason. The current segment can still be filled. The append that needs the next one poisons
+    /// the log if a retry fails too, and always after a failed sync.
     Failed {
-        /// The system's error number, if there was one: 5 is `EIO`.
+        /// The errno, if any: 5 is `EIO`.
         errno: Option<i32>,
-        /// What failed, with the path and the system's words.
+        /// The operation, the path and the OS error.
         reason: String,
     },
 }
@@ -67,7 +67,7 @@ pub struct Histogram {
 const RANGES: usize = 4;
 /// Width of the first range's buckets, in microseconds.
 const FINEST: u64 = 10;
-/// Buckets of the first range; the others have ten fewer, where the range before ends.
+/// The first range has 100 buckets. The others have 90, because they begin where the previous range ends.
 const BUCKETS: usize = 100 + 90 * (RANGES - 1) + 1;
 
 impl Default for Histogram {
@@ -104,7 +104,7 @@ impl Histogram {
         self.max
     }
 
-    /// The bound below which a share (0 to 1) of all latencies lies, at the histogram's resolution.
+    /// The quantile for `share` (0 to 1), at the histogram's resolution.
     pub fn quantile(&self, share: f64) -> Duration {
         let wanted = (share * self.count() as f64).ceil() as u64;
         let mut seen = 0;

@@ -1,5 +1,5 @@
-//! What threads meet at. The hand-over uses nothing else, so that its test can put a scheduler's own versions in place of
-//! these and run it through thousands of interleavings (`tests/handover.rs`).
+//! The only synchronization primitives that the handoff uses, so that its test can replace them with a scheduler's
+//! (`tests/log/handoff.rs`).
 
 use std::io;
 use std::sync::PoisonError;
@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(crate) use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::JoinHandle;
 
-/// A panic elsewhere was reported there; what the lock guards is never left half changed.
+/// Ignores poisoning: the panic was already reported, and the guarded data is never left half changed.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -17,8 +17,8 @@ pub(crate) fn wait<'a, T>(condvar: &Condvar, guard: MutexGuard<'a, T>) -> MutexG
     condvar.wait(guard).unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Also says whether the time ran out.
-pub(crate) fn wait_at_most<'a, T>(
+/// Also returns whether the wait timed out.
+pub(crate) fn wait_timeout<'a, T>(
     condvar: &Condvar,
     guard: MutexGuard<'a, T>,
     time: Duration,

@@ -1,17 +1,17 @@
-//! The end of the log: the open segment and the buffer that holds its last, partial block.
+//! The end of the log: the open segment, and a buffer with its last, partial block.
 
 use std::path::PathBuf;
 
 use mutants::fault;
 
 use crate::batch::{Entry, HardState};
-use crate::io::{AlignedBuffer, File, UnderWay};
-use crate::segment::frame::{self, Copies, FrameHeader};
+use crate::io::{AlignedBuffer, AsyncWrite, File};
+use crate::segment::frame::{self, FrameHeader, PayloadArena};
 use crate::segment::header::SegmentHeader;
-use crate::segment::lanes::{Foreign, Lanes, PART_BYTES};
+use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES};
 use crate::segment::sector::{BLOCK, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
 
-/// Room for a usual batch; larger ones grow the buffer for good.
+/// The initial buffer size. A larger batch grows the buffer permanently.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Where the next frame goes.
@@ -19,8 +19,7 @@ pub(crate) struct Tail {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Box<dyn File>,
-    /// Starts with the content of the block at `base`; a write covers it from there.
-    /// The write under way has it meanwhile.
+    /// Starts with the block at `base`, where the next write begins. A write in flight owns it.
     buffer: AlignedBuffer,
     write: Option<Write>,
     base: u64,
@@ -30,11 +29,11 @@ pub(crate) struct Tail {
     capacity: u64,
 }
 
-/// What became of a write that was begun.
+/// The state of a write that `begin_durable` started.
 enum Write {
-    UnderWay(Box<dyn UnderWay>),
-    /// The file could not but do it at once.
-    Over(std::io::Result<usize>),
+    InFlight(Box<dyn AsyncWrite>),
+    /// The file could only write synchronously.
+    Completed(std::io::Result<usize>),
 }
 
 /// A frame in the buffer, ready to be written.
@@ -53,25 +52,26 @@ impl Tail {
         Self { id, path, file, buffer, write: None, base: 0, end: 0, capacity: lane_bytes(file_bytes) }
     }
 
-    /// Goes on behind frames that are on disk; `restore` fills the buffer with their last, partial block and says where it is.
+    /// Continues after existing frames. `restore` fills the buffer with their last, partial block and returns its
+    /// offset.
     pub(crate) fn resume(&mut self, end: u64, restore: impl FnOnce(&mut AlignedBuffer) -> u64) {
         self.base = restore(&mut self.buffer);
         self.end = end;
     }
 
-    /// Changes to another file; the buffer stays.
+    /// Switches to another file, and keeps the buffer.
     pub(crate) fn replace(&mut self, id: u64, path: PathBuf, file: Box<dyn File>, file_bytes: u64) {
         (self.id, self.path, self.file) = (id, path, file);
         (self.base, self.end, self.capacity) = (0, 0, lane_bytes(file_bytes));
     }
 
-    /// Whether a frame of so many bytes fits behind the last one.
+    /// Whether a frame of this size fits after the last one.
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
         frame::start_at(self.end) + frame_bytes <= self.capacity
     }
 
-    /// By how much the payload of a frame of so many bytes, which fits, is to be padded. The last eighth of a segment is kept for
-    /// content: it may be all there is on a full disk.
+    /// The padding for a frame that fits. Frames in the last eighth of a segment are not padded: on a full disk that
+    /// may be the only space left.
     pub(crate) fn padding(&self, frame_bytes: u64) -> u32 {
         let start = frame::start_at(self.end);
         let padding = frame::padding(start, start + frame_bytes);
@@ -79,17 +79,17 @@ impl Tail {
         if end <= self.capacity / 8 * 7 { padding } else { 0 }
     }
 
-    /// Lane bytes behind the last frame.
-    pub(crate) fn room(&self) -> u64 {
+    /// Lane bytes after the last frame.
+    pub(crate) fn remaining(&self) -> u64 {
         self.capacity.saturating_sub(frame::start_at(self.end))
     }
 
-    /// The longest frame that a file of this length can hold.
-    pub(crate) fn longest_frame(file_bytes: u64) -> u64 {
+    /// The largest frame that fits into a file of this length.
+    pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
         lane_bytes(file_bytes) - LANE as u64
     }
 
-    /// Puts the segment header into the buffer; it is written with the frame that follows.
+    /// Encodes the segment header into the buffer; it is written with the next frame.
     pub(crate) fn begin(&mut self, header: &SegmentHeader) -> Encoded {
         debug_assert_eq!((self.base, self.end), (0, 0));
         let mut lanes = LaneWriter::new(self.buffer.as_mut(), self.id, 0, 0);
@@ -99,7 +99,7 @@ impl Tail {
         Encoded { offset: 0, bytes, checksum: header.previous_checksum, end: self.end }
     }
 
-    /// Puts a frame into the buffer, behind what is there.
+    /// Appends a frame to the buffer.
     pub(crate) fn encode(
         &mut self,
         header: &FrameHeader,
@@ -108,7 +108,7 @@ impl Tail {
     ) -> Encoded {
         let position = frame::start_at(self.end);
         let end = position + header.frame_bytes();
-        assert!(end <= self.capacity, "the caller asked whether the frame fits");
+        assert!(end <= self.capacity, "the caller checked that the frame fits");
         let needed = (offset_of(end) - self.base) as usize + SECTOR;
         self.buffer.grow(needed);
         let mut lanes = LaneWriter::new(self.buffer.as_mut(), self.id, self.base, self.end);
@@ -118,18 +118,18 @@ impl Tail {
         Encoded { offset: self.base, bytes, checksum, end }
     }
 
-    /// The bytes to write.
     pub(crate) fn write_durable(&mut self, frame: &Encoded) -> std::io::Result<usize> {
         let bytes = &self.buffer.as_ref()[..frame.bytes];
         fault!(Mutant::LogNotSynced, return self.file.write(frame.offset, bytes));
         self.file.write_durable(frame.offset, bytes)
     }
 
-    /// Begins to write them, or does it where the file cannot begin. Until `finish` there is nothing to encode into.
+    /// Starts the write, or performs it if the file has no asynchronous writes. The buffer is unavailable until
+    /// `finish`.
     pub(crate) fn begin_durable(&mut self, frame: &Encoded) {
         fault!(Mutant::LogNotSynced, return self.write_blocking(frame));
         match self.file.begin_durable(frame.offset, std::mem::take(&mut self.buffer), frame.bytes) {
-            Ok(begun) => self.write = Some(Write::UnderWay(begun)),
+            Ok(begun) => self.write = Some(Write::InFlight(begun)),
             Err(buffer) => {
                 self.buffer = buffer;
                 self.write_blocking(frame);
@@ -138,43 +138,43 @@ impl Tail {
     }
 
     fn write_blocking(&mut self, frame: &Encoded) {
-        self.write = Some(Write::Over(self.write_durable(frame)));
+        self.write = Some(Write::Completed(self.write_durable(frame)));
     }
 
-    /// Whether the write that was begun has ended; does not wait.
+    /// Whether the started write has completed. Does not block.
     pub(crate) fn has_ended(&mut self) -> bool {
         match &mut self.write {
-            Some(Write::UnderWay(write)) => write.has_ended(),
+            Some(Write::InFlight(write)) => write.has_ended(),
             _ => true,
         }
     }
 
-    /// Waits for the write that was begun, and returns what `write_durable` would have.
+    /// Waits for the started write, and returns the result as `write_durable` would.
     pub(crate) fn finish(&mut self) -> std::io::Result<usize> {
-        match self.write.take().expect("a write was begun") {
-            Write::UnderWay(write) => {
+        match self.write.take().expect("a write was started") {
+            Write::InFlight(write) => {
                 let (buffer, written) = write.finish();
                 self.buffer = buffer;
                 written
             }
-            Write::Over(written) => written,
+            Write::Completed(written) => written,
         }
     }
 
-    /// The entries of the frame in the buffer, which is not durable.
+    /// Decodes the entries of the frame in the buffer, whose write has failed.
     pub(crate) fn read_back(&self, header: &FrameHeader) -> Vec<Entry> {
         let first = self.base / SECTOR as u64 * LANE as u64;
         let position = frame::start_at(self.end) - first;
         let bytes = offset_of(position + header.frame_bytes()).next_multiple_of(SECTOR as u64);
         let lanes = Lanes::new(bytes);
         for (at, part) in self.buffer.as_ref()[..bytes as usize].chunks(PART_BYTES).enumerate() {
-            lanes.fill(at, self.id, part, Foreign::Keep);
+            lanes.fill(at, self.id, part, ForeignSectors::Keep);
         }
         let frame = lanes.get(position, header.frame_bytes());
-        header.decode_payload(&frame, &mut Copies::default()).expect("it was encoded here").1
+        header.decode_payload(&frame, &mut PayloadArena::default()).expect("this process encoded the frame").1
     }
 
-    /// The frame is durable: keep its last block for the next one.
+    /// Moves past a durable frame, and keeps its last block for the next write.
     pub(crate) fn advance(&mut self, frame: &Encoded) {
         self.end = frame.end;
         let base = offset_of(self.end) / BLOCK as u64 * BLOCK as u64;

@@ -1,8 +1,8 @@
-//! Which term each index of the log carries, in one number per term.
+//! The term of each index, stored as one position per term.
 
 use crate::batch::{Entry, Position};
 
-/// Where the terms of entries change: the first entry of each.
+/// The first entry of each run of equal terms.
 pub(crate) fn runs(entries: &[Entry]) -> impl Iterator<Item = Position> {
     let runs = entries.chunk_by(|a, b| a.term == b.term);
     runs.map(|run| Position { index: run[0].index, term: run[0].term })
@@ -17,13 +17,13 @@ impl Terms {
         Self(vec![start])
     }
 
-    /// The term at an index that is not below the oldest one remembered.
+    /// The term at an index, which must not be before the first run.
     pub(crate) fn at(&self, index: u64) -> u64 {
         let after = self.0.partition_point(|run| run.index <= index);
         self.0[after.saturating_sub(1)].term
     }
 
-    /// Takes the runs of entries that follow.
+    /// Adds the runs of appended entries.
     pub(crate) fn append(&mut self, runs: impl IntoIterator<Item = Position>) {
         for run in runs {
             if self.0.last().is_none_or(|last| last.term != run.term) {
@@ -38,7 +38,7 @@ impl Terms {
         self.0.truncate(after.max(1));
     }
 
-    /// Forgets what only indexes below need.
+    /// Drops the runs that end before `index`.
     pub(crate) fn forget_before(&mut self, index: u64) {
         let after = self.0.partition_point(|run| run.index <= index);
         self.0.drain(..after.saturating_sub(1));

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use wal::{Access, AlignedBuffer, Chosen, File, Io, Method, OsIo, Overwriting, UnderWay};
+use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, OsIo, Overwriting};
 
 /// The operation that is about to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Hooked {
     /// The log can start asynchronous writes. They run when the log waits for them.
     pub async_writes: bool,
     /// Replaces [`File::chosen`]; receives the requested method.
-    pub chosen: Option<Arc<dyn Fn(Method) -> Chosen + Send + Sync>>,
+    pub chosen: Option<Arc<dyn Fn(Method) -> EffectiveMethod + Send + Sync>>,
 }
 
 impl Hooked {
@@ -140,7 +140,7 @@ impl File for HookedFile {
         offset: u64,
         buffer: AlignedBuffer,
         bytes: usize,
-    ) -> Result<Box<dyn UnderWay>, AlignedBuffer> {
+    ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
         if !self.io.async_writes {
             return Err(buffer);
         }
@@ -170,7 +170,7 @@ impl File for HookedFile {
         self.file().keep_space(from)
     }
 
-    fn chosen(&self) -> Chosen {
+    fn chosen(&self) -> EffectiveMethod {
         self.io.chosen.as_ref().map_or_else(|| self.file().chosen(), |chosen| chosen(self.method))
     }
 }
@@ -182,7 +182,7 @@ struct DeferredWrite {
     bytes: usize,
 }
 
-impl UnderWay for DeferredWrite {
+impl AsyncWrite for DeferredWrite {
     fn has_ended(&mut self) -> bool {
         false
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use wal::{Access, AlignedBuffer, Chosen, File, Io, Method, Overwriting, UnderWay};
+use wal::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting};
 
 use crate::database::aligned;
 use crate::{Disk, DiskFile, Op};
@@ -97,7 +97,7 @@ impl File for LogFile {
         offset: u64,
         buffer: AlignedBuffer,
         bytes: usize,
-    ) -> Result<Box<dyn UnderWay>, AlignedBuffer> {
+    ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
         let mut state = self.file.disk.lock();
         if !self.is_direct || state.behavior.blocking_writes || state.boot != self.file.boot {
             return Err(buffer);
@@ -105,7 +105,7 @@ impl File for LogFile {
         state.record(Op::Submit { file: self.file.file, offset, bytes: buffer.as_ref()[..bytes].into() });
         state.writes_in_flight += 1;
         let polls_left = state.behavior.polls_per_write;
-        Ok(Box::new(AsyncWrite { file: self.clone(), offset, buffer: Some(buffer), bytes, polls_left }))
+        Ok(Box::new(PendingWrite { file: self.clone(), offset, buffer: Some(buffer), bytes, polls_left }))
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
@@ -125,12 +125,12 @@ impl File for LogFile {
         Ok(if copies { Overwriting::AlwaysElsewhere } else { Overwriting::InPlace })
     }
 
-    fn chosen(&self) -> Chosen {
-        Chosen { method: Method::DirectDsync, refused: None }
+    fn chosen(&self) -> EffectiveMethod {
+        EffectiveMethod { method: Method::DirectDsync, refused: None }
     }
 }
 
-struct AsyncWrite {
+struct PendingWrite {
     file: LogFile,
     offset: u64,
     /// `None` once the write has completed.
@@ -139,7 +139,7 @@ struct AsyncWrite {
     polls_left: Option<u32>,
 }
 
-impl AsyncWrite {
+impl PendingWrite {
     fn complete(&mut self) -> Option<(AlignedBuffer, io::Result<usize>)> {
         let buffer = self.buffer.take()?;
         let written = self.file.write_durable(self.offset, &buffer.as_ref()[..self.bytes]);
@@ -154,7 +154,7 @@ impl AsyncWrite {
     }
 }
 
-impl UnderWay for AsyncWrite {
+impl AsyncWrite for PendingWrite {
     fn has_ended(&mut self) -> bool {
         let has_ended = self.polls_left == Some(0);
         self.polls_left = self.polls_left.map(|left| left.saturating_sub(1));
@@ -166,7 +166,7 @@ impl UnderWay for AsyncWrite {
     }
 }
 
-impl Drop for AsyncWrite {
+impl Drop for PendingWrite {
     fn drop(&mut self) {
         self.complete();
     }

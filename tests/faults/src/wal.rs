@@ -8,11 +8,11 @@ pub enum WalFault {
     /// Takes a frame whose checksum does not hold.
     IgnoresChecksum,
     /// Takes whatever does not hold at the end for a write cut short.
-    CutsTooMuch,
+    TruncatesCorruption,
     /// Uses a released file again with its old header.
     KeepsOldHeader,
     /// Uses a segment whose name is not durable.
-    ForgetsDirectory,
+    SkipsDirectorySync,
     /// Takes the names it finds for durable.
     TrustsNames,
     /// Puts segments aside that no durable frame has given up yet.
@@ -20,9 +20,9 @@ pub enum WalFault {
     /// Recovers what is only in the page cache.
     ReadsCache,
     /// Goes on after a failed write.
-    GoesOn,
+    ContinuesAfterFailure,
     /// Writes the next frame over one that found no room.
-    StaysInPlace,
+    OverwritesFailedFrame,
     /// Shows a frame that may have been cut short.
-    ShowsEarly,
+    StreamsLastFrame,
 }

@@ -5,7 +5,7 @@ use crate::segment::sector::BLOCK;
 /// Bytes at an address that is a multiple of 4096.
 #[derive(Default)]
 pub struct AlignedBuffer {
-    /// One block longer than usable; never grown in place, so that the aligned start stays.
+    /// One block longer than the usable part. Never reallocated, so that the aligned start stays valid.
     memory: Box<[u8]>,
     start: usize,
 }
@@ -23,7 +23,7 @@ impl AlignedBuffer {
         self.memory.len().saturating_sub(BLOCK)
     }
 
-    /// Makes room for `bytes` and keeps the first block.
+    /// Grows to at least `bytes`, and keeps the first block.
     pub(crate) fn grow(&mut self, bytes: usize) {
         if bytes > self.len() {
             let mut larger = Self::new(bytes);
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aligned_before_and_after_growing() {
+    fn stays_aligned_when_it_grows() {
         let mut buffer = AlignedBuffer::new(1);
         assert_eq!(buffer.len(), BLOCK);
         buffer.as_mut()[17] = 9;

@@ -1,4 +1,4 @@
-//! What is known of file systems, by the magic number that `statfs` gives.
+//! Properties of file systems, by their `statfs` magic number.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,15 +13,14 @@ const BCACHEFS: u64 = 0xca45_1a4e;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 
-/// Where a write with `RWF_DSYNC` returns when it is durable, as the sources show: ext2 to ext4, XFS, F2FS, NFS and those above; in
-/// memory there is nothing to flush. Nobody else is trusted with it. FUSE leaves the flag to a program that need not look at it, so that
-/// such a write returns at once and is lost with the power; and what lies under an overlay does not show.
+/// File systems whose sources show that a write with `RWF_DSYNC` returns only when it is durable: ext2 to ext4, XFS,
+/// F2FS, NFS and those above (in memory there is nothing to flush). No others are trusted. FUSE passes the flag to a
+/// daemon that may ignore it, and an overlay hides the file system below it.
 const DURABLE_WRITES: [u64; 9] =
     [0xef53, 0x5846_5342, 0xf2f5_2010, 0x6969, BTRFS, ZFS, BCACHEFS, TMPFS, RAMFS];
 
-/// The file system that a file is on.
 fn magic_of(file: &OwnedFd) -> io::Result<u64> {
-    // The kernel's type is signed on some machines, and 32 bits wide on others.
+    // The kernel's type is signed on some architectures, and 32 bits wide on others.
     Ok(rustix::fs::fstatfs(file)?.f_type as u64 & 0xffff_ffff)
 }
 
@@ -30,8 +29,8 @@ pub(super) fn has_durable_writes(file: &OwnedFd) -> bool {
     magic_of(file).is_ok_and(|magic| DURABLE_WRITES.contains(&magic))
 }
 
-/// Has the bytes of a file that is still empty overwritten in place, where that has to be asked for.
-pub(super) fn ask_for_place(file: &OwnedFd) -> io::Result<()> {
+/// Turns off copy-on-write for an empty file, on file systems that allow it.
+pub(super) fn disable_copy_on_write(file: &OwnedFd) -> io::Result<()> {
     if magic_of(file)? == BTRFS {
         let flags = rustix::fs::ioctl_getflags(file)?;
         rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW)?;
@@ -39,22 +38,22 @@ pub(super) fn ask_for_place(file: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Where overwriting goes in a file that shares no blocks.
+/// How the file system overwrites a file that shares no blocks.
 pub(super) fn overwriting(file: &OwnedFd) -> io::Result<Overwriting> {
     let magic = magic_of(file)?;
-    let asked_for = magic == BTRFS && rustix::fs::ioctl_getflags(file)?.contains(IFlags::NOCOW);
-    Ok(overwriting_on(magic, asked_for))
+    let nocow = magic == BTRFS && rustix::fs::ioctl_getflags(file)?.contains(IFlags::NOCOW);
+    Ok(overwriting_on(magic, nocow))
 }
 
-fn overwriting_on(magic: u64, asked_for: bool) -> Overwriting {
+fn overwriting_on(magic: u64, nocow: bool) -> Overwriting {
     match magic {
         ZFS | BCACHEFS => Overwriting::AlwaysElsewhere,
-        BTRFS if !asked_for => Overwriting::Elsewhere,
+        BTRFS if !nocow => Overwriting::Elsewhere,
         _ => Overwriting::InPlace,
     }
 }
 
-/// Whether so many bytes can't be had for sure. A file system without an end says that it has no blocks at all.
+/// Whether fewer than `bytes` are available. A file system without a size limit reports zero blocks.
 pub(super) fn is_too_full(space: &StatVfs, bytes: u64) -> bool {
     space.f_blocks > 0 && space.f_bavail.saturating_mul(space.f_frsize) < bytes
 }
@@ -64,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_systems_that_copy_on_write_are_known_by_their_number() {
+    fn recognizes_copy_on_write_file_systems() {
         for magic in [0x2fc1_2fc1, 0xca45_1a4e] {
             assert_eq!(overwriting_on(magic, false), Overwriting::AlwaysElsewhere, "{magic:x}");
         }
@@ -76,9 +75,9 @@ mod tests {
         }
     }
 
-    /// As tmpfs without a limit, ramfs, and many network file systems say it.
+    /// Unlimited tmpfs, ramfs and many network file systems report zero blocks.
     #[test]
-    fn no_blocks_at_all_say_nothing_about_space() {
+    fn a_file_system_with_zero_blocks_is_not_full() {
         let space = |blocks, free| StatVfs {
             f_bsize: 4096,
             f_frsize: 4096,

@@ -1,12 +1,12 @@
-//! The seam between the log and the disk. The log does nothing to files but through [`Io`] and [`File`]; [`OsIo`] is the
-//! real one, tests bring their own.
+//! The log's interface to the disk. All file access goes through [`Io`] and [`File`]. [`OsIo`] is the real
+//! implementation.
 
 mod buffer;
 mod file_system;
 mod os;
-#[expect(unsafe_code, reason = "the kernel reads buffers it is given by address; argued at each block")]
+#[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
 mod uring;
-mod whole;
+mod write_all;
 
 use std::io;
 use std::path::Path;
@@ -15,14 +15,14 @@ pub use buffer::AlignedBuffer;
 pub use os::OsIo;
 pub use uring::{RingSync, RingWriter};
 
-/// How one append is made durable. Each does it in one call of [`File::write_durable`]; the first two can also begin it and go
-/// on, with [`File::begin_durable`].
+/// How an append is made durable, in one call of [`File::write_durable`]. The first two methods also allow asynchronous
+/// writes, with [`File::begin_durable`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Method {
-    /// [`Method::DirectDsync`], or [`Method::Dsync`] where the file system refuses `O_DIRECT`.
+    /// [`Method::DirectDsync`], or [`Method::Dsync`] if the file system rejects `O_DIRECT`.
     #[default]
     Auto,
-    /// One `O_DIRECT` write with `RWF_DSYNC` through io_uring. Falls back as `Auto` does where rings are refused.
+    /// One `O_DIRECT` write with `RWF_DSYNC` through io_uring. Behaves like `Auto` if io_uring is denied.
     Ring,
     /// `pwritev2` with `O_DIRECT` and `RWF_DSYNC`.
     DirectDsync,
@@ -33,8 +33,8 @@ pub enum Method {
 }
 
 impl Method {
-    /// Every method by its word: in flags, reports and metrics.
-    pub const WORDS: [(&'static str, Method); 5] = [
+    /// The methods by their names in flags, reports and metrics.
+    pub const NAMES: [(&'static str, Method); 5] = [
         ("auto", Method::Auto),
         ("ring", Method::Ring),
         ("direct-dsync", Method::DirectDsync),
@@ -42,23 +42,23 @@ impl Method {
         ("fdatasync", Method::Fdatasync),
     ];
 
-    /// The method's word.
-    pub fn word(self) -> &'static str {
-        Method::WORDS.iter().find(|(_, method)| *method == self).map_or("auto", |(word, _)| word)
+    /// The method's name.
+    pub fn name(self) -> &'static str {
+        Method::NAMES.iter().find(|(_, method)| *method == self).map_or("auto", |(name, _)| name)
     }
 
-    /// The method of a word.
-    pub fn of_word(word: &str) -> Option<Method> {
-        Method::WORDS.iter().find(|(known, _)| *known == word).map(|&(_, method)| method)
+    /// Looks up a method by its name.
+    pub fn from_name(name: &str) -> Option<Method> {
+        Method::NAMES.iter().find(|(known, _)| *known == name).map(|&(_, method)| method)
     }
 }
 
-/// What a file came to use, and why it is not what was asked for.
+/// The method that a file uses, and why it differs from the requested one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chosen {
+pub struct EffectiveMethod {
     /// Never [`Method::Auto`].
     pub method: Method,
-    /// What was refused, with the system's words.
+    /// The feature that the system rejected, with its error.
     pub refused: Option<String>,
 }
 
@@ -73,15 +73,15 @@ pub enum Access {
     Create,
 }
 
-/// Where the bytes go that replace others in a file.
+/// Where a file system puts the bytes that overwrite others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overwriting {
-    /// To the same place: the space is there.
+    /// In the same blocks, so that overwriting needs no space.
     InPlace,
-    /// Elsewhere, which may find no space. A new file would be better off: this one shares blocks, and there is no room for copies of
-    /// them; or it was made when nobody asked for its bytes to stay in place.
+    /// In new blocks, which can fail for lack of space; a new file would not have this problem. Either this file shares
+    /// blocks and there is no space to copy them, or it was created with copy-on-write enabled.
     Elsewhere,
-    /// Elsewhere, as in every file of this file system.
+    /// In new blocks, as for every file of this file system.
     AlwaysElsewhere,
 }
 
@@ -89,13 +89,13 @@ pub enum Overwriting {
 pub trait Io: Send + Sync + 'static {
     /// Names of the files in a directory, in any order. Names that are not UTF-8 may be left out.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Opens a file whose durable writes use `method`, or the nearest one permitted.
+    /// Opens a file whose durable writes use `method`, or the closest available one.
     fn open(&self, path: &Path, access: Access, method: Method) -> io::Result<Box<dyn File>>;
     /// Renames within a directory, replacing `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Makes creations and renames in a directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Removes a file. It is not on anybody's path: large files go in steps, so that no commit waits for it.
+    /// Removes a file. It may be slow: large files shrink in steps, so that commits do not stall.
     fn remove(&self, path: &Path) -> io::Result<()>;
 }
 
@@ -105,41 +105,40 @@ pub trait File: Send {
     fn length(&self) -> io::Result<u64>;
     /// Reads until the buffer is full or the file ends; returns the bytes read.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
-    /// Writes and returns once the bytes are durable. Fewer bytes than given is a failure.
+    /// Writes, and returns once the bytes are durable. A short count is a failure.
     fn write_durable(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
-    /// Begins what `write_durable` does with the buffer's first `bytes`, and returns at once. Gives the buffer back where
-    /// that cannot be: then nothing was begun.
+    /// Starts an asynchronous `write_durable` of the buffer's first `bytes`. If that is not possible, writes nothing
+    /// and returns the buffer.
     fn begin_durable(
         &mut self,
         _offset: u64,
         buffer: AlignedBuffer,
         _bytes: usize,
-    ) -> Result<Box<dyn UnderWay>, AlignedBuffer> {
+    ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
         Err(buffer)
     }
     /// Writes; durable after the next `sync`.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
     /// Makes everything written durable.
     fn sync(&mut self) -> io::Result<()>;
-    /// Takes space for, and sets, this length. What was not written reads as zeros.
+    /// Sets the length and reserves the space. Unwritten parts read as zeros.
     fn allocate(&mut self, bytes: u64) -> io::Result<()>;
-    /// Whether `allocate` has taken the space. Where a file system can only promise it, writing does, and may find none.
+    /// Whether `allocate` has reserved the space. If not, writes can fail for lack of it.
     fn takes_space(&self) -> bool {
         true
     }
-    /// Sees to it, if that can be done, that overwriting what lies behind `from` takes no new space: blocks that the file shares with
-    /// another one are copied now.
+    /// Tries to ensure that overwriting from offset `from` on needs no new space, by copying shared blocks now.
     fn keep_space(&mut self, _from: u64) -> io::Result<Overwriting> {
         Ok(Overwriting::InPlace)
     }
     /// The method in use.
-    fn chosen(&self) -> Chosen;
+    fn chosen(&self) -> EffectiveMethod;
 }
 
-/// A durable write that goes on by itself, and has its buffer meanwhile. Whoever drops it waits for its end.
-pub trait UnderWay: Send {
-    /// Whether it has ended; does not wait.
+/// An asynchronous durable write, which owns its buffer while in flight. Dropping it waits for completion.
+pub trait AsyncWrite: Send {
+    /// Whether it has completed. Does not block.
     fn has_ended(&mut self) -> bool;
-    /// Waits for its end. Returns the buffer, and what [`File::write_durable`] would have returned.
+    /// Waits for completion. Returns the buffer, and the result as [`File::write_durable`] would.
     fn finish(self: Box<Self>) -> (AlignedBuffer, io::Result<usize>);
 }

@@ -12,22 +12,22 @@ use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::file_system;
-use super::uring::{Berth, Ring};
-use super::whole::{write_dsync, write_whole};
-use super::{Access, AlignedBuffer, Chosen, File, Io, Method, Overwriting, UnderWay};
+use super::uring::{IdleRing, Ring};
+use super::write_all::{write_all, write_dsync};
+use super::{Access, AlignedBuffer, AsyncWrite, EffectiveMethod, File, Io, Method, Overwriting};
 
-/// A released file gives its space back in pieces of this size...
+/// A file is truncated in steps of this size before it is removed.
 const REMOVE_STEP: u64 = 1 << 20;
-/// ...with this pause between them: a 64 MiB unlink stalls commits for 10 ms where the mount discards.
+/// The pause between those steps. Unlinking 64 MiB at once stalls commits for 10 ms on a mount with `discard`.
 const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 
-/// The operating system's files, with one ring for all of them if one is asked for.
+/// The operating system's files. With [`Method::Ring`] they share one ring.
 #[derive(Clone, Default)]
 pub struct OsIo {
     ring: Arc<Mutex<RingState>>,
-    /// For writes that go on by themselves.
-    background: Berth,
-    /// The directory synced last, open: that it can be synced must not depend on descriptors being left.
+    /// The ring for asynchronous writes.
+    idle_ring: IdleRing,
+    /// The last synced directory, kept open so that a sync works when file descriptors run out.
     synced_dir: Arc<Mutex<Option<Directory>>>,
 }
 
@@ -41,32 +41,32 @@ enum RingState {
     #[default]
     Untried,
     Ready(Arc<Mutex<Ring>>),
-    Refused(String),
+    Denied(String),
 }
 
 impl OsIo {
-    /// Touches nothing yet.
+    /// Makes no system calls.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The ring, set up at the first call; the reason where it is refused, which is not asked for again.
+    /// Sets up the ring at the first call. A failure is remembered and not retried.
     fn ring(&self) -> Result<Arc<Mutex<Ring>>, String> {
         let mut state = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*state, RingState::Untried) {
             *state = match Ring::new() {
                 Ok(ring) => RingState::Ready(Arc::new(Mutex::new(ring))),
-                Err(error) => RingState::Refused(format!("io_uring: {error}")),
+                Err(error) => RingState::Denied(format!("io_uring: {error}")),
             };
         }
         match &*state {
             RingState::Ready(ring) => Ok(Arc::clone(ring)),
-            RingState::Refused(why) => Err(why.clone()),
-            RingState::Untried => unreachable!("it was tried above"),
+            RingState::Denied(why) => Err(why.clone()),
+            RingState::Untried => unreachable!("the ring was set up above"),
         }
     }
 
-    /// A directory, opened or still open.
+    /// Opens a directory, or returns the cached one.
     fn directory(&self, path: &Path) -> io::Result<Arc<fs::File>> {
         let mut kept = self.synced_dir.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(dir) = kept.as_ref().filter(|dir| dir.path == path && is_at(&dir.file, path)) {
@@ -78,7 +78,7 @@ impl OsIo {
     }
 }
 
-/// Whether an open directory is still the one with this name.
+/// Whether `path` still refers to the open directory.
 fn is_at(dir: &fs::File, path: &Path) -> bool {
     let (Ok(open), Ok(named)) = (rustix::fs::fstat(dir), rustix::fs::stat(path)) else { return false };
     (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino)
@@ -98,8 +98,8 @@ impl Io for OsIo {
     fn open(&self, path: &Path, access: Access, method: Method) -> io::Result<Box<dyn File>> {
         let mut refused = None;
         let mut ring = None;
-        // Who asks for another method by name gets nothing else.
-        let may_begin = matches!(method, Method::Auto | Method::Ring);
+        // An explicitly requested method other than `Ring` never uses io_uring.
+        let allows_async = matches!(method, Method::Auto | Method::Ring);
         if method == Method::Ring && access != Access::Read {
             match self.ring() {
                 Ok(ready) => ring = Some(ready),
@@ -127,23 +127,23 @@ impl Io for OsIo {
             }
             Err(error) => return Err(error.into()),
         };
-        let says_so = access == Access::Read || method == Method::Fdatasync;
-        let method = if says_so || file_system::has_durable_writes(&fd) {
+        let needs_no_dsync = access == Access::Read || method == Method::Fdatasync;
+        let method = if needs_no_dsync || file_system::has_durable_writes(&fd) {
             method
         } else {
             refused = Some("RWF_DSYNC: not known to flush on this file system".to_owned());
             ring = None;
             Method::Fdatasync
         };
-        let background = may_begin.then(|| self.background.clone());
+        let idle_ring = allows_async.then(|| self.idle_ring.clone());
         Ok(Box::new(OsFile {
             fd: Arc::new(fd),
             method,
             refused,
             ring,
-            background,
+            idle_ring,
             written: false,
-            only_promises: false,
+            sparse_allocation: false,
         }))
     }
 
@@ -152,7 +152,7 @@ impl Io for OsIo {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        // Not under the lock: it may take long.
+        // Syncs outside the lock, because it may take long.
         let dir = self.directory(dir)?;
         dir.sync_all()
     }
@@ -174,20 +174,20 @@ struct OsFile {
     method: Method,
     refused: Option<String>,
     ring: Option<Arc<Mutex<Ring>>>,
-    background: Option<Berth>,
-    /// Whether a durable write succeeded with this method, so that a refusal is a failure from now on.
+    idle_ring: Option<IdleRing>,
+    /// A durable write has succeeded with this method, so later errors are real failures and cause no fallback.
     written: bool,
-    /// The file system can't take space ahead of writing.
-    only_promises: bool,
+    /// The file system cannot reserve space before a write.
+    sparse_allocation: bool,
 }
 
 impl OsFile {
     fn write_once(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        write_whole(bytes.len(), |from| {
+        write_all(bytes.len(), |from| {
             let (offset, bytes) = (offset + from as u64, &bytes[from..]);
             match self.method {
                 Method::Ring => {
-                    let ring = self.ring.as_ref().expect("a file that uses the ring holds it");
+                    let ring = self.ring.as_ref().expect("a file with Method::Ring has the ring");
                     ring.lock().unwrap_or_else(PoisonError::into_inner).write_durable(&self.fd, offset, bytes)
                 }
                 Method::Fdatasync => {
@@ -200,12 +200,12 @@ impl OsFile {
         })
     }
 
-    /// The next method to try when the kernel does not know the one in use. Such a refusal comes before anything is
-    /// written, so this repeats no failed write.
-    fn step_down(&mut self, error: &io::Error) -> bool {
+    /// Falls back to the next method if the kernel does not support the current one. The kernel reports that before it
+    /// writes anything, so this never retries a failed write.
+    fn fall_back(&mut self, error: &io::Error) -> bool {
         let unknown = match error.raw_os_error().map(Errno::from_raw_os_error) {
             Some(Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM) => true,
-            // Alignment beyond 4096, or flags the kernel is too old for.
+            // The device needs an alignment above 4096, or the kernel is too old for the flags.
             Some(Errno::INVAL) => true,
             _ => false,
         };
@@ -215,14 +215,14 @@ impl OsFile {
         let next = match self.method {
             Method::Ring => Method::DirectDsync,
             Method::Auto | Method::DirectDsync => {
-                if !self.goes_through_cache() {
+                if !self.switch_to_page_cache() {
                     return false;
                 }
                 Method::Dsync
             }
             Method::Dsync => Method::Fdatasync,
             Method::Fdatasync => {
-                if !self.goes_through_cache() {
+                if !self.switch_to_page_cache() {
                     return false;
                 }
                 Method::Fdatasync
@@ -234,9 +234,9 @@ impl OsFile {
         true
     }
 
-    /// Has reads and writes go through the page cache from now on, if they do not yet: for a device whose blocks are larger than
-    /// the log's, which says so with EINVAL before it does anything. False if nothing has changed.
-    fn goes_through_cache(&self) -> bool {
+    /// Switches the file to the page cache, and returns whether that is a change. A device with blocks larger than the
+    /// log's rejects direct I/O with `EINVAL`, before it does anything.
+    fn switch_to_page_cache(&self) -> bool {
         let flags = rustix::fs::fcntl_getfl(&self.fd).unwrap_or(OFlags::empty());
         flags.contains(OFlags::DIRECT) && rustix::fs::fcntl_setfl(&self.fd, flags - OFlags::DIRECT).is_ok()
     }
@@ -254,9 +254,9 @@ impl File for OsFile {
                 Ok(0) => break,
                 Ok(bytes) => filled += bytes,
                 Err(Errno::INTR) => {}
-                // The file ended within a block, and O_DIRECT cannot go on from there.
+                // The file ended within a block, and `O_DIRECT` cannot continue from there.
                 Err(Errno::INVAL) if !filled.is_multiple_of(512) => break,
-                Err(Errno::INVAL) if filled == 0 && self.goes_through_cache() => {}
+                Err(Errno::INVAL) if filled == 0 && self.switch_to_page_cache() => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -270,7 +270,7 @@ impl File for OsFile {
                     self.written = true;
                     return Ok(written);
                 }
-                Err(error) if self.step_down(&error) => {}
+                Err(error) if self.fall_back(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -281,11 +281,11 @@ impl File for OsFile {
         offset: u64,
         buffer: AlignedBuffer,
         bytes: usize,
-    ) -> Result<Box<dyn UnderWay>, AlignedBuffer> {
-        match &self.background {
-            // The first write of a file finds out what the kernel and the device permit.
-            Some(berth) if self.written && matches!(self.method, Method::DirectDsync | Method::Ring) => {
-                Ok(Box::new(berth.begin(Arc::clone(&self.fd), offset, buffer, bytes)?))
+    ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
+        match &self.idle_ring {
+            // A file's first write is synchronous: it detects what the kernel and the device support.
+            Some(idle_ring) if self.written && matches!(self.method, Method::DirectDsync | Method::Ring) => {
+                Ok(Box::new(idle_ring.begin(Arc::clone(&self.fd), offset, buffer, bytes)?))
             }
             _ => Err(buffer),
         }
@@ -294,7 +294,7 @@ impl File for OsFile {
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match retry_on_intr(|| rustix::io::pwrite(&self.fd, bytes, offset)) {
-                Err(Errno::INVAL) if self.goes_through_cache() => {
+                Err(Errno::INVAL) if self.switch_to_page_cache() => {
                     self.refused.get_or_insert_with(|| format!("O_DIRECT: {}", Errno::INVAL));
                     if self.method != Method::Fdatasync {
                         self.method = Method::Dsync;
@@ -311,21 +311,21 @@ impl File for OsFile {
 
     fn allocate(&mut self, bytes: u64) -> io::Result<()> {
         if self.length()? == 0 {
-            // Where that is refused the file is used as it is: `keep_space` tells.
-            let _ = file_system::ask_for_place(&self.fd);
+            // If this fails, the file is used anyway, and `keep_space` reports it.
+            let _ = file_system::disable_copy_on_write(&self.fd);
         }
         let have = rustix::fs::fstat(&self.fd)?.st_blocks as u64 * 512;
         let space = rustix::fs::fstatvfs(&self.fd)?;
         if file_system::is_too_full(&space, bytes.saturating_sub(have)) {
-            // Asking would take what there is before it fails, and others need that.
+            // A failing `fallocate` would first consume the remaining space, which others need.
             return Err(Errno::NOSPC.into());
         }
         rustix::fs::ftruncate(&self.fd, bytes)?;
         match retry_on_intr(|| rustix::fs::fallocate(&self.fd, FallocateFlags::empty(), 0, bytes)) {
             Ok(()) => Ok(()),
-            // Not every file system can; writing the zeros takes the space then.
+            // Without `fallocate`, writing the zeros reserves the space.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                self.only_promises = true;
+                self.sparse_allocation = true;
                 Ok(())
             }
             Err(error) => Err(error.into()),
@@ -333,24 +333,24 @@ impl File for OsFile {
     }
 
     fn takes_space(&self) -> bool {
-        !self.only_promises
+        !self.sparse_allocation
     }
 
     fn keep_space(&mut self, from: u64) -> io::Result<Overwriting> {
         let bytes = self.length()?.saturating_sub(from);
         let unshare = || rustix::fs::fallocate(&self.fd, FallocateFlags::UNSHARE_RANGE, from, bytes);
-        // Of nothing, which is an error.
+        // An empty range fails with `EINVAL`.
         match retry_on_intr(unshare) {
             Ok(()) => Ok(Overwriting::InPlace),
             Err(Errno::NOSPC | Errno::DQUOT) => Ok(Overwriting::Elsewhere),
-            // Where blocks can't be shared, there is nothing to copy.
+            // This file system shares no blocks, so there is nothing to copy.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => file_system::overwriting(&self.fd),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn chosen(&self) -> Chosen {
-        Chosen { method: self.method, refused: self.refused.clone() }
+    fn chosen(&self) -> EffectiveMethod {
+        EffectiveMethod { method: self.method, refused: self.refused.clone() }
     }
 }
 
@@ -358,9 +358,9 @@ impl File for OsFile {
 mod tests {
     use super::*;
 
-    /// A second name shows what the first one was removed from.
+    /// A hard link shows the file's length at the time of the unlink.
     #[test]
-    fn a_large_file_is_made_small_before_it_is_removed() {
+    fn truncates_a_large_file_before_removing_it() {
         let dir = tempfile::tempdir().unwrap();
         let (path, other) = (dir.path().join("large"), dir.path().join("other"));
         fs::write(&path, vec![1; 5 * REMOVE_STEP as usize + 1]).unwrap();
@@ -371,9 +371,9 @@ mod tests {
         assert!(left > 0 && left <= REMOVE_STEP, "{left} bytes at once");
     }
 
-    /// A device with larger blocks refuses a direct write as it refuses one from an odd address.
+    /// A misaligned buffer gets the same error as a write to a device with larger blocks.
     #[test]
-    fn what_direct_io_refuses_goes_through_the_page_cache() {
+    fn falls_back_to_the_page_cache_if_direct_io_fails() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("odd");
         let odd = 1..4097;
@@ -389,9 +389,9 @@ mod tests {
         assert_eq!((found[0], &found[1..4097], found[4097]), (0, &bytes[..4096], 0));
     }
 
-    /// One at a time, none before the first ordinary write, and none for who asks for another method by name.
+    /// Only one at a time, only after a first synchronous write, and not with another explicitly requested method.
     #[test]
-    fn a_write_goes_on_by_itself_where_that_is_permitted() {
+    fn writes_asynchronously_where_supported() {
         let dir = tempfile::tempdir().unwrap();
         let io = OsIo::new();
         let buffer = |byte| {
@@ -417,8 +417,8 @@ mod tests {
         }
         let (returned, written) = begun.finish();
         assert_eq!((written.unwrap(), returned.as_ref()), (8192, &[2; 8192][..]));
-        // Dropped, it ends first; and the file may be gone before.
-        let begun = file.begin_durable(8192, returned, 4096).ok().expect("the ring is there again");
+        // Dropping the write waits for it, also if the file was dropped first.
+        let begun = file.begin_durable(8192, returned, 4096).ok().expect("the ring is idle again");
         drop(file);
         drop(begun);
         let content = fs::read(dir.path().join("file")).unwrap();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_stays_open_as_long_as_it_has_its_name() {
+    fn caches_a_directory_until_it_is_renamed() {
         let parent = tempfile::tempdir().unwrap();
         let (dir, other) = (parent.path().join("log"), parent.path().join("other"));
         let io = OsIo::new();
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn space_that_is_not_there_is_not_even_asked_for() {
+    fn rejects_an_allocation_beyond_the_free_space() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("huge");
         let mut file = OsIo::new().open(&path, Access::Create, Method::Auto).unwrap();

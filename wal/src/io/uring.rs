@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
 
-use super::whole::{write_dsync, write_whole};
-use super::{AlignedBuffer, UnderWay};
+use super::write_all::{write_all, write_dsync};
+use super::{AlignedBuffer, AsyncWrite};
 
-/// `RWF_DSYNC`: durable when complete. Part of the kernel's interface.
+/// The kernel's `RWF_DSYNC`: the write is durable when it completes.
 const RWF_DSYNC: i32 = 0x2;
 
 /// A ring for one write at a time.
@@ -22,7 +22,7 @@ fn set_up(entries: u32) -> io::Result<IoUring> {
 }
 
 impl Ring {
-    /// Sets the ring up, where the kernel permits it: containers often answer EPERM or ENOSYS.
+    /// Fails if io_uring is denied; containers often return `EPERM` or `ENOSYS`.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self { ring: set_up(4)? })
     }
@@ -35,49 +35,49 @@ impl Ring {
             .rw_flags(RWF_DSYNC)
             .build();
         // SAFETY: the kernel reads `bytes` and uses `file` until the completion arrives. Both are borrowed for the
-        // whole call, and `next_completion` does not return, nor unwind, before it has taken that completion: where
-        // waiting fails for good, it ends the process.
+        // whole call. `next_completion` neither returns nor unwinds before it has that completion: if waiting fails, it
+        // aborts the process.
         unsafe { self.ring.submission().push(&entry) }.map_err(|_| io::Error::other("the ring is full"))?;
         result_of(&next_completion(&mut self.ring))
     }
 }
 
-/// Where the ring for writes that go on by themselves is while none does.
+/// Keeps the ring for asynchronous writes while no write is in flight.
 #[derive(Clone, Default)]
-pub(super) struct Berth(Arc<Mutex<Moored>>);
+pub(super) struct IdleRing(Arc<Mutex<RingSlot>>);
 
 #[derive(Default)]
-enum Moored {
+enum RingSlot {
     #[default]
     Untried,
     Ring(Box<IoUring>),
-    /// It is with the write under way, or refused.
-    Nothing,
+    /// A write in flight has the ring, or io_uring is denied.
+    Unavailable,
 }
 
-impl Berth {
+impl IdleRing {
     fn take(&self) -> Option<Box<IoUring>> {
-        let mut moored = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match std::mem::replace(&mut *moored, Moored::Nothing) {
-            Moored::Untried => set_up_for_background().ok().map(Box::new),
-            Moored::Ring(ring) => Some(ring),
-            Moored::Nothing => None,
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match std::mem::replace(&mut *slot, RingSlot::Unavailable) {
+            RingSlot::Untried => set_up_for_async_writes().ok().map(Box::new),
+            RingSlot::Ring(ring) => Some(ring),
+            RingSlot::Unavailable => None,
         }
     }
 
     fn put(&self, ring: Box<IoUring>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Moored::Ring(ring);
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = RingSlot::Ring(ring);
     }
 
-    /// Begins a durable write of the buffer's first `bytes`. Gives the buffer back where the kernel refuses rings, or while
-    /// another write is under way.
+    /// Starts a durable write of the buffer's first `bytes`. Returns the buffer if io_uring is denied or another write
+    /// is in flight.
     pub(super) fn begin(
         &self,
         file: Arc<OwnedFd>,
         offset: u64,
         buffer: AlignedBuffer,
         bytes: usize,
-    ) -> Result<InBackground, AlignedBuffer> {
+    ) -> Result<RingWrite, AlignedBuffer> {
         let Ok(length) = u32::try_from(bytes) else { return Err(buffer) };
         let Some(ring) = self.take() else { return Err(buffer) };
         let from = buffer.as_ref()[..bytes].as_ptr();
@@ -85,54 +85,61 @@ impl Berth {
             .offset(offset)
             .rw_flags(RWF_DSYNC)
             .build();
-        let mut begun =
-            InBackground { ring: Some(ring), file, buffer, offset, bytes, result: None, berth: self.clone() };
-        let ring = begun.ring.as_mut().expect("it was put there just now");
-        // SAFETY: the kernel reads the buffer and uses `file` until the completion arrives. Both belong to `begun`, which
-        // lets nobody at them, and neither gives them back nor drops them before it has taken that completion. The buffer
-        // is a heap allocation, so that moving `begun` does not move it; a `begun` that is forgotten leaks both.
+        let mut begun = RingWrite {
+            ring: Some(ring),
+            file,
+            buffer,
+            offset,
+            bytes,
+            result: None,
+            idle_ring: self.clone(),
+        };
+        let ring = begun.ring.as_mut().expect("the ring was just stored");
+        // SAFETY: the kernel reads the buffer and uses `file` until the completion arrives. `begun` owns both, gives no
+        // access to them, and neither returns nor drops them before it has that completion. The buffer is on the heap,
+        // so moving `begun` does not move it. Forgetting `begun` leaks both.
         let pushed = unsafe { ring.submission().push(&entry) };
-        pushed.expect("a ring that nothing is under way in has room");
-        // What this fails to submit, waiting for the completion submits.
+        pushed.expect("an idle ring has a free entry");
+        // If this fails, waiting for the completion submits the write.
         let _ = ring.submit();
         Ok(begun)
     }
 }
 
-/// Completions interrupt the thread that began the write, so that a look at the queue shows them, without a system call.
-fn set_up_for_background() -> io::Result<IoUring> {
+/// Completions interrupt the submitting thread, so that polling the queue needs no system call.
+fn set_up_for_async_writes() -> io::Result<IoUring> {
     let ring = IoUring::new(4)?;
     let mut probe = Probe::new();
     ring.submitter().register_probe(&mut probe)?;
     if probe.is_supported(opcode::Write::CODE) { Ok(ring) } else { Err(io::ErrorKind::Unsupported.into()) }
 }
 
-/// A write that goes on by itself.
-pub(super) struct InBackground {
-    /// There until the write is finished.
+/// An asynchronous write.
+pub(super) struct RingWrite {
+    /// `None` once the write is finished.
     ring: Option<Box<IoUring>>,
     file: Arc<OwnedFd>,
     buffer: AlignedBuffer,
     offset: u64,
     bytes: usize,
-    /// Of the write, once it has ended.
+    /// Set when the write has completed.
     result: Option<io::Result<usize>>,
-    berth: Berth,
+    idle_ring: IdleRing,
 }
 
-impl InBackground {
-    /// The kernel has let go of buffer and file when this returns.
+impl RingWrite {
+    /// When this returns, the kernel no longer uses the buffer or the file.
     fn wait(&mut self) {
         if let Some(mut ring) = self.ring.take() {
             if self.result.is_none() {
                 self.result = Some(result_of(&next_completion(&mut ring)));
             }
-            self.berth.put(ring);
+            self.idle_ring.put(ring);
         }
     }
 }
 
-impl UnderWay for InBackground {
+impl AsyncWrite for RingWrite {
     fn has_ended(&mut self) -> bool {
         if self.result.is_none()
             && let Some(ring) = &mut self.ring
@@ -144,13 +151,13 @@ impl UnderWay for InBackground {
 
     fn finish(mut self: Box<Self>) -> (AlignedBuffer, io::Result<usize>) {
         self.wait();
-        let mut result = self.result.take().expect("it has ended");
+        let mut result = self.result.take().expect("the write has completed");
         if let Ok(begun) = result
             && begun > 0
         {
-            let InBackground { file, buffer, offset, bytes, .. } = &*self;
+            let RingWrite { file, buffer, offset, bytes, .. } = &*self;
             let rest = &buffer.as_ref()[begun..*bytes];
-            result = write_whole(rest.len(), |from| {
+            result = write_all(rest.len(), |from| {
                 write_dsync(file, offset + (begun + from) as u64, &rest[from..])
             })
             .map(|rest| begun + rest);
@@ -159,14 +166,14 @@ impl UnderWay for InBackground {
     }
 }
 
-impl Drop for InBackground {
+impl Drop for RingWrite {
     fn drop(&mut self) {
         self.wait();
     }
 }
 
-/// Submits what waits for it, and waits. Does not return, nor unwind, without a completion: where waiting fails for good, the
-/// process ends.
+/// Submits queued entries and waits. Never returns or unwinds without a completion: if waiting fails, the process
+/// aborts.
 fn next_completion(ring: &mut IoUring) -> cqueue::Entry {
     loop {
         let waited = ring.submit_and_wait(1);
@@ -175,8 +182,8 @@ fn next_completion(ring: &mut IoUring) -> cqueue::Entry {
         }
         match waited {
             Ok(_) => {}
-            Err(error) if is_passing(&error) => {}
-            // The write may be in flight, so that its buffer must not be given back: stop here.
+            Err(error) if is_transient(&error) => {}
+            // The write may be in flight, so its buffer must not be freed.
             Err(_) => std::process::abort(),
         }
     }
@@ -187,8 +194,8 @@ fn result_of(completion: &cqueue::Entry) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
 }
 
-/// Interrupted, or the kernel asks to be asked again.
-fn is_passing(error: &io::Error) -> bool {
+/// Whether the call should be retried.
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock | io::ErrorKind::ResourceBusy
@@ -204,16 +211,16 @@ pub enum RingSync {
     LinkedFsync,
 }
 
-/// Durable writes through io_uring, several at a time. The log does not use it: it is what measurements compare the
-/// log's method with.
+/// Concurrent durable writes through io_uring. The log does not use this; benchmarks compare the log's method with it.
 ///
-/// The file and the bytes, the same for every write, belong to the writer: the kernel uses both until a write is finished.
+/// The writer owns the file and the bytes, which are the same for every write, because the kernel uses both until a
+/// write completes.
 pub struct RingWriter {
     ring: IoUring,
     file: OwnedFd,
     bytes: AlignedBuffer,
     sync: RingSync,
-    /// For each slot whether it is in flight, and what the write in it came to before its fsync.
+    /// For each slot: whether it is in flight, and the result of its write until the linked fsync completes.
     slots: Vec<Slot>,
 }
 
@@ -223,12 +230,11 @@ struct Slot {
     written: Option<i32>,
 }
 
-/// In the user data of a write that an fsync follows; the slot stands below it.
+/// Marks the user data of a write that is linked to an fsync. The lower bits are the slot.
 const FSYNC_FOLLOWS: u64 = 1 << 32;
 
 impl RingWriter {
-    /// A ring for as many writes at a time as `depth`, of up to as many bytes as `bytes` has. Fails where the kernel refuses
-    /// rings.
+    /// Sets up a ring for `depth` concurrent writes of at most `bytes.len()` bytes. Fails if io_uring is denied.
     pub fn new(file: OwnedFd, bytes: &[u8], depth: u16, sync: RingSync) -> io::Result<Self> {
         let mut aligned = AlignedBuffer::new(bytes.len());
         aligned.as_mut()[..bytes.len()].copy_from_slice(bytes);
@@ -238,16 +244,15 @@ impl RingWriter {
         Ok(Self { ring, file, bytes: aligned, sync, slots })
     }
 
-    /// Puts one durable write of the first `length` bytes under way, under the name of a slot. It reaches the kernel at the
-    /// next [`RingWriter::finish`].
+    /// Queues a durable write of the first `length` bytes in a slot. The next [`RingWriter::finish`] submits it.
     ///
     /// # Panics
     ///
-    /// If the slot is not below the depth or is in flight, or if there are not so many bytes.
+    /// If the slot is in flight or not below the depth, or if `length` exceeds the buffer.
     pub fn start(&mut self, slot: u16, offset: u64, length: usize) -> io::Result<()> {
         let state = &mut self.slots[usize::from(slot)];
-        assert!(!state.in_flight, "a slot holds one write at a time");
-        assert!(length <= self.bytes.len(), "no more bytes than there are");
+        assert!(!state.in_flight, "the slot is free");
+        assert!(length <= self.bytes.len(), "the length is within the buffer");
         let length = u32::try_from(length).map_err(|_| io::ErrorKind::InvalidInput)?;
         let file = types::Fd(self.file.as_raw_fd());
         let write = opcode::Write::new(file, self.bytes.as_ref().as_ptr(), length).offset(offset);
@@ -259,22 +264,22 @@ impl RingWriter {
                 opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build().user_data(number),
             ],
         };
-        // SAFETY: the kernel reads `bytes` and uses `file` until the completion arrives. Both belong to this writer; neither
-        // is changed, moved in memory (the buffer is a heap allocation) or given back before `drop` has taken every
-        // completion, and a writer that is forgotten leaks them.
+        // SAFETY: the kernel reads `bytes` and uses `file` until the completion arrives. This writer owns both. Neither
+        // is changed, moved (the buffer is on the heap) or freed before `drop` has every completion. Forgetting the
+        // writer leaks them.
         unsafe { self.ring.submission().push_multiple(&entries) }
             .map_err(|_| io::Error::other("the ring is full"))?;
         *state = Slot { in_flight: true, written: None };
         Ok(())
     }
 
-    /// Waits for a write to be durable: its slot, and the bytes written or why it failed. Not to be called with none under way.
+    /// Waits until a write is durable. Returns its slot, and the bytes written or the error.
     ///
     /// # Panics
     ///
-    /// If nothing is under way.
+    /// If no write is in flight.
     pub fn finish(&mut self) -> (u16, io::Result<usize>) {
-        assert!(self.slots.iter().any(|slot| slot.in_flight), "something is under way");
+        assert!(self.slots.iter().any(|slot| slot.in_flight), "a write is in flight");
         loop {
             let completion = next_completion(&mut self.ring);
             let number = (completion.user_data() & u64::from(u16::MAX)) as u16;
@@ -284,7 +289,7 @@ impl RingWriter {
                 continue;
             }
             slot.in_flight = false;
-            // The fsync of a failed write says only that it was canceled.
+            // The fsync after a failed write only reports that it was canceled.
             let result = match slot.written.take() {
                 Some(written) if written < 0 => Err(io::Error::from_raw_os_error(-written)),
                 Some(written) => result_of(&completion).map(|_| written as usize),
@@ -298,7 +303,7 @@ impl RingWriter {
 impl Drop for RingWriter {
     fn drop(&mut self) {
         while self.slots.iter().any(|slot| slot.in_flight) {
-            // Whatever became of it, the kernel has let go of the buffer.
+            // Whatever the result, the kernel no longer uses the buffer.
             let _ = self.finish();
         }
     }
@@ -310,7 +315,7 @@ mod tests {
 
     use super::*;
 
-    /// None where the kernel refuses rings, as container runtimes have it.
+    /// `None` if io_uring is denied, as in many containers.
     fn writer(file: File, depth: u16, sync: RingSync) -> Option<RingWriter> {
         match RingWriter::new(file.into(), &[7; 8192], depth, sync) {
             Ok(writer) => Some(writer),
@@ -322,14 +327,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_short_write_left_is_written_at_its_end() {
+    fn finish_continues_a_short_write() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let mut buffer = AlignedBuffer::new(8192);
         buffer.as_mut()[..8192].fill(7);
         let file = Arc::new(File::create(&path).unwrap().into());
-        let (result, berth) = (Some(Ok(4096)), Berth::default());
-        let begun = InBackground { ring: None, file, buffer, offset: 4096, bytes: 8192, result, berth };
+        let (result, idle_ring) = (Some(Ok(4096)), IdleRing::default());
+        let begun = RingWrite { ring: None, file, buffer, offset: 4096, bytes: 8192, result, idle_ring };
         assert_eq!(Box::new(begun).finish().1.unwrap(), 8192);
         let found = std::fs::read(&path).unwrap();
         assert!(found.len() == 12288 && found[..8192].iter().all(|byte| *byte == 0));
@@ -337,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn several_in_flight_all_land() {
+    fn completes_concurrent_writes() {
         let dir = tempfile::tempdir().unwrap();
         for sync in [RingSync::Dsync, RingSync::LinkedFsync] {
             let path = dir.path().join(format!("{sync:?}"));
@@ -353,14 +358,14 @@ mod tests {
                 writer.start(slot, next * 4096, 4096).unwrap();
             }
             assert!(seen.iter().all(|slot| *slot < 4), "{seen:?}");
-            // Four are in flight still.
+            // Four writes are still in flight.
             drop(writer);
             assert_eq!(std::fs::read(&path).unwrap(), vec![7; 9 * 4096]);
         }
     }
 
     #[test]
-    fn a_failed_write_says_why() {
+    fn reports_the_error_of_a_failed_write() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, "content").unwrap();

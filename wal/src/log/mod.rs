@@ -1,16 +1,16 @@
 //! The log itself: append, release, seal.
 //!
-//! # A disk that turns out to be full
+//! # Writes on a full disk
 //!
-//! Segments have their space before they are used. Where that is no promise (a file system that never overwrites in place, blocks that
-//! a copy of the directory shares, a volume that is larger than what is behind it) an append may be told that there is none. Then any part
-//! of its frame may be on disk, whole or not. It is never written over, since what a crash in the middle leaves would look like damage.
-//! Instead, the rest of the segment is given up, and the next one, which says where the one before ends, begins with the same
-//! entries. So the frame is decided when the next one is durable; until then a crash leaves what any crash during an append does.
-//! Where that was the first frame of a segment, its file is made anew under the same name.
+//! Segments are preallocated, but an append can still fail with `ENOSPC`: on a copy-on-write file system, with blocks
+//! shared with a copy of the directory, or on a thin-provisioned volume. Any part of its frame may then be on disk. The
+//! log never overwrites that frame, because a crash during the overwrite would look like corruption. It abandons the
+//! rest of the segment and writes the same entries to the next one, whose header records where the previous one ends.
+//! Until that write is durable, a crash has the same effect as during any append. If the failed frame was the first of
+//! its segment, the file is recreated under the same name.
 
-mod opening;
-mod renewal;
+mod open;
+mod reset;
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +22,9 @@ use mutants::fault;
 
 use crate::batch::{Batch, Entry, HardState, Metadata, Position};
 use crate::error::Error;
-use crate::failed::Failed;
+use crate::maintenance::{Failure, Maintainer, Preallocated};
 use crate::options::Options;
+use crate::poison::Poison;
 use crate::recovery::SegmentInfo;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
@@ -31,68 +32,67 @@ use crate::segment::sector::offset_of;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::tail::{Encoded, Tail};
 use crate::terms::{Terms, runs};
-use crate::upkeep::{Failure, Prepared, Upkeeper};
 
-pub use opening::{exists, metadata};
+pub use open::{exists, metadata};
 
-/// Segments that an append is written to at most: the one in use, the one that is ready, and one that was made for it.
-const MOST_SEGMENTS: u32 = 3;
+/// An append tries at most this many segments: the current one, the preallocated one, and one allocated for it.
+const MAX_SEGMENT_ATTEMPTS: u32 = 3;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 pub struct Wal {
     metadata: Metadata,
     options: Options,
     tail: Tail,
-    /// The tail cannot take another frame: it ends with a write that was cut short, or found no room.
+    /// The tail segment accepts no more frames: its last write was torn or failed for lack of space.
     tail_closed: bool,
-    /// What is left of the tail can be written whatever happens to the file system's space.
+    /// The rest of the tail segment can be written even on a full file system.
     tail_has_space: bool,
     /// The last frame is a seal, or there is nothing to seal.
     sealed: bool,
-    /// The frame being written needs no segment before its own.
-    stands_alone: bool,
-    /// Of the last frame; all up to it are durable.
+    /// The frame being written makes all earlier segments obsolete.
+    replaces_log: bool,
+    /// Sequence and checksum of the last frame. It and all earlier frames are durable.
     sequence: u64,
     checksum: u32,
     last: Position,
     terms: Terms,
     hard_state: Option<HardState>,
-    /// Oldest first, the tail's last.
+    /// Oldest first; the last is the tail.
     segments: VecDeque<SegmentInfo>,
-    /// Segments that are not needed any more. They are put aside once a durable frame says so.
+    /// Segments that are no longer needed. They are retired once a durable frame records that.
     released: Vec<u64>,
-    /// Released segments that are kept for reuse.
+    /// How many released segments are kept for reuse.
     spares: usize,
-    upkeep: Upkeeper,
-    /// The append under way.
-    begun: Option<Begun>,
-    failed: Option<Failed>,
+    maintainer: Maintainer,
+    /// The append in flight.
+    in_flight: Option<InFlight>,
+    failed: Option<Poison>,
     counters: Counters,
 }
 
-/// A frame on its way to the disk.
+/// A frame that is being written.
 struct Frame {
     header: FrameHeader,
     hard_state: Option<HardState>,
-    /// Where terms begin among its entries, unless the one before goes on.
+    /// The first entry of each new term in the frame.
     runs: Vec<Position>,
     encoded: Encoded,
-    /// It begins a segment: how the one before ends.
-    begins_after: Option<End>,
+    /// If the frame starts a segment: the end of the previous one.
+    previous_segment: Option<SegmentEnd>,
     started: Instant,
 }
 
-/// The end of a segment that takes no more.
-struct End {
+/// The end of a closed segment.
+struct SegmentEnd {
     id: u64,
     path: PathBuf,
     position: u64,
 }
 
-/// An append that goes on by itself.
-struct Begun {
+/// An asynchronous append.
+struct InFlight {
     frame: Frame,
-    /// Once it has been seen to have ended.
+    /// Set when a poll first finds the write complete.
     latency: Option<Duration>,
 }
 
@@ -104,18 +104,19 @@ struct Counters {
     syncs: u64,
     rotations: u64,
     waits: u64,
-    /// Frames that the disk had no room for.
-    passed_over: u64,
+    /// Frames whose write failed for lack of space.
+    skipped_frames: u64,
     latency: Histogram,
 }
 
 impl Wal {
-    /// Makes a batch durable with one write. When it returns `Ok`, the batch survives a power cut; an empty batch
+    /// Makes a batch durable with one write. When this returns `Ok`, the batch survives a power cut. An empty batch
     /// writes nothing.
     ///
-    /// After an error for which [`Error::is_fatal`] holds, whether the batch is durable is unknown, and the log takes
-    /// nothing more. After any other error it is not part of the log; but where the disk had no room for it ([`Error::NoSegment`] from a
-    /// `write`) a process that ends before the next append may leave it there, as one that ends during an append does.
+    /// After a fatal error ([`Error::is_fatal`]), the batch may or may not be durable, and the log accepts nothing
+    /// more. After any other error the batch is not part of the log, with one exception: if its write failed for lack
+    /// of space ([`Error::NoSegment`] from a `write`) and the process exits before the next append, recovery may find
+    /// it, as after a crash during an append.
     pub fn append(&mut self, batch: &Batch<'_>) -> Result<(), Error> {
         self.check_usable()?;
         if batch.entries.is_empty() && batch.hard_state.is_none() {
@@ -125,11 +126,12 @@ impl Wal {
         self.write(before, batch.entries, batch.hard_state, false)
     }
 
-    /// Begins what [`Wal::append`] does, and returns while the device is still writing, where the system permits that. The
-    /// batch is part of the log, and durable, once [`Wal::finish`] has returned `Ok`; until then the log says of itself what
-    /// it said before. One append is under way at a time: whatever else is asked of the log finishes it first.
+    /// Starts an append, and returns while the device is still writing if the system supports that. The batch is
+    /// durable and part of the log once [`Wal::finish`] returns `Ok`; until then the accessors report the previous
+    /// state. One append is in flight at a time: any other operation finishes it first.
     ///
-    /// After any error nothing was begun. To be finished on the same thread: the system may give up the writes of one that ends.
+    /// After an error nothing was started. Finish on the same thread: the kernel may cancel the writes of a thread that
+    /// exits.
     pub fn begin(&mut self, batch: &Batch<'_>) -> Result<(), Error> {
         self.check_usable()?;
         if batch.entries.is_empty() && batch.hard_state.is_none() {
@@ -138,32 +140,32 @@ impl Wal {
         let before = self.check_order(batch.entries)?;
         let frame = self.encode(before, batch.entries, batch.hard_state, false)?;
         self.tail.begin_durable(&frame.encoded);
-        self.begun = Some(Begun { frame, latency: None });
-        // What could only be done at once has ended already, and its latency is known.
+        self.in_flight = Some(InFlight { frame, latency: None });
+        // A write that had to block is already complete; this records its latency.
         self.is_writing();
         Ok(())
     }
 
-    /// Whether the device still writes an append that was begun; does not wait. The latency of its write is counted to the first
-    /// call that finds it ended, so whoever does other work meanwhile asks now and then.
+    /// Whether an append is still in flight. Does not block. The write's latency is measured up to the first call that
+    /// finds it complete, so the caller should poll regularly while it does other work.
     pub fn is_writing(&mut self) -> bool {
-        let Some(begun) = &mut self.begun else { return false };
-        if begun.latency.is_none() && self.tail.has_ended() {
-            let latency = (self.options.clock)().saturating_duration_since(begun.frame.started);
+        let Some(in_flight) = &mut self.in_flight else { return false };
+        if in_flight.latency.is_none() && self.tail.has_ended() {
+            let latency = (self.options.clock)().saturating_duration_since(in_flight.frame.started);
             self.options.watch.end(latency);
-            begun.latency = Some(latency);
+            in_flight.latency = Some(latency);
         }
-        begun.latency.is_none()
+        in_flight.latency.is_none()
     }
 
-    /// Waits for the append under way, if there is one, and returns what [`Wal::append`] would have.
+    /// Waits for the append in flight, if any, and returns the result as [`Wal::append`] would.
     pub fn finish(&mut self) -> Result<(), Error> {
         self.check_usable()
     }
 
-    /// Writes a frame that says that all before is durable, unless the last frame is one already. Then not even the
-    /// loss of every sector of the last batch could pass for a write cut short. Call it when there is nothing to append
-    /// for a while, and before closing. Also lets a release take effect that no append followed.
+    /// Writes a frame that confirms that all earlier frames are durable, unless the last frame is already a seal. After
+    /// that, recovery cannot mistake lost sectors of the last batch for a torn write. Call it when the log is idle, and
+    /// before closing. It also records a pending release.
     pub fn seal(&mut self) -> Result<(), Error> {
         self.check_usable()?;
         if self.sealed && self.released.is_empty() {
@@ -177,40 +179,40 @@ impl Wal {
         self.seal()
     }
 
-    /// Gives up entries before `index`, by whole segments: those of which every entry lies before it. They are put
-    /// aside and used again, elsewhere, once the next frame (or seal) has recorded that they are not needed.
+    /// Releases the segments whose entries are all before `index`. They are recycled once the next frame or seal has
+    /// recorded the release.
     pub fn release_before(&mut self, index: u64) -> Result<(), Error> {
         self.check_usable()?;
-        // Fewer again, half of the surplus at a time, when the log does not get that long any more.
+        // If the log stays shorter than before, the surplus of spares halves at each release.
         let before = (self.spares + self.options.spares) / 2;
-        self.keep_spares(self.segments.len().max(before));
+        self.set_spare_limit(self.segments.len().max(before));
         while self.segments.len() > 1 && self.segments[0].highest < index {
-            let segment = self.segments.pop_front().expect("there is more than one");
+            let segment = self.segments.pop_front().expect("there are several segments");
             self.released.push(segment.id);
-            fault!(WalFault::ReleasesEarly, self.upkeep.release(self.released.pop()));
+            fault!(WalFault::ReleasesEarly, self.maintainer.release(self.released.pop()));
         }
         self.terms.forget_before(self.first_index().saturating_sub(1));
         Ok(())
     }
 
-    /// Gives the space of released segments back but for [`Options::spares`] of them: for a log that has not been written to
-    /// for a while, and where others need the space.
-    pub fn rest(&mut self) {
-        self.keep_spares(self.options.spares);
+    /// Removes all but [`Options::spares`] of the released segments. Call it when the log is idle or space is needed
+    /// elsewhere.
+    pub fn trim_spares(&mut self) {
+        self.set_spare_limit(self.options.spares);
     }
 
-    fn keep_spares(&mut self, spares: usize) {
+    fn set_spare_limit(&mut self, spares: usize) {
         if std::mem::replace(&mut self.spares, spares) != spares {
-            self.upkeep.keep(spares);
+            self.maintainer.set_spare_limit(spares);
         }
     }
 
-    /// Index of the last entry; that of the start if there is none.
+    /// Index of the last entry, or of the start position if the log is empty.
     pub fn last_index(&self) -> u64 {
         self.last.index
     }
 
-    /// Index of the first entry that is still in the log; one more than the last index if there is none.
+    /// Index of the first entry still in the log, or the last index plus one if the log is empty.
     pub fn first_index(&self) -> u64 {
         self.segments.iter().map(|segment| segment.floor.index).min().unwrap_or(self.last.index) + 1
     }
@@ -220,41 +222,41 @@ impl Wal {
         self.hard_state
     }
 
-    /// What was given when the log was created.
+    /// The metadata given at creation.
     pub fn metadata(&self) -> &Metadata {
         &self.metadata
     }
 
-    /// Bytes that can be appended for sure, whatever happens to the file system's space: what is left of the segment in
-    /// use and, if it is ready, the next one. A batch needs its data and some 20 bytes an entry and 100 a frame, and
-    /// does not span segments: what it did not fit into is left behind. So keep a reserve of several times the longest
+    /// Bytes that can be appended even if the file system fills up: the rest of the current segment, plus the next one
+    /// if it is ready. A batch needs its data, about 20 bytes an entry and 100 a frame. It cannot span segments, and
+    /// the rest of a segment into which it does not fit is wasted. So keep a reserve of several times the largest
     /// batch.
     pub fn headroom(&self) -> u64 {
-        let rest = if self.tail_closed || !self.tail_has_space { 0 } else { self.tail.room() };
-        let next = if self.upkeep.is_ready() { Tail::longest_frame(self.options.segment_bytes) } else { 0 };
+        let rest = if self.tail_closed || !self.tail_has_space { 0 } else { self.tail.remaining() };
+        let next =
+            if self.maintainer.is_ready() { Tail::max_frame_bytes(self.options.segment_bytes) } else { 0 };
         rest + next
     }
 
     /// Whether the next segment is ready, or why it is not.
     pub fn next_segment(&self) -> NextSegment {
-        self.upkeep.next_segment()
+        self.maintainer.next_segment()
     }
 
-    /// Waits until the next segment is ready. [`Error::NoSegment`] if there is no space for it now, [`Error::Io`] if
-    /// anything else is wrong.
+    /// Waits until the next segment is ready. Fails with [`Error::NoSegment`] if there is no space for it now, and with
+    /// [`Error::Io`] for other reasons.
     pub fn await_segment(&mut self) -> Result<(), Error> {
         self.check_usable()?;
-        let prepared = self.take_segment(self.tail.id + 1)?;
-        self.upkeep.put(prepared);
+        let preallocated = self.take_segment(self.tail.id + 1)?;
+        self.maintainer.put(preallocated);
         Ok(())
     }
 
-    /// Waits until the work beside the appends is done: the next segment is ready or cannot be had, and released ones
-    /// are put aside or gone. Writes a frame first where releases wait for one. For whoever measures: a log in use
-    /// never comes to rest.
+    /// Seals the log and waits until maintenance is done: the next segment is ready or has failed, and released ones
+    /// are retired or removed. For benchmarks; a log in use is never idle.
     pub fn await_idle(&mut self) -> Result<(), Error> {
         self.seal()?;
-        self.upkeep.await_idle();
+        self.maintainer.await_idle();
         Ok(())
     }
 
@@ -271,21 +273,22 @@ impl Wal {
             sync_latency: counters.latency.clone(),
             segments: self.segments.len() as u64,
             chosen: self.tail.file.chosen(),
-            next_segment: self.upkeep.next_segment(),
-            upkeep_failures: self.upkeep.failures(),
+            next_segment: self.maintainer.next_segment(),
+            upkeep_failures: self.maintainer.failures(),
         }
     }
 
-    /// Finishes what is under way; after a failure nothing is usable any more.
+    /// Finishes the append in flight, and fails if the log is poisoned.
     fn check_usable(&mut self) -> Result<(), Error> {
-        if let Some(Begun { frame, latency }) = self.begun.take() {
+        if let Some(InFlight { frame, latency }) = self.in_flight.take() {
             let written = self.tail.finish();
             let FrameHeader { before, seal, .. } = frame.header;
             let hard_state = frame.hard_state;
-            // Whoever began it need not have its entries any more.
-            let refused = written.as_ref().is_err_and(lacks_room).then(|| self.tail.read_back(&frame.header));
+            // The caller of `begin` may no longer have the entries, so a retry reads them from the buffer.
+            let retry_entries =
+                written.as_ref().is_err_and(is_out_of_space).then(|| self.tail.read_back(&frame.header));
             let ended = self.end(frame, written, latency);
-            return match refused {
+            return match retry_entries {
                 Some(entries) => self.write(before, &entries, hard_state, seal),
                 None => ended,
             };
@@ -296,7 +299,7 @@ impl Wal {
         }
     }
 
-    /// Checks that entries may come next, and says what they follow.
+    /// Checks that the entries can be appended, and returns the position before them.
     fn check_order(&self, entries: &[Entry]) -> Result<Position, Error> {
         let Some(first) = entries.first() else { return Ok(self.last) };
         let (lowest, highest) = (self.first_index(), self.last.index + 1);
@@ -320,13 +323,13 @@ impl Wal {
             let frame = self.encode(before, entries, hard_state, seal)?;
             let written = self.tail.write_durable(&frame.encoded);
             match self.end(frame, written, None) {
-                Err(Error::NoSegment { .. }) if segments < MOST_SEGMENTS => segments += 1,
+                Err(Error::NoSegment { .. }) if segments < MAX_SEGMENT_ATTEMPTS => segments += 1,
                 ended => return ended,
             }
         }
     }
 
-    /// Puts a frame into the tail's buffer, in the next segment if this one has no room. It is written next.
+    /// Encodes the next frame into the tail's buffer. Rotates first if the frame does not fit.
     fn encode(
         &mut self,
         before: Position,
@@ -334,7 +337,7 @@ impl Wal {
         hard_state: Option<HardState>,
         seal: bool,
     ) -> Result<Frame, Error> {
-        let limit = Tail::longest_frame(self.options.segment_bytes);
+        let limit = Tail::max_frame_bytes(self.options.segment_bytes);
         let length = match seal {
             true => frame::SEAL_BYTES,
             false => frame::payload_bytes(entries, hard_state).unwrap_or(u32::MAX),
@@ -355,12 +358,12 @@ impl Wal {
         if bytes > limit {
             return Err(Error::TooLarge { bytes, limit });
         }
-        let mut begins_after = None;
+        let mut previous_segment = None;
         if self.tail_closed || !self.tail.fits(bytes) {
-            begins_after = Some(self.rotate()?);
+            previous_segment = Some(self.rotate()?);
             header.segment = self.tail.id;
         }
-        if self.stands_alone {
+        if self.replaces_log {
             header.oldest = self.tail.id;
         }
         header.length += self.tail.padding(bytes);
@@ -372,36 +375,36 @@ impl Wal {
             hard_state,
             runs: runs(entries).skip_while(|run| run.term == before.term).collect(),
             encoded,
-            begins_after,
+            previous_segment,
             started,
         })
     }
 
-    /// The write of a frame has ended. `latency` is given if that was seen before. After [`Error::NoSegment`] the same may be written
-    /// to the next segment.
+    /// Handles the result of a frame's write. `latency` is given if a poll has measured it. After [`Error::NoSegment`]
+    /// the caller may retry in the next segment.
     fn end(
         &mut self,
         frame: Frame,
         written: io::Result<usize>,
         latency: Option<Duration>,
     ) -> Result<(), Error> {
-        let Frame { header, hard_state, runs, encoded, begins_after, started } = frame;
+        let Frame { header, hard_state, runs, encoded, previous_segment, started } = frame;
         let latency = latency.unwrap_or_else(|| {
             let latency = (self.options.clock)().saturating_duration_since(started);
             self.options.watch.end(latency);
             latency
         });
         let written = match written {
-            Err(source) if lacks_room(&source) => {
+            Err(source) if is_out_of_space(&source) => {
                 let path = self.tail.path.clone();
-                self.pass_over(begins_after);
+                self.skip_failed_frame(previous_segment);
                 return Err(Error::NoSegment { operation: "write", path, source });
             }
             written => written,
         };
-        if let Err(error) = check_whole(&self.tail, &encoded, written) {
-            fault!(WalFault::GoesOn, return Err(error));
-            self.failed = Some(Failed::of(&error));
+        if let Err(error) = check_complete_write(&self.tail, &encoded, written) {
+            fault!(WalFault::ContinuesAfterFailure, return Err(error));
+            self.failed = Some(Poison::of(&error));
             return Err(error);
         }
         self.counters.latency.record(latency);
@@ -412,22 +415,22 @@ impl Wal {
             self.counters.entries += u64::from(header.entries);
         }
         self.tail.advance(&encoded);
-        self.note(&header, encoded.checksum, runs, hard_state);
+        self.record_durable(&header, encoded.checksum, runs, hard_state);
         self.options.watch.set_durable(self.sequence);
-        self.upkeep.note_used(offset_of(self.tail.end));
+        self.maintainer.set_used_bytes(offset_of(self.tail.end));
         if !self.released.is_empty() {
             self.options.watch.set_oldest(self.segments[0].id);
-            self.upkeep.release(self.released.drain(..));
+            self.maintainer.release(self.released.drain(..));
         }
-        if begins_after.is_some() {
+        if previous_segment.is_some() {
             self.counters.rotations += 1;
-            self.upkeep.ask(self.tail.id + 1);
+            self.maintainer.request(self.tail.id + 1);
         }
         Ok(())
     }
 
-    /// The frame is durable.
-    fn note(
+    /// Updates the log's state for a durable frame.
+    fn record_durable(
         &mut self,
         header: &FrameHeader,
         checksum: u32,
@@ -445,49 +448,49 @@ impl Wal {
             self.last = Position { index: header.before.index + u64::from(header.entries), term };
             self.terms.truncate(header.before.index);
             self.terms.append(runs);
-            let segment = self.segments.back_mut().expect("the tail's segment is there");
+            let segment = self.segments.back_mut().expect("the tail segment is listed");
             segment.extend(header.before, self.last.index);
         }
     }
 
-    fn take_segment(&mut self, id: u64) -> Result<Prepared, Error> {
-        // Whoever watches for a device that hangs sees this wait, too.
+    fn take_segment(&mut self, id: u64) -> Result<Preallocated, Error> {
+        // The watchdog for a stalled device sees this wait too.
         self.options.watch.begin((self.options.clock)());
-        let taken = self.upkeep.take(id);
+        let taken = self.maintainer.take(id);
         self.options.watch.end(Duration::ZERO);
         match taken {
-            Ok((prepared, waited)) => {
+            Ok((preallocated, waited)) => {
                 self.counters.waits += u64::from(waited);
-                Ok(prepared)
+                Ok(preallocated)
             }
-            Err(failure) if failure.may_pass() => Err(no_segment(failure)),
+            Err(failure) if failure.is_transient() => Err(no_segment(failure)),
             Err(failure) => {
                 let error = fatal(failure);
-                self.failed = Some(Failed::of(&error));
+                self.failed = Some(Poison::of(&error));
                 Err(error)
             }
         }
     }
 
-    /// Goes back to where the log ended before a frame that found no room: see the top of this file.
-    fn pass_over(&mut self, begins_after: Option<End>) {
-        self.counters.passed_over += 1;
+    /// Returns to the log's end before a frame whose write failed for lack of space. See the module's documentation.
+    fn skip_failed_frame(&mut self, previous_segment: Option<SegmentEnd>) {
+        self.counters.skipped_frames += 1;
         self.tail_closed = true;
-        fault!(WalFault::StaysInPlace, self.tail_closed = begins_after.is_some());
-        if let Some(End { id, path, position }) = begins_after {
-            let unbegun = mem::replace(&mut self.tail.id, id);
+        fault!(WalFault::OverwritesFailedFrame, self.tail_closed = previous_segment.is_some());
+        if let Some(SegmentEnd { id, path, position }) = previous_segment {
+            let unstarted = mem::replace(&mut self.tail.id, id);
             (self.tail.path, self.tail.end) = (path, position);
             self.segments.pop_back();
-            self.upkeep.release([unbegun]);
-            self.upkeep.ask(unbegun);
+            self.maintainer.release([unstarted]);
+            self.maintainer.request(unstarted);
         }
     }
 
-    /// Changes to the prepared segment. Nothing is written: its header goes out with the frame that follows. Returns the end
-    /// of the one before.
-    fn rotate(&mut self) -> Result<End, Error> {
+    /// Switches to the preallocated segment, and returns the end of the previous one. Writes nothing: the header goes
+    /// out with the next frame.
+    fn rotate(&mut self) -> Result<SegmentEnd, Error> {
         let id = self.tail.id + 1;
-        let prepared = self.take_segment(id)?;
+        let preallocated = self.take_segment(id)?;
         let header = SegmentHeader {
             id,
             file_bytes: self.options.segment_bytes,
@@ -499,10 +502,10 @@ impl Wal {
             hard_state: self.hard_state,
             metadata: self.metadata.clone(),
             bare: false,
-            recycled: prepared.recycled,
+            recycled: preallocated.recycled,
         };
-        let before = End { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
-        self.tail.replace(id, prepared.path, prepared.file, self.options.segment_bytes);
+        let before = SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
+        self.tail.replace(id, preallocated.path, preallocated.file, self.options.segment_bytes);
         self.tail.begin(&header);
         (self.tail_closed, self.tail_has_space) = (false, true);
         self.segments.push_back(SegmentInfo::new(id, self.last));
@@ -519,7 +522,7 @@ fn check_consecutive(first: u64, entries: &[Entry]) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_whole(tail: &Tail, encoded: &Encoded, written: io::Result<usize>) -> Result<(), Error> {
+fn check_complete_write(tail: &Tail, encoded: &Encoded, written: io::Result<usize>) -> Result<(), Error> {
     let source = match written {
         Ok(written) if written == encoded.bytes => return Ok(()),
         Ok(written) => io::Error::new(
@@ -531,8 +534,8 @@ fn check_whole(tail: &Tail, encoded: &Encoded, written: io::Result<usize>) -> Re
     Err(Error::Io { operation: "write", path: tail.path.clone(), offset: encoded.offset, source })
 }
 
-/// Nothing is wrong with the device then.
-fn lacks_room(error: &io::Error) -> bool {
+/// Such an error does not mean that the device is faulty.
+fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use mutants::fault;
 
 use super::Fields;
-use super::sector::{BLOCK_LANES, LANE, LaneWriter, place_seed};
+use super::sector::{BLOCK_LANES, LANE, LaneWriter, position_seed};
 use crate::batch::{Entry, HardState, Position};
 
 const MAGIC: [u8; 4] = *b"gfrm";
@@ -20,7 +20,7 @@ const HARD_STATE_BYTES: usize = 24;
 const HARD_STATE: u8 = 1;
 const SEAL: u8 = 2;
 
-/// The head of a frame.
+/// The header of a frame.
 ///
 /// | bytes | |
 /// |---|---|
@@ -32,7 +32,7 @@ const SEAL: u8 = 2;
 /// | 8 | lowest segment id that the log still needs |
 /// | 8, 8 | index of the first entry (of the next one, if there is none); term of the entry before it |
 /// | 4 | checksum of the frame before |
-/// | 4 | CRC-32 of the frame's place (segment, position) and the 68 bytes above |
+/// | 4 | CRC-32 of the frame's location (segment, position) and the 68 bytes above |
 ///
 /// Then the payload: the hard state if there is one (term, vote, commit), then each entry as length (4), kind (1),
 /// zeros (3), term (8), data; then zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a long frame: up to the end of a
@@ -52,7 +52,7 @@ pub(crate) struct FrameHeader {
     pub(crate) previous: u32,
 }
 
-/// Payload bytes of a batch, padding included; `None` when it exceeds what a length field can say.
+/// Payload bytes of a batch, including padding; `None` if they overflow the length field.
 pub(crate) fn payload_bytes(entries: &[Entry], hard_state: Option<HardState>) -> Option<u32> {
     let mut bytes = if hard_state.is_some() { HARD_STATE_BYTES as u64 } else { 0 };
     for entry in entries {
@@ -64,8 +64,8 @@ pub(crate) fn payload_bytes(entries: &[Entry], hard_state: Option<HardState>) ->
     .ok()
 }
 
-/// Payload bytes of a seal, all zeros: enough to reach into a further sector, whose stamp then vouches for what the
-/// seal shares its first sector with.
+/// Payload bytes of a seal, all zeros. They extend it into a further sector, whose stamp proves that the data in the
+/// seal's first sector was durable.
 pub(crate) const SEAL_BYTES: u32 = 500;
 
 const _: () = assert!(
@@ -73,19 +73,19 @@ const _: () = assert!(
         && (SEAL_BYTES as usize + HEADER + TRAILER).is_multiple_of(8)
 );
 
-/// Frames of so many lane bytes fill their last block: four blocks.
-const LONG: u64 = 4 * BLOCK_LANES;
+/// Frames of at least this many lane bytes (four blocks) are padded to a block boundary.
+const PADDED_FRAME_BYTES: u64 = 4 * BLOCK_LANES;
 
-/// Bytes to add to the payload of a frame that would lie from `start` to `end`. A write is whole blocks, so that the frame behind
-/// a partial block writes that one again: half a block each time, on top of what is left empty at its end. A long frame
-/// leaves nothing to be written again, for a tenth of the log at the most; short ones, which a block holds many of, do not.
+/// Padding for the payload of a frame from `start` to `end`. Writes are whole blocks, so the next frame rewrites a
+/// partial last block: half a block on average, in addition to the empty rest of its own last block. Padding long
+/// frames avoids that, and costs at most a tenth of the log. Short frames share blocks and are not padded.
 pub(crate) fn padding(start: u64, end: u64) -> u32 {
-    if end - start < LONG { 0 } else { (end.next_multiple_of(BLOCK_LANES) - end) as u32 }
+    if end - start < PADDED_FRAME_BYTES { 0 } else { (end.next_multiple_of(BLOCK_LANES) - end) as u32 }
 }
 
 const _: () = assert!(BLOCK_LANES.is_multiple_of(8) && BLOCK_LANES > SEAL_BYTES as u64);
 
-/// Where a frame that may start at `position` does start, so that its header is within one sector.
+/// The first position from `position` on at which a frame header fits within one sector.
 pub(crate) fn start_at(position: u64) -> u64 {
     let within = position % LANE as u64;
     if within + HEADER as u64 > LANE as u64 { position - within + LANE as u64 } else { position }
@@ -121,12 +121,12 @@ impl FrameHeader {
         bytes
     }
 
-    /// Whether the bytes at a position could begin a frame; the cheap test before [`Self::decode`].
-    pub(crate) fn resembles(bytes: &[u8]) -> bool {
+    /// A cheap check for the magic, before [`Self::decode`].
+    pub(crate) fn has_magic(bytes: &[u8]) -> bool {
         bytes.starts_with(&MAGIC)
     }
 
-    /// Reads the header of a frame of `segment` at `position`; the reason otherwise.
+    /// Decodes the header of a frame of `segment` at `position`, or returns why it is invalid.
     pub(crate) fn decode(bytes: &[u8], segment: u64, position: u64) -> Result<Self, &'static str> {
         if bytes.len() < HEADER {
             return Err("the file ends within the frame header");
@@ -137,7 +137,7 @@ impl FrameHeader {
         }
         let stored = &bytes[HEADER - 4..];
         if stored != header_checksum(segment, position, &bytes[..HEADER - 4]).to_le_bytes() {
-            return Err("frame header checksum does not hold");
+            return Err("frame header checksum does not match");
         }
         let mut fields = Fields(&bytes[4..]);
         let version = fields.u8();
@@ -172,7 +172,7 @@ impl FrameHeader {
         })
     }
 
-    /// Whether the whole frame at `frame` (header first) has the checksum it ends with.
+    /// Verifies and returns the checksum of `frame`, which starts with this header.
     pub(crate) fn checksum_of(&self, frame: &[u8]) -> Result<u32, &'static str> {
         let Some(frame) = usize::try_from(self.frame_bytes()).ok().and_then(|bytes| frame.get(..bytes))
         else {
@@ -184,17 +184,17 @@ impl FrameHeader {
         hasher.update(&body[HEADER..]);
         let checksum = hasher.finalize();
         fault!(WalFault::IgnoresChecksum, return Ok(checksum));
-        if stored == checksum.to_le_bytes() { Ok(checksum) } else { Err("frame checksum does not hold") }
+        if stored == checksum.to_le_bytes() { Ok(checksum) } else { Err("frame checksum does not match") }
     }
 
-    /// Reads the payload of a frame whose checksum holds. Entries share the payload's copy.
+    /// Decodes the payload of a verified frame. The entries share one copy of the payload.
     pub(crate) fn decode_payload(
         &self,
         frame: &[u8],
-        copies: &mut Copies,
+        arena: &mut PayloadArena,
     ) -> Result<(Option<HardState>, Vec<Entry>), &'static str> {
         const SHORT: &str = "frame payload is shorter than its entries";
-        let payload = copies.take(&frame[HEADER..HEADER + self.length as usize]);
+        let payload = arena.take(&frame[HEADER..HEADER + self.length as usize]);
         let mut at = 0;
         let mut hard_state = None;
         if self.has_hard_state {
@@ -254,7 +254,7 @@ impl FrameHeader {
         }
         let left = begin + self.length as usize - lanes.at();
         lanes.put(&[0; BLOCK_LANES as usize][..left]);
-        // Afterwards, since many small pieces take far longer than a few large ones.
+        // Hashes afterwards, because a few large updates are much faster than many small ones.
         lanes.since(begin).for_each(|lane| hasher.update(lane));
         let checksum = hasher.finalize();
         lanes.put(&checksum.to_le_bytes());
@@ -262,36 +262,36 @@ impl FrameHeader {
     }
 }
 
-/// Copies of payloads, many in one piece of memory: it goes when the last entry in it does.
+/// Packs copies of payloads into shared allocations. Each is freed with its last entry.
 #[derive(Default)]
-pub(crate) struct Copies(BytesMut);
+pub(crate) struct PayloadArena(BytesMut);
 
-/// The most that one entry can keep alive besides itself.
-const COPIES_BYTES: usize = 64 << 10;
+/// The size of a shared allocation, and so the most memory that one entry can pin.
+const ARENA_BYTES: usize = 64 << 10;
 
-impl Copies {
+impl PayloadArena {
     fn take(&mut self, payload: &[u8]) -> Bytes {
-        if payload.len() > COPIES_BYTES / 4 {
+        if payload.len() > ARENA_BYTES / 4 {
             return Bytes::copy_from_slice(payload);
         }
         if self.0.capacity() < payload.len() {
-            self.0 = BytesMut::with_capacity(COPIES_BYTES);
+            self.0 = BytesMut::with_capacity(ARENA_BYTES);
         }
         self.0.extend_from_slice(payload);
         self.0.split().freeze()
     }
 }
 
-/// The checksum of a frame that comes in pieces.
+/// Computes a frame's checksum incrementally.
 #[derive(Default)]
-pub(crate) struct FrameSum {
+pub(crate) struct FrameHasher {
     hasher: crc32fast::Hasher,
     taken: u64,
     stored: [u8; TRAILER],
 }
 
-impl FrameSum {
-    /// Takes the frame's next bytes in and says how many of these they were.
+impl FrameHasher {
+    /// Consumes the frame's next bytes, and returns how many of `bytes` belong to the frame.
     pub(crate) fn take(&mut self, header: &FrameHeader, bytes: &[u8]) -> usize {
         let before = self.taken;
         for (from, to, counts) in [
@@ -319,7 +319,7 @@ impl FrameSum {
         (self.taken - before) as usize
     }
 
-    /// Once the frame is whole: its checksum, or that it does not hold.
+    /// Once the frame is complete, returns its checksum or an error for a mismatch.
     pub(crate) fn finish(&self, header: &FrameHeader) -> Option<Result<u32, ()>> {
         (self.taken == header.frame_bytes()).then(|| {
             let checksum = self.hasher.clone().finalize();
@@ -330,7 +330,7 @@ impl FrameSum {
 
 fn header_checksum(segment: u64, position: u64, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&place_seed(segment, position));
+    hasher.update(&position_seed(segment, position));
     hasher.update(body);
     hasher.finalize()
 }

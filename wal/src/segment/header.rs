@@ -3,20 +3,20 @@
 use bytes::Bytes;
 
 use super::Fields;
-use super::sector::{LANE, place_seed};
+use super::sector::{LANE, position_seed};
 use crate::batch::{HardState, Metadata, Position};
 
 const MAGIC: [u8; 8] = *b"gravnwal";
 /// The format this code writes, and the newest it reads.
 pub(crate) const VERSION: u32 = 1;
-/// Longest metadata: what is left of the lane.
+/// The maximum metadata length, which fits into the rest of the lane.
 pub(crate) const MAX_METADATA: usize = 256;
 
 const BARE: u32 = 1;
 const RECYCLED: u32 = 2;
 const HARD_STATE: u32 = 4;
 
-/// What a segment says about itself, so that any suffix of the log can be understood alone.
+/// Describes a segment, so that any suffix of the log can be recovered alone.
 ///
 /// | bytes | |
 /// |---|---|
@@ -42,9 +42,9 @@ pub(crate) struct SegmentHeader {
     pub(crate) previous_checksum: u32,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) metadata: Metadata,
-    /// Written alone, when the log was created; every other header comes with its first frame.
+    /// Written alone, when the log was created. Every other header is written with its first frame.
     pub(crate) bare: bool,
-    /// Unwritten parts of the file hold an older segment instead of zeros.
+    /// Unwritten parts of the file contain an older segment instead of zeros.
     pub(crate) recycled: bool,
 }
 
@@ -53,9 +53,9 @@ pub(crate) struct SegmentHeader {
 pub(crate) enum NotAHeader {
     /// Nothing but zeros.
     Blank,
-    /// A sound header of a format newer than [`VERSION`].
+    /// A valid header of a format newer than [`VERSION`].
     Newer(u32),
-    Damaged(&'static str),
+    Corrupt(&'static str),
 }
 
 impl SegmentHeader {
@@ -92,7 +92,7 @@ impl SegmentHeader {
         lane.try_into().expect("the lane was filled to its length")
     }
 
-    /// Reads a lane. The id is taken from the header itself: the caller compares it with the file's name.
+    /// Decodes a lane. The id comes from the header itself; the caller compares it with the file name.
     pub(crate) fn decode(lane: &[u8]) -> Result<Self, NotAHeader> {
         assert_eq!(lane.len(), LANE);
         if lane.iter().all(|&b| b == 0) {
@@ -101,19 +101,19 @@ impl SegmentHeader {
         let (body, stored) = lane.split_at(LANE - 4);
         let mut fields = Fields(body);
         if fields.bytes(8) != MAGIC {
-            return Err(NotAHeader::Damaged("magic is not gravnwal"));
+            return Err(NotAHeader::Corrupt("magic is not gravnwal"));
         }
         let version = fields.u32();
         let flags = fields.u32();
         let id = fields.u64();
         if stored != checksum(id, body).to_le_bytes() {
-            return Err(NotAHeader::Damaged("checksum does not hold"));
+            return Err(NotAHeader::Corrupt("checksum does not match"));
         }
         if version > VERSION {
             return Err(NotAHeader::Newer(version));
         }
         if version == 0 || flags & !(BARE | RECYCLED | HARD_STATE) != 0 {
-            return Err(NotAHeader::Damaged("version or flags unknown"));
+            return Err(NotAHeader::Corrupt("version or flags unknown"));
         }
         let file_bytes = fields.u64();
         let start = Position { index: fields.u64(), term: fields.u64() };
@@ -123,11 +123,11 @@ impl SegmentHeader {
         let hard_state = HardState { term: fields.u64(), vote: fields.u64(), commit: fields.u64() };
         let previous_checksum = fields.u32();
         if sequence == 0 {
-            return Err(NotAHeader::Damaged("first frame has sequence 0"));
+            return Err(NotAHeader::Corrupt("first frame has sequence 0"));
         }
         let length = fields.u32() as usize;
         if length > MAX_METADATA {
-            return Err(NotAHeader::Damaged("metadata longer than 256 bytes"));
+            return Err(NotAHeader::Corrupt("metadata longer than 256 bytes"));
         }
         let metadata = Metadata(Bytes::copy_from_slice(fields.bytes(length)));
         Ok(Self {
@@ -148,7 +148,7 @@ impl SegmentHeader {
 
 fn checksum(id: u64, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&place_seed(id, 0));
+    hasher.update(&position_seed(id, 0));
     hasher.update(body);
     hasher.finalize()
 }
@@ -174,18 +174,18 @@ mod tests {
     }
 
     #[test]
-    fn a_header_reads_back_and_every_flipped_bit_is_seen() {
+    fn round_trips_and_detects_every_flipped_bit() {
         let lane = example().encode();
         assert_eq!(SegmentHeader::decode(&lane), Ok(example()));
         for bit in 0..LANE * 8 {
             let mut flipped = lane;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(SegmentHeader::decode(&flipped), Err(NotAHeader::Damaged(_))), "bit {bit}");
+            assert!(matches!(SegmentHeader::decode(&flipped), Err(NotAHeader::Corrupt(_))), "bit {bit}");
         }
     }
 
     #[test]
-    fn a_newer_version_is_told_apart_from_damage() {
+    fn distinguishes_a_newer_version_from_corruption() {
         let mut lane = example().encode();
         lane[8] = 2;
         let sum = checksum(5, &lane[..LANE - 4]);

@@ -1,20 +1,20 @@
-//! A segment's content as it is read: lanes joined, one mark per sector.
+//! A segment's contents in memory: the sectors' payloads (lanes) joined, and one [`Mark`] per sector.
 //!
-//! It comes in parts, from several threads and in any order. Whoever asks for a part that is still on its way waits for it, so that
-//! frames are checked while what follows them is being read.
+//! Several threads deliver parts in any order. A read of a missing part blocks, so frames are verified while later
+//! parts are still being read.
 //!
-//! Most of a segment that has just been begun, and all of one that was made ready, is zeros or belongs to a former life. Of zeros
-//! no copy is made, and of what bears no stamp of ours only that it was there. If it turns out to be needed after all,
-//! [`Lanes::missed`] says so, and the segment is read again with everything kept.
+//! Most of a new segment, and all of a preallocated one, is zeros or stale data. Zeros are not copied, and sectors
+//! without this segment's stamp can be skipped. If a skipped sector is needed after all, [`Lanes::missed`] reports it,
+//! and the caller reads the segment again in full.
 
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::sector::{LANE, Mark, SECTOR, judge};
+use super::sector::{LANE, Mark, SECTOR, classify_stamp};
 
-/// What is kept or left out as one.
+/// Sectors are kept or skipped in chunks of this many.
 const CHUNK_SECTORS: usize = 64;
 const CHUNK_BYTES: usize = CHUNK_SECTORS * SECTOR;
 const CHUNK_LANES: usize = CHUNK_SECTORS * LANE;
@@ -26,19 +26,19 @@ const PART_LANES: usize = PART_SECTORS * LANE;
 
 const _: () = assert!(PART_BYTES.is_multiple_of(CHUNK_BYTES));
 
-/// What becomes of sectors that bear no stamp of ours.
+/// How to treat sectors without this segment's stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Foreign {
+pub(crate) enum ForeignSectors {
     Keep,
-    /// Unless they come right after sectors of ours.
-    LeaveOut,
+    /// Skips them, unless they directly follow stamped sectors.
+    Skip,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Chunk {
     Zero,
     Kept,
-    LeftOut,
+    Skipped,
 }
 
 /// A segment's lanes. Offsets are positions.
@@ -48,7 +48,7 @@ pub(crate) struct Lanes {
     missed: AtomicBool,
 }
 
-/// A piece of the file, once it was read. Its lists are empty where they would hold nothing but the first value.
+/// One part of the file. A vector stays empty if all its elements would be zero or foreign.
 #[derive(Default)]
 pub(crate) struct Part {
     bytes: Vec<u8>,
@@ -57,26 +57,26 @@ pub(crate) struct Part {
 }
 
 impl Lanes {
-    /// For a file of this many bytes. A sector that the file has only a part of counts as one.
+    /// A partial last sector counts as a whole one.
     pub(crate) fn new(file_bytes: u64) -> Self {
         let sectors = file_bytes.div_ceil(SECTOR as u64) as usize;
         let parts = (0..sectors.div_ceil(PART_SECTORS)).map(|_| OnceLock::new()).collect();
         Self { sectors, parts, missed: AtomicBool::new(false) }
     }
 
-    /// Number of parts; the one with number `at` begins `at * PART_BYTES` into the file.
+    /// The number of parts. Part `at` begins at file offset `at * PART_BYTES`.
     pub(crate) fn parts(&self) -> usize {
         self.parts.len()
     }
 
-    /// Takes a part in, unless it is there.
+    /// Stores a part, unless it is already set.
     pub(crate) fn set(&self, at: usize, part: Part) {
-        // Whoever comes second has read the same.
+        // A second caller has read the same data.
         let _ = self.parts[at].set(part);
     }
 
-    /// Takes in what the file of `segment` holds at part `at`. What is missing is zeros, and its marks foreign.
-    pub(crate) fn fill(&self, at: usize, segment: u64, content: &[u8], foreign: Foreign) {
+    /// Stores part `at` of the file of `segment`. Missing bytes read as zeros, with foreign marks.
+    pub(crate) fn fill(&self, at: usize, segment: u64, content: &[u8], foreign: ForeignSectors) {
         let first = at * PART_SECTORS;
         let sectors = PART_SECTORS.min(self.sectors - first);
         self.set(at, Part::of(segment, first as u64, sectors, content, foreign));
@@ -90,7 +90,7 @@ impl Lanes {
         self.parts[at].wait()
     }
 
-    /// So many bytes from a position; fewer if the file ends before.
+    /// Returns `bytes` bytes from a position, or fewer at the end of the file.
     pub(crate) fn get(&self, position: u64, bytes: u64) -> Cow<'_, [u8]> {
         let end = position.saturating_add(bytes).min(self.lane_bytes()) as usize;
         let mut at = position.min(end as u64) as usize;
@@ -117,7 +117,7 @@ impl Lanes {
 
     fn within<'a>(&self, part: &'a Part, range: Range<usize>) -> Cow<'a, [u8]> {
         let chunks = range.start / CHUNK_LANES..range.end.div_ceil(CHUNK_LANES);
-        if part.chunks.get(chunks).is_some_and(|chunks| chunks.contains(&Chunk::LeftOut)) {
+        if part.chunks.get(chunks).is_some_and(|chunks| chunks.contains(&Chunk::Skipped)) {
             self.missed.store(true, Ordering::Relaxed);
         }
         match part.bytes.get(range.clone()) {
@@ -126,7 +126,7 @@ impl Lanes {
         }
     }
 
-    /// Whether all is zeros from a position to another, or to the end of the file.
+    /// Whether the positions from `from` to `to`, or to the end of the file, are all zeros.
     pub(crate) fn is_zero(&self, from: u64, to: u64) -> bool {
         let to = to.min(self.lane_bytes()) as usize;
         let mut at = from.min(to as u64) as usize;
@@ -147,12 +147,12 @@ impl Lanes {
         true
     }
 
-    /// Whether there is anything but zeros, stamps included.
+    /// Whether the file is all zeros, including the stamps.
     pub(crate) fn is_blank(&self) -> bool {
         (0..self.parts.len()).all(|at| self.part(at).chunks.iter().all(|&chunk| chunk == Chunk::Zero))
     }
 
-    /// Whether something was asked for that had been left out. What was concluded from it is worthless.
+    /// Whether a skipped sector was read. If so, the caller must discard its conclusions.
     pub(crate) fn missed(&self) -> bool {
         self.missed.load(Ordering::Relaxed)
     }
@@ -173,7 +173,7 @@ impl Lanes {
         self.mark(usize::try_from(position / LANE as u64).unwrap_or(usize::MAX))
     }
 
-    /// The sectors from `first` on that were written in this segment's life, damaged or not.
+    /// The sectors from `first` on that this segment wrote, corrupt or not.
     pub(crate) fn written_from(&self, first: usize) -> impl Iterator<Item = usize> {
         (first / PART_SECTORS..self.parts.len()).flat_map(move |at| {
             let marks = &self.part(at).marks;
@@ -185,15 +185,15 @@ impl Lanes {
         })
     }
 
-    /// Number of sectors up to the last one that was written in this segment's life.
+    /// The number of sectors up to the last one that this segment wrote.
     pub(crate) fn written(&self) -> usize {
         self.written_from(0).last().map_or(0, |sector| sector + 1)
     }
 }
 
 impl Part {
-    /// The part that begins with sector `first_sector` and has so many of them.
-    fn of(segment: u64, first_sector: u64, sectors: usize, content: &[u8], foreign: Foreign) -> Self {
+    /// Builds the part of `sectors` sectors that begins at `first_sector`.
+    fn of(segment: u64, first_sector: u64, sectors: usize, content: &[u8], foreign: ForeignSectors) -> Self {
         let mut part = Self::default();
         let mut after_ours = true;
         for (at, content) in content.chunks(CHUNK_BYTES).enumerate().take(sectors.div_ceil(CHUNK_SECTORS)) {
@@ -209,7 +209,7 @@ impl Part {
             let first = at * CHUNK_SECTORS;
             for (within, sector) in content.chunks_exact(SECTOR).enumerate() {
                 let sector_number = first_sector + (first + within) as u64;
-                let mark = judge(segment, sector_number, &sector[LANE..]);
+                let mark = classify_stamp(segment, sector_number, &sector[LANE..]);
                 if mark == Mark::Foreign {
                     continue;
                 }
@@ -219,16 +219,16 @@ impl Part {
                 }
                 part.marks[first + within] = mark;
             }
-            let leave_out =
-                foreign == Foreign::LeaveOut && content.len() == CHUNK_BYTES && !ours && !after_ours;
+            let skip =
+                foreign == ForeignSectors::Skip && content.len() == CHUNK_BYTES && !ours && !after_ours;
             after_ours = ours;
-            if leave_out {
-                part.chunks[at] = Chunk::LeftOut;
+            if skip {
+                part.chunks[at] = Chunk::Skipped;
                 continue;
             }
             part.chunks[at] = Chunk::Kept;
             if part.bytes.is_empty() {
-                // Memory that is not touched costs nothing.
+                // Untouched zero pages use no memory.
                 part.bytes = vec![0; sectors * LANE];
             }
             for (within, sector) in content.chunks(SECTOR).enumerate() {
@@ -249,7 +249,7 @@ impl Part {
     }
 }
 
-/// In steps that the compiler makes wide.
+/// Works in blocks, so that the compiler vectorizes it.
 fn all_zero(bytes: &[u8]) -> bool {
     bytes.chunks(1024).all(|step| step.iter().fold(0, |any, &byte| any | byte) == 0)
 }
@@ -261,7 +261,7 @@ mod tests {
 
     const PARTS: usize = 3;
 
-    /// A file of segment 5's content, of which segment 7 has written some, with zeros in between and a bit of a sector at the end.
+    /// A file of segment 5 that segment 7 has partly overwritten, with some zeros and a partial sector at the end.
     fn recycled() -> Vec<u8> {
         let mut file = vec![0; PARTS * PART_BYTES + 100];
         let ours = [
@@ -279,9 +279,9 @@ mod tests {
         file
     }
 
-    fn read(file: &[u8], foreign: Foreign) -> Lanes {
+    fn read(file: &[u8], foreign: ForeignSectors) -> Lanes {
         let lanes = Lanes::new(file.len() as u64);
-        // In no order.
+        // Out of order.
         for at in (0..lanes.parts()).rev() {
             let from = at * PART_BYTES;
             lanes.fill(at, 7, &file[from..file.len().min(from + PART_BYTES)], foreign);
@@ -290,10 +290,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_missed_and_nothing_else_differs() {
+    fn only_skipped_sectors_differ_and_are_reported() {
         let file = recycled();
-        let all = read(&file, Foreign::Keep);
-        let fewer = read(&file, Foreign::LeaveOut);
+        let all = read(&file, ForeignSectors::Keep);
+        let fewer = read(&file, ForeignSectors::Skip);
         let marks = |lanes: &Lanes| (0..lanes.sectors()).map(|sector| lanes.mark(sector)).collect::<Vec<_>>();
         assert_eq!(marks(&all), marks(&fewer));
         let written: Vec<_> = all.written_from(100).collect();
@@ -313,7 +313,7 @@ mod tests {
                 true => missed += 1,
                 false => same += 1,
             }
-            assert!(found || fewer.missed(), "sector {sector} changed and nobody would know");
+            assert!(found || fewer.missed(), "sector {sector} differs, but is not reported as missed");
             assert!(!fewer.missed() || fewer.mark_at(lane) == Mark::Foreign);
             fewer.missed.store(false, Ordering::Relaxed);
             assert!(
@@ -321,14 +321,14 @@ mod tests {
             );
         }
         assert!(!all.missed());
-        assert!(missed > same, "{missed} sectors left out, {same} kept");
+        assert!(missed > same, "{missed} sectors skipped, {same} kept");
     }
 
     #[test]
-    fn a_range_that_only_touches_what_is_left_out_is_missed() {
-        let lanes = read(&recycled(), Foreign::LeaveOut);
+    fn reports_a_range_that_ends_in_a_skipped_chunk() {
+        let lanes = read(&recycled(), ForeignSectors::Skip);
         let first =
-            lanes.part(0).chunks.iter().position(|&chunk| chunk == Chunk::LeftOut).unwrap() * CHUNK_LANES;
+            lanes.part(0).chunks.iter().position(|&chunk| chunk == Chunk::Skipped).unwrap() * CHUNK_LANES;
         lanes.get(first as u64 - 8, 8);
         assert!(!lanes.missed());
         lanes.get(first as u64 - 8, 9);
@@ -336,8 +336,8 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_ends() {
-        let lanes = read(&[0; 1000], Foreign::Keep);
+    fn reads_stop_at_the_end_of_the_file() {
+        let lanes = read(&[0; 1000], ForeignSectors::Keep);
         assert_eq!(lanes.sectors(), 2);
         assert!(lanes.is_blank() && lanes.is_zero(0, u64::MAX) && lanes.is_zero(5000, 9000));
         assert_eq!(lanes.get(1000, 72).len(), 8);
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_range_over_two_parts_is_joined() {
         let file = recycled();
-        let lanes = read(&file, Foreign::Keep);
+        let lanes = read(&file, ForeignSectors::Keep);
         let from = (PART_LANES - 100) as u64;
         let joined: Vec<u8> = (from..from + 200).map(|at| lanes.get(at, 1)[0]).collect();
         assert_eq!(lanes.get(from, 200), joined);
@@ -357,16 +357,16 @@ mod tests {
     }
 
     #[test]
-    fn whoever_asks_for_what_is_on_its_way_waits_for_it() {
+    fn a_read_waits_for_missing_parts() {
         let file = recycled();
         let lanes = Lanes::new(file.len() as u64);
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| (lanes.get(PART_LANES as u64 - 1, 2).into_owned(), lanes.written()));
             for at in [3, 1, 0, 2] {
                 let from = at * PART_BYTES;
-                lanes.fill(at, 7, &file[from..file.len().min(from + PART_BYTES)], Foreign::Keep);
+                lanes.fill(at, 7, &file[from..file.len().min(from + PART_BYTES)], ForeignSectors::Keep);
             }
-            let all = read(&file, Foreign::Keep);
+            let all = read(&file, ForeignSectors::Keep);
             let expected = (all.get(PART_LANES as u64 - 1, 2).into_owned(), all.written());
             assert_eq!(reader.join().unwrap(), expected);
         });

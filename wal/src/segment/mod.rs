@@ -1,11 +1,11 @@
-//! The bytes of a segment: sectors, the header, frames. The format is documented here and nowhere else.
+//! The format of a segment: sectors, the header and frames.
 //!
 //! ```text
 //! sector 0          the segment header (`header.rs`), one lane
 //! sector 1 ...      frames (`frame.rs`), one after the other; a frame header never straddles two sectors:
 //!                   where it would, zeros lead up to the next sector
 //! rest of block     zeros, written with the last frame and overwritten by the next
-//! rest of file      whatever was there: zeros in a fresh file, an older segment in a recycled one
+//! rest of file      unwritten: zeros in a fresh file, an older segment in a recycled one
 //! ```
 
 pub(crate) mod frame;
@@ -29,10 +29,10 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn u32(&mut self) -> u32 {
-        u32::from_le_bytes(self.bytes(4).try_into().expect("four bytes were taken"))
+        u32::from_le_bytes(self.bytes(4).try_into().expect("the slice has four bytes"))
     }
 
     pub(crate) fn u64(&mut self) -> u64 {
-        u64::from_le_bytes(self.bytes(8).try_into().expect("eight bytes were taken"))
+        u64::from_le_bytes(self.bytes(8).try_into().expect("the slice has eight bytes"))
     }
 }

@@ -1,17 +1,17 @@
-//! File names. A segment's name is its id; files not in the log have other endings.
+//! File names. The stem is the segment id, and the extension is the file's state.
 
 use std::path::{Path, PathBuf};
 
-/// What a file in the log's directory is, by its name.
+/// A parsed file name in the log's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
-    /// `0000000000000001.wal`: a segment, or the one prepared to follow the last.
+    /// `0000000000000001.wal`: a segment, or the preallocated next one.
     Segment(u64),
-    /// `0000000000000001.new`: being written with zeros; worthless after a crash.
+    /// `0000000000000001.new`: being preallocated; discarded after a crash.
     New(u64),
-    /// `0000000000000001.spare`: a released segment, waiting to be used again.
+    /// `0000000000000001.spare`: a released segment, kept for reuse.
     Spare(u64),
-    /// Not ours.
+    /// Not a file of the log.
     Other,
 }
 

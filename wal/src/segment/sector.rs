@@ -1,41 +1,40 @@
-//! Sectors: the unit a device writes or does not write.
+//! Sectors: the unit that a device writes atomically.
 //!
-//! Everything in a segment travels in lanes of 504 bytes. Each lane is followed on disk by an 8-byte stamp that
-//! depends on the segment's id and the sector's place. After a write that power cut short, every sector is either new or
-//! what it was before; the stamp tells which, also where the file was recycled and holds an older segment's frames.
-//! That is the difference between a torn write (a sector of it is missing) and bit rot (every sector is there, and the
-//! checksum does not hold).
+//! Each sector has 504 bytes of payload, its *lane*, and then an 8-byte *stamp* derived from the segment id and the
+//! sector number. After a torn write, every sector is either new or unchanged. The stamp shows which, even if the file
+//! was recycled and contains an older segment's frames. This distinguishes a torn write (a sector is missing) from bit
+//! rot (every sector is present, but the checksum does not match).
 //!
-//! Offsets called *position* count lane bytes only; offsets called *offset* are file offsets.
+//! A *position* counts lane bytes only; an *offset* is a file offset.
 
-/// What a device writes as one, at the least.
+/// The smallest atomic write of a device.
 pub(crate) const SECTOR: usize = 512;
-/// Bytes of a sector that carry content.
+/// Payload bytes of a sector.
 pub(crate) const LANE: usize = SECTOR - STAMP;
-/// What `O_DIRECT` is asked to write: every write is whole blocks.
+/// The alignment for `O_DIRECT`: every write is whole blocks.
 pub(crate) const BLOCK: usize = 4096;
 /// Lane bytes in a block.
 pub(crate) const BLOCK_LANES: u64 = (BLOCK / SECTOR * LANE) as u64;
 const STAMP: usize = 8;
-/// A stamp so few bits away from the right one is the right one, damaged. For a stamp of another segment the
-/// chance of being so near is about 4 in 10^13.
-const NEAR_BITS: u32 = 3;
+/// A stamp within this many bits of the expected one is a corrupt copy of it. Another segment's stamp is this close
+/// with a probability of about 4 in 10^13.
+const MAX_CORRUPT_BITS: u32 = 3;
 
 const _: () = assert!(BLOCK.is_multiple_of(SECTOR) && LANE.is_multiple_of(8));
 
-/// What a sector's stamp says.
+/// How a sector's stamp compares with the expected one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// Written in this segment's life.
+    /// This segment wrote the sector.
     Ours,
-    /// Ours but for a few bits: damaged.
-    Near,
-    /// Never written in this segment's life, or not there at all.
+    /// This segment wrote it, but a few bits of the stamp are corrupt.
+    Corrupt,
+    /// This segment never wrote the sector, or it is beyond the end of the file.
     Foreign,
 }
 
-/// The stamp of a sector. Its last byte on disk is never near zero, so that zeros never resemble a stamp,
-/// not even a stamp of which only the end is missing.
+/// The stamp of a sector. Its last byte on disk is `0xff`, so that neither zeros nor a stamp whose end is zeroed
+/// resemble it.
 pub(super) fn stamp(segment: u64, sector: u64) -> u64 {
     let mut x = segment.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ sector.wrapping_mul(0xd1b5_4a32_d192_ed03);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -43,8 +42,8 @@ pub(super) fn stamp(segment: u64, sector: u64) -> u64 {
     (x ^ (x >> 31)) | (0xff << 56)
 }
 
-/// Ties a checksum to its place; the same mixture as the stamps, over positions.
-pub(crate) fn place_seed(segment: u64, position: u64) -> [u8; 8] {
+/// Seeds a checksum with its segment and position, using the stamps' hash function.
+pub(crate) fn position_seed(segment: u64, position: u64) -> [u8; 8] {
     stamp(segment.rotate_left(32), position).to_le_bytes()
 }
 
@@ -53,7 +52,7 @@ pub(crate) fn offset_of(position: u64) -> u64 {
     position / LANE as u64 * SECTOR as u64 + position % LANE as u64
 }
 
-/// Lane bytes that a file of this many bytes holds.
+/// Lane bytes in a file of this length.
 pub(crate) fn lane_bytes(file_bytes: u64) -> u64 {
     file_bytes / SECTOR as u64 * LANE as u64
 }
@@ -69,7 +68,7 @@ pub(crate) struct LaneWriter<'a> {
 }
 
 impl<'a> LaneWriter<'a> {
-    /// `position` is where in the segment the next byte goes.
+    /// `position` is the segment position of the next byte.
     pub(crate) fn new(buffer: &'a mut [u8], segment: u64, buffer_offset: u64, position: u64) -> Self {
         debug_assert!(buffer_offset.is_multiple_of(BLOCK as u64));
         let first_sector = buffer_offset / SECTOR as u64;
@@ -93,7 +92,7 @@ impl<'a> LaneWriter<'a> {
         self.at
     }
 
-    /// What has been put since then, lane by lane.
+    /// The bytes written since `from`, lane by lane.
     pub(crate) fn since(&self, mut from: usize) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || {
             let within = from % LANE;
@@ -104,7 +103,7 @@ impl<'a> LaneWriter<'a> {
         })
     }
 
-    /// Skips ahead, writing zeros, to a position.
+    /// Writes zeros up to a position.
     pub(crate) fn zero_until(&mut self, position: u64) {
         const ZEROS: [u8; LANE] = [0; LANE];
         let until = (position - self.first_sector * LANE as u64) as usize;
@@ -114,8 +113,7 @@ impl<'a> LaneWriter<'a> {
         }
     }
 
-    /// Stamps every sector touched since `from`, clears the rest of the last block, and says how many bytes of the
-    /// buffer are to be written.
+    /// Stamps every sector written since `from` and zeroes the rest of the last block. Returns the bytes to write.
     pub(crate) fn finish(self, from: u64) -> usize {
         let first = (from / LANE as u64 - self.first_sector) as usize;
         let sectors = self.at.div_ceil(LANE);
@@ -137,12 +135,12 @@ impl<'a> LaneWriter<'a> {
     }
 }
 
-/// Reads the stamp of one sector.
-pub(crate) fn judge(segment: u64, sector: u64, found: &[u8]) -> Mark {
+/// Compares a sector's stamp with the expected one.
+pub(crate) fn classify_stamp(segment: u64, sector: u64, found: &[u8]) -> Mark {
     let Ok(found) = <[u8; STAMP]>::try_from(found) else { return Mark::Foreign };
     match (u64::from_le_bytes(found) ^ stamp(segment, sector)).count_ones() {
         0 => Mark::Ours,
-        bits if bits <= NEAR_BITS => Mark::Near,
+        bits if bits <= MAX_CORRUPT_BITS => Mark::Corrupt,
         _ => Mark::Foreign,
     }
 }
@@ -150,10 +148,10 @@ pub(crate) fn judge(segment: u64, sector: u64, found: &[u8]) -> Mark {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::segment::lanes::{Foreign, Lanes};
+    use crate::segment::lanes::{ForeignSectors, Lanes};
 
     #[test]
-    fn lanes_come_back_as_written() {
+    fn lanes_round_trip() {
         let mut buffer = vec![0xaa; 4 * BLOCK];
         let content: Vec<u8> = (0..3000u32).map(|i| i as u8).collect();
         let mut writer = LaneWriter::new(&mut buffer, 7, 0, 0);
@@ -165,7 +163,7 @@ mod tests {
         let bytes = writer.finish(0);
         assert_eq!(bytes, BLOCK);
         let lanes = Lanes::new(bytes as u64);
-        lanes.fill(0, 7, &buffer[..bytes], Foreign::Keep);
+        lanes.fill(0, 7, &buffer[..bytes], ForeignSectors::Keep);
         assert_eq!(lanes.get(0, 3000), &content[..]);
         assert!((0..6).all(|sector| lanes.mark(sector) == Mark::Ours));
         assert!((6..8).all(|sector| lanes.mark(sector) == Mark::Foreign));
@@ -175,18 +173,18 @@ mod tests {
     #[test]
     fn a_stamp_belongs_to_one_segment_and_one_sector() {
         let ours = stamp(3, 9).to_le_bytes();
-        assert_eq!(judge(3, 9, &ours), Mark::Ours);
+        assert_eq!(classify_stamp(3, 9, &ours), Mark::Ours);
         for (segment, sector) in [(2, 9), (4, 9), (3, 8), (3, 10), (9, 3)] {
-            assert_eq!(judge(segment, sector, &ours), Mark::Foreign);
+            assert_eq!(classify_stamp(segment, sector, &ours), Mark::Foreign);
         }
         for bit in 0..64 {
             let mut flipped = ours;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(judge(3, 9, &flipped), Mark::Near);
+            assert_eq!(classify_stamp(3, 9, &flipped), Mark::Corrupt);
         }
-        assert_eq!(judge(3, 9, &[0; 8]), Mark::Foreign);
+        assert_eq!(classify_stamp(3, 9, &[0; 8]), Mark::Foreign);
         assert_eq!(
-            judge(3, 9, &[ours[0], ours[1], ours[2], ours[3], ours[4], ours[5], ours[6], 0]),
+            classify_stamp(3, 9, &[ours[0], ours[1], ours[2], ours[3], ours[4], ours[5], ours[6], 0]),
             Mark::Foreign
         );
     }

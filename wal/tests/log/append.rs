@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wal::{Batch, Entry, Error, Fill, HardState, Metadata, Method, Options, OsIo, Start, Upkeep, Wal};
+use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Method, Options, OsIo, Start, Wal};
 
 const METHODS: [Method; 5] =
     [Method::Auto, Method::Ring, Method::DirectDsync, Method::Dsync, Method::Fdatasync];
@@ -13,7 +13,7 @@ fn options(method: Method) -> Options {
     Options {
         segment_bytes: 16 << 10,
         method,
-        upkeep: Upkeep::Inline,
+        upkeep: Maintenance::Inline,
         fill: Fill::Allocate,
         ..Options::default()
     }
@@ -103,7 +103,7 @@ fn a_later_frame_replaces_a_conflicting_suffix() {
 
 #[test]
 fn released_segments_are_used_again_and_the_hard_state_stays() {
-    for upkeep in [Upkeep::Inline, Upkeep::Thread] {
+    for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let dir = tempfile::tempdir().unwrap();
         let options = Options { upkeep, ..options(Method::Auto) };
         let mut wal = create(dir.path(), options.clone());
@@ -210,6 +210,6 @@ fn a_log_keeps_as_many_segments_as_it_needs_again_until_it_rests() {
         grow(&mut wal);
         assert!(all(dir.path()) <= long + 1, "what was released is used again");
     }
-    wal.rest();
+    wal.trim_spares();
     assert_eq!(files(dir.path(), ".spare"), kept);
 }

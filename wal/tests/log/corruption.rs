@@ -192,9 +192,9 @@ impl LastWrite {
         io.put_file(&self.segment, self.after[..cut].to_vec());
         match open(&io, &self.built.options) {
             Ok(_) => assert!(cut < SECTOR || cut == self.after.len(), "{what}: accepted"),
-            Err(Error::Damaged(damage)) => {
-                assert_eq!(damage.offset, cut as u64, "{what}: {damage}");
-                assert!(damage.path.ends_with(&self.segment), "{what}: {damage}");
+            Err(Error::Damaged(corruption)) => {
+                assert_eq!(corruption.offset, cut as u64, "{what}: {corruption}");
+                assert!(corruption.path.ends_with(&self.segment), "{what}: {corruption}");
             }
             Err(other) => panic!("{what}: {other}"),
         }
@@ -275,21 +275,23 @@ fn the_last_batch_is_safe_without_a_seal() {
                 io.flip_bits(&write.segment, byte, 1 << bit);
                 let error = open(&io, &write.built.options).err();
                 let error = error.unwrap_or_else(|| panic!("{kind}: byte {byte} bit {bit} was not noticed"));
-                let Error::Damaged(damage) = error else { panic!("{kind}: byte {byte} bit {bit}: {error}") };
-                assert_eq!(damage.evidence, Evidence::WholeOnDisk);
-                assert!(damage.path.ends_with(&write.segment));
+                let Error::Damaged(corruption) = error else {
+                    panic!("{kind}: byte {byte} bit {bit}: {error}")
+                };
+                assert_eq!(corruption.evidence, Evidence::WholeOnDisk);
+                assert!(corruption.path.ends_with(&write.segment));
             }
         }
     }
 }
 
 fn refused(io: &Disk, options: &Options, what: &str) -> Error {
-    let before = contents(&io);
+    let before = contents(io);
     let error = match open(io, options) {
         Ok(_) => panic!("{what}: not noticed"),
         Err(error) => error,
     };
-    assert!(contents(&io) == before, "{what}: a refused log was changed");
+    assert!(contents(io) == before, "{what}: a refused log was changed");
     error
 }
 
@@ -306,19 +308,20 @@ fn a_later_frame_vouches_even_for_a_sector_that_is_gone() {
             _ => None,
         });
         let last_frame = frames.next_back().unwrap().offset as usize;
-        let mut vouched = 0;
+        let mut confirmed = 0;
         for sector in 1..=used {
             let io = built.io.fork();
-            let mut damaged = bytes.clone();
-            damaged[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
-            io.put_file(&segment, damaged);
+            let mut corrupt = bytes.clone();
+            corrupt[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
+            io.put_file(&segment, corrupt);
             match open(&io, &built.options) {
-                Err(Error::Damaged(damage)) => {
-                    assert!(damage.evidence != Evidence::WholeOnDisk, "{damage}");
+                Err(Error::Damaged(corruption)) => {
+                    assert!(corruption.evidence != Evidence::WholeOnDisk, "{corruption}");
                     assert!(
-                        damage.offset as usize / SECTOR <= sector && damage.expected.starts_with("frame ")
+                        corruption.offset as usize / SECTOR <= sector
+                            && corruption.expected.starts_with("frame ")
                     );
-                    vouched += 1;
+                    confirmed += 1;
                 }
                 Err(error) => panic!("{error}"),
                 // Only what was written last can pass for a write that was cut short: the last sectors, or the seal if
@@ -338,7 +341,7 @@ fn a_later_frame_vouches_even_for_a_sector_that_is_gone() {
                 }
             }
         }
-        assert!(used > 8 && vouched >= used - 2, "{vouched} of {used}");
+        assert!(used > 8 && confirmed >= used - 2, "{confirmed} of {used}");
     }
 }
 
@@ -422,11 +425,14 @@ fn junk_behind_the_end() {
             let segment = name(built.newest);
             let whole = built.io.bytes(&segment);
             // Appended to the file.
-            for junk in [&b"x"[..], &[0xff; 5000], &whole[..4096]] {
+            for garbage in [&b"x"[..], &[0xff; 5000], &whole[..4096]] {
                 let io = built.io.fork();
-                io.put_file(&segment, [&whole[..], junk].concat());
+                io.put_file(&segment, [&whole[..], garbage].concat());
                 let error = refused(&io, &built.options, "longer file");
-                assert!(matches!(&error, Error::Damaged(damage) if damage.offset == SEGMENT), "{error}");
+                assert!(
+                    matches!(&error, Error::Damaged(corruption) if corruption.offset == SEGMENT),
+                    "{error}"
+                );
             }
             // Written over the unwritten part, right behind the last frame and further on.
             let (wal, _) = open(&built.io.fork(), &built.options).unwrap();
@@ -508,11 +514,14 @@ fn a_damaged_log_is_refused_until_it_has_begun_anew() {
                 assert!(recovered.entries.is_empty());
                 renewed += 1;
             }
-            Err(Error::Damaged(damage)) => {
-                assert!(outcome.is_err(), "operation {number}: {damage}");
-                assert!(damage.path == *path && damage.offset == offset, "operation {number}: {damage}");
-                let words = damage.to_string();
-                assert!(words.contains(segment) && words.contains(&offset.to_string()), "{words}");
+            Err(Error::Damaged(corruption)) => {
+                assert!(outcome.is_err(), "operation {number}: {corruption}");
+                assert!(
+                    corruption.path == *path && corruption.offset == offset,
+                    "operation {number}: {corruption}"
+                );
+                let message = corruption.to_string();
+                assert!(message.contains(segment) && message.contains(&offset.to_string()), "{message}");
                 refused += 1;
             }
             Err(error) => panic!("operation {number}: {error}"),

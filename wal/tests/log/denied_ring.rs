@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use wal::{Batch, Entry, Fill, Metadata, Method, Options, OsIo, Start, Upkeep, Wal};
+use wal::{Batch, Entry, Fill, Maintenance, Metadata, Method, Options, OsIo, Start, Wal};
 
 const CHILD: &str = "GRAVEN_WAL_REFUSED_RING";
 /// The number of `io_uring_setup`, the same on all architectures.
@@ -50,7 +50,7 @@ fn child() {
         let options = Options {
             segment_bytes: 8192,
             method,
-            upkeep: Upkeep::Thread,
+            upkeep: Maintenance::Thread,
             fill: Fill::Allocate,
             ..Options::default()
         };

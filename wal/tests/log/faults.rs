@@ -2,7 +2,7 @@
 //! sync stops the log, and what was in flight is there whole or not at all.
 
 use fake_disk::{Disk, Fault};
-use wal::{Batch, Entry, Error, HardState, NextSegment, Options, Recovered, Upkeep, Wal, exists};
+use wal::{Batch, Entry, Error, HardState, Maintenance, NextSegment, Options, Recovered, Wal, exists};
 
 use crate::support::{Model, append, create, dir, entry, open, options, size};
 
@@ -225,7 +225,7 @@ fn power_fails_during_every_operation() {
 /// resumes by itself.
 #[test]
 fn without_space_appends_are_refused_until_there_is_some() {
-    for upkeep in [Upkeep::Inline, Upkeep::Thread] {
+    for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..small() };
         let mut wal = create(&io, &options).unwrap();

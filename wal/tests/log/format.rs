@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::support::entry;
-use wal::{Batch, Fill, HardState, Metadata, Options, OsIo, SegmentContent, Start, Upkeep, Wal, inspect};
+use wal::{
+    Batch, Fill, HardState, Maintenance, Metadata, Options, OsIo, SegmentContent, Start, Wal, inspect,
+};
 
 const LAST: u64 = 44;
 /// Entries below were released.
@@ -18,7 +20,7 @@ fn fixture() -> PathBuf {
 }
 
 fn options() -> Options {
-    Options { segment_bytes: 8192, upkeep: Upkeep::Inline, fill: Fill::Allocate, ..Options::default() }
+    Options { segment_bytes: 8192, upkeep: Maintenance::Inline, fill: Fill::Allocate, ..Options::default() }
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -1,8 +1,8 @@
 //! The hand-over between the appending thread and the upkeep thread, in interleavings chosen by a scheduler: nothing hangs,
 //! nothing is lost, nothing is done twice. It is the log's own source file, compiled against a scheduler's locks.
 
-#[path = "../../src/upkeep/handover.rs"]
-mod handover;
+#[path = "../../src/maintenance/handoff.rs"]
+mod under_test;
 
 /// What `src/sync.rs` offers, run by the scheduler.
 pub(crate) mod sync {
@@ -66,13 +66,13 @@ pub(crate) mod sync {
     }
 
     /// The time runs out now or never.
-    pub(crate) fn wait_at_most<'a, T>(
+    pub(crate) fn wait_timeout<'a, T>(
         condvar: &Condvar,
         guard: MutexGuard<'a, T>,
         _: Duration,
     ) -> (MutexGuard<'a, T>, bool) {
-        let over = TIMES_RUN_OUT.load(Ordering::Relaxed) || thread_rng().gen_bool(0.5);
-        if over { (relock(guard), true) } else { (wait(condvar, guard), false) }
+        let timed_out = TIMES_RUN_OUT.load(Ordering::Relaxed) || thread_rng().gen_bool(0.5);
+        if timed_out { (relock(guard), true) } else { (wait(condvar, guard), false) }
     }
 
     pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
@@ -84,15 +84,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use handover::{Handover, Taken, Worker};
 use shuttle::rand::{Rng, thread_rng};
+use under_test::{Handoff, Taken, Worker};
 
 /// One at a time: the planted fault is for all.
 static ALONE: Mutex<()> = Mutex::new(());
 
 #[derive(Default)]
 struct Done {
-    prepared: Vec<u64>,
+    preallocated: Vec<u64>,
     released: Vec<u64>,
     /// As was said last.
     kept: Option<usize>,
@@ -109,14 +109,14 @@ impl Worker for Crew {
     type Ready = u64;
     type Failure = u64;
 
-    fn prepare(&mut self, id: u64) -> Result<u64, u64> {
+    fn preallocate(&mut self, id: u64) -> Result<u64, u64> {
         shuttle::thread::yield_now();
         let mut done = self.done.lock().unwrap();
         if thread_rng().gen_bool(0.4) {
             done.failures += 1;
             return Err(id);
         }
-        done.prepared.push(id);
+        done.preallocated.push(id);
         Ok(id)
     }
 
@@ -126,12 +126,12 @@ impl Worker for Crew {
         self.to_tidy += 1;
     }
 
-    fn keep(&mut self, spares: usize) {
+    fn set_spare_limit(&mut self, spares: usize) {
         shuttle::thread::yield_now();
         self.done.lock().unwrap().kept = Some(spares);
     }
 
-    fn tidy(&mut self) -> bool {
+    fn remove_surplus(&mut self) -> bool {
         let more = self.to_tidy > 0;
         self.to_tidy -= u64::from(more);
         self.done.lock().unwrap().tidied += u64::from(more);
@@ -142,14 +142,14 @@ impl Worker for Crew {
 /// What a log does, in an order that the scheduler's dice decide.
 fn play(failures: &AtomicU64, waits: &AtomicU64) {
     let done = Arc::new(Mutex::new(Done::default()));
-    let handover = Handover::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
+    let handoff = Handoff::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
     let mut next = 1;
     let mut released = Vec::new();
     let mut kept = None;
     if thread_rng().gen_bool(0.3) {
-        handover.put(next);
+        handoff.put(next);
     } else {
-        handover.ask(next);
+        handoff.request(next);
     }
     for _ in 0..thread_rng().gen_range(0..8) {
         match thread_rng().gen_range(0..6) {
@@ -157,25 +157,25 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
                 let ids: Vec<u64> =
                     (0..thread_rng().gen_range(0..3)).map(|i| (released.len() + i) as u64).collect();
                 released.extend(&ids);
-                handover.release(ids);
+                handoff.release(ids);
             }
             1 => {
-                let ready = handover.is_ready();
-                let Taken { result, waited } = handover.take();
+                let ready = handoff.is_ready();
+                let Taken { result, waited } = handoff.take();
                 assert!(!(ready && waited), "nobody waits for what is ready");
                 waits.fetch_add(u64::from(waited), Ordering::Relaxed);
                 match result.expect("the thread is there") {
                     Ok(id) => {
                         assert_eq!(id, next);
                         next += 1;
-                        handover.ask(next);
+                        handoff.request(next);
                     }
                     Err(id) => assert_eq!(id, next),
                 }
             }
             2 => {
-                handover.await_idle();
-                let ready = handover.is_ready();
+                handoff.await_idle();
+                let ready = handoff.is_ready();
                 let done = done.lock().unwrap();
                 assert_eq!(
                     (&done.released, done.tidied, done.kept),
@@ -187,17 +187,21 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
             3 => {
                 let spares = thread_rng().gen_range(0..9);
                 kept = Some(spares);
-                handover.keep(spares);
+                handoff.set_spare_limit(spares);
             }
             _ => shuttle::thread::yield_now(),
         }
     }
-    drop(handover);
+    drop(handoff);
     let done = done.lock().unwrap();
     assert_eq!(done.kept, kept, "what was said last holds");
     assert_eq!(done.released, released, "all of them, once, in order");
-    let each_once = done.prepared.windows(2).all(|pair| pair[1] == pair[0] + 1);
-    assert!(each_once && done.prepared.last().is_none_or(|&last| last <= next), "{:?}", done.prepared);
+    let each_once = done.preallocated.windows(2).all(|pair| pair[1] == pair[0] + 1);
+    assert!(
+        each_once && done.preallocated.last().is_none_or(|&last| last <= next),
+        "{:?}",
+        done.preallocated
+    );
     failures.fetch_add(done.failures, Ordering::Relaxed);
 }
 
@@ -231,12 +235,12 @@ fn a_failure_is_tried_again_by_itself() {
         shuttle::check_random_with_seed(
             move || {
                 let done = Arc::new(Mutex::new(Done::default()));
-                let handover = Handover::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
-                handover.ask(1);
-                while !handover.is_ready() {
+                let handoff = Handoff::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
+                handoff.request(1);
+                while !handoff.is_ready() {
                     shuttle::thread::yield_now();
                 }
-                assert!(!handover.take().waited);
+                assert!(!handoff.take().waited);
                 count.fetch_add(done.lock().unwrap().failures, Ordering::Relaxed);
             },
             2,

@@ -44,16 +44,14 @@ fn shows_every_frame_and_the_verdict() {
     assert!(!frames.is_empty() && *end <= 2000);
     let error = walk.rest.verdict.unwrap_err();
     assert_eq!(error.to_string(), open(&io, &options).err().unwrap().to_string());
-    let Error::Damaged(damage) = error else { panic!("{error}") };
-    assert_eq!(damage.offset, frames.last().map(|_| *end).unwrap());
-    assert_names_the_place(&damage.to_string());
+    let Error::Damaged(corruption) = error else { panic!("{error}") };
+    assert_eq!(corruption.offset, frames.last().map(|_| *end).unwrap());
+    assert_names_the_place(&corruption.to_string());
 }
 
 /// The message names the file, the offset and what was expected.
 fn assert_names_the_place(message: &str) {
-    for part in
-        ["/log/0000000000000001.wal", "offset ", "expected frame ", "segment 2 came after it was durable"]
-    {
+    for part in ["/log/0000000000000001.wal", "offset ", "expected frame ", "segment 2 was created later"] {
         assert!(message.contains(part), "{message}");
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Fill, HardState, Io, Method, Options, OsIo, Start, Upkeep, Wal};
+use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
 
 use crate::support::{self, Model, entry, metadata, size};
 
@@ -118,7 +118,9 @@ fn on_real_files_with_every_method() {
         .into_iter()
         .enumerate()
     {
-        for (upkeep, fill) in [(Upkeep::Inline, Fill::Zeros { pace: 0 }), (Upkeep::Thread, Fill::Allocate)] {
+        for (upkeep, fill) in
+            [(Maintenance::Inline, Fill::Zeros { pace: 0 }), (Maintenance::Thread, Fill::Allocate)]
+        {
             let dir = tempfile::tempdir().unwrap();
             let options = Options { segment_bytes: 16384, method, upkeep, fill, ..Options::default() };
             play(&mut Storage::Real(OsIo::new()), dir.path(), &options, seed as u64, 150);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Hooked, Operation, Outcome};
-use wal::{Access, Chosen, Method, OsIo, probe};
+use wal::{Access, EffectiveMethod, Method, OsIo, probe};
 
 use crate::support::dir;
 
@@ -64,9 +64,9 @@ fn with_methods(disk: Disk, behaviors: [Behavior; 4]) -> Hooked {
     });
     io.chosen = Some(Arc::new(move |method| match behavior(method) {
         Some(Behavior::FallsBack) => {
-            Chosen { method: Method::Fdatasync, refused: Some("no such thing".into()) }
+            EffectiveMethod { method: Method::Fdatasync, refused: Some("no such thing".into()) }
         }
-        _ => Chosen { method, refused: None },
+        _ => EffectiveMethod { method, refused: None },
     }));
     io
 }
@@ -82,9 +82,9 @@ fn a_method_that_fails_is_a_row_that_says_why() {
 
     let found = probe(dir(), &with_methods(Disk::default(), [Fails, Short, Takes(200), FallsBack]), now);
     assert_eq!(found.picked, Method::Fdatasync);
-    for (row, words) in [(0, "os error 5"), (1, "short write, 512 of 4096"), (3, "no such thing")] {
+    for (row, message) in [(0, "os error 5"), (1, "short write, 512 of 4096"), (3, "no such thing")] {
         let why = found.rows[row].outcome.as_ref().unwrap_err();
-        assert!(why.contains(words), "{why}");
+        assert!(why.contains(message), "{why}");
     }
     let found =
         probe(dir(), &with_methods(Disk::default(), [NotOpened, NotOpened, NotOpened, NotOpened]), now);

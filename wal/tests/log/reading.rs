@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wal::{Batch, Entry, Error, Fill, Metadata, Options, OsIo, Start, Upkeep, Wal};
+use wal::{Batch, Entry, Error, Fill, Maintenance, Metadata, Options, OsIo, Start, Wal};
 
 const SEGMENT_BYTES: u64 = 6 << 20;
 const SECTOR: u64 = 512;
@@ -14,7 +14,7 @@ const SECTOR: u64 = 512;
 fn options() -> Options {
     Options {
         segment_bytes: SEGMENT_BYTES,
-        upkeep: Upkeep::Inline,
+        upkeep: Maintenance::Inline,
         fill: Fill::Allocate,
         ..Options::default()
     }
@@ -99,8 +99,8 @@ fn a_long_torn_frame_in_a_recycled_file_is_cut() {
 fn loss_in_the_middle_of_any_segment_is_damage() {
     let dir = tempfile::tempdir().unwrap();
     recycled_log(dir.path());
-    let sound = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();
-    for report in &sound.segments {
+    let valid = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();
+    for report in &valid.segments {
         let wal::SegmentContent::Frames { frames, .. } = &report.content else { continue };
         if frames.len() < 2 {
             continue;
@@ -109,8 +109,8 @@ fn loss_in_the_middle_of_any_segment_is_damage() {
         let before = std::fs::read(&report.file).unwrap();
         overwrite(&report.file, from, from + (128 << 10));
         let error = open(dir.path()).map(|_| ()).unwrap_err();
-        let words = error.to_string();
-        assert!(words.contains(report.file.to_str().unwrap()), "{words}");
+        let message = error.to_string();
+        assert!(message.contains(report.file.to_str().unwrap()), "{message}");
         std::fs::write(&report.file, before).unwrap();
     }
     open(dir.path()).unwrap();
@@ -121,8 +121,8 @@ fn loss_in_the_middle_of_any_segment_is_damage() {
 fn lost_stamps_under_a_sound_frame_are_told_apart() {
     let dir = tempfile::tempdir().unwrap();
     recycled_log(dir.path());
-    let sound = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();
-    let closed = sound.segments.iter().find_map(|report| match &report.content {
+    let valid = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();
+    let closed = valid.segments.iter().find_map(|report| match &report.content {
         wal::SegmentContent::Frames { frames, .. } => Some((&report.file, frames[0].offset)),
         _ => None,
     });
@@ -131,6 +131,6 @@ fn lost_stamps_under_a_sound_frame_are_told_apart() {
     for sector in offset / SECTOR + 3..offset / SECTOR + 259 {
         file.write_all_at(&[0x5a; 8], sector * SECTOR + SECTOR - 8).unwrap();
     }
-    let words = open(dir.path()).map(|_| ()).unwrap_err().to_string();
-    assert!(words.contains("under a sound frame"), "{words}");
+    let message = open(dir.path()).map(|_| ()).unwrap_err().to_string();
+    assert!(message.contains("in a valid frame"), "{message}");
 }

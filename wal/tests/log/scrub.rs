@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fake_disk::{Disk, SECTOR};
-use wal::{Batch, Error, Fill, Metadata, Options, OsIo, Scrub, Start, Upkeep, Wal};
+use wal::{Batch, Error, Fill, Maintenance, Metadata, Options, OsIo, Scrub, Start, Wal};
 
 use crate::support::{self, append, contents, create, dir, entry, options};
 
@@ -67,17 +67,17 @@ fn every_damaged_sector_is_found_at_its_place() {
                     found += 1;
                     let text = error.to_string();
                     assert!(text.contains(&name), "{name} byte {byte}: {text}");
-                    if let Error::Damaged(damage) = &error {
+                    if let Error::Damaged(corruption) = &error {
                         // The frame, or the gap before it.
-                        assert!(damage.offset < (byte + SECTOR) as u64, "{name} byte {byte}: {text}");
+                        assert!(corruption.offset < (byte + SECTOR) as u64, "{name} byte {byte}: {text}");
                     }
                 }
                 // Nobody wrote there in this segment's life, or opening would complain.
                 (Ok(_), Ok((_, again))) => assert_eq!(again.entries, recovered.entries, "{name} byte {byte}"),
                 (Ok(_), Err(error)) => {
-                    let Error::Damaged(damage) = &error else { panic!("{name} byte {byte}: {error}") };
+                    let Error::Damaged(corruption) = &error else { panic!("{name} byte {byte}: {error}") };
                     let end = wal_end(id, &io);
-                    assert!(damage.offset >= end, "{name} byte {byte}: {error}");
+                    assert!(corruption.offset >= end, "{name} byte {byte}: {error}");
                 }
             }
             io.flip_bits(&name, byte, 1 << (byte % 8));
@@ -152,7 +152,7 @@ fn beside_a_log_on_real_files() {
     let io = Arc::new(OsIo::new());
     let options = Options {
         segment_bytes: 64 << 10,
-        upkeep: Upkeep::Thread,
+        upkeep: Maintenance::Thread,
         fill: Fill::Zeros { pace: 0 },
         ..Options::default()
     };

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Fault, Hooked, Operation, Outcome};
-use wal::{Access, Batch, Entry, Error, Fill, Io, Method, NextSegment, Options, Scrub, Start, Upkeep, Wal};
+use wal::{
+    Access, Batch, Entry, Error, Fill, Io, Maintenance, Method, NextSegment, Options, Scrub, Start, Wal,
+};
 
 use crate::support::{Model, append, contents, create, dir, entry, metadata, open, options};
 
@@ -35,7 +37,7 @@ fn await_next(io: &Disk, wal: &mut Wal) {
 
 #[test]
 fn headroom_is_a_promise() {
-    for upkeep in [Upkeep::Inline, Upkeep::Thread] {
+    for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
@@ -79,7 +81,7 @@ fn headroom_is_a_promise() {
         assert!(contents(&io) == left, "a refusal writes nothing");
 
         io.configure(|disk| disk.full = false);
-        if upkeep == Upkeep::Thread {
+        if upkeep == Maintenance::Thread {
             // Nobody asks: the thread tries by itself.
             await_next(&io, &mut wal);
             assert!(wal.headroom() > SEGMENT * 9 / 10);
@@ -97,7 +99,7 @@ fn headroom_is_a_promise() {
 /// A disk that stays full: what is released is enough to go on.
 #[test]
 fn released_segments_help_at_once() {
-    for upkeep in [Upkeep::Inline, Upkeep::Thread] {
+    for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
@@ -183,7 +185,7 @@ fn go_on_with(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Vec<String>
 /// A spare that fails is given up, and the segment is built instead. What stops the log is a failed append or sync.
 #[test]
 fn a_spare_that_cannot_be_used_is_passed_over() {
-    let (mut given_up, mut passed_over, mut stopped) = (0, 0, 0);
+    let (mut obsolete, mut skipped_frames, mut stopped) = (0, 0, 0);
     for number in 1.. {
         let (result, wal, trace) = go_on_with(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
@@ -201,15 +203,15 @@ fn a_spare_that_cannot_be_used_is_passed_over() {
             continue;
         }
         result.unwrap_or_else(|error| panic!("{failed} was made good before it was needed: {error}"));
-        passed_over += 1;
+        skipped_frames += 1;
         if let Some((_, spare)) = failed.rsplit_once(' ').filter(|(_, name)| name.ends_with(".spare")) {
             // Once is enough: it is not tried for every segment from now on.
             let removed = trace.contains(&format!("remove {spare}"));
             assert!(removed || failed.starts_with("remove"), "{failed}: {trace:?}");
-            given_up += u64::from(removed);
+            obsolete += u64::from(removed);
         }
     }
-    assert!(given_up >= 2 && passed_over >= 5 && stopped >= 5, "{given_up}, {passed_over}, {stopped}");
+    assert!(obsolete >= 2 && skipped_frames >= 5 && stopped >= 5, "{obsolete}, {skipped_frames}, {stopped}");
 }
 
 /// What the directory holds after a sync that failed is unknown, and another sync would not tell.
@@ -254,16 +256,16 @@ fn an_adopted_segment_keeps_its_name() {
     let mut wal = create(&io, &options).unwrap();
     put(&mut wal, &mut Model::default()).unwrap();
     drop(wal);
-    let prepared = "0000000000000002.wal";
-    let (temporary, path) = (dir().join("0000000000000002.new"), dir().join(prepared));
+    let preallocated = "0000000000000002.wal";
+    let (temporary, path) = (dir().join("0000000000000002.new"), dir().join(preallocated));
     io.rename(&path, &temporary).unwrap();
     io.sync_dir(dir()).unwrap();
     io.rename(&temporary, &path).unwrap();
-    assert!((0..20).any(|seed| !io.power_cut(seed).names().contains(&prepared.to_owned())));
+    assert!((0..20).any(|seed| !io.power_cut(seed).names().contains(&preallocated.to_owned())));
     let (wal, _) = open(&io, &options).unwrap();
     assert_eq!(wal.stats().next_segment, NextSegment::Ready);
     for seed in 0..20 {
-        assert!(io.power_cut(seed).names().contains(&prepared.to_owned()), "seed {seed}");
+        assert!(io.power_cut(seed).names().contains(&preallocated.to_owned()), "seed {seed}");
     }
 }
 
@@ -304,14 +306,14 @@ fn segments_are_filled_where_that_helps() {
 #[test]
 fn a_promise_of_space_is_not_taken_for_space() {
     const BYTES: u64 = 8 << 20;
-    let fills = |only_promises| {
+    let fills = |sparse_allocation| {
         let fills = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&fills);
         let mut io = Hooked::new(move |operation| {
             counted.fetch_add(usize::from(operation == Operation::Write), Ordering::Relaxed);
             Ok(())
         });
-        io.sparse_allocation = only_promises;
+        io.sparse_allocation = sparse_allocation;
         let dir = tempfile::tempdir().unwrap();
         let fill = Fill::Zeros { pace: 16 << 20 };
         let options = Options { segment_bytes: BYTES, fill, ..Options::default() };
@@ -427,7 +429,7 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
         let mut io = Disk::default();
         io.configure(|disk| disk.copy_on_write = true);
         io.configure(|disk| disk.seed = seed * 1000);
-        let upkeep = if seed % 10 == 0 { Upkeep::Thread } else { Upkeep::Inline };
+        let upkeep = if seed % 10 == 0 { Maintenance::Thread } else { Maintenance::Inline };
         let options = Options { upkeep, ..options(SEGMENT) };
         let mut wal = create(&io, &options).unwrap();
         let mut model = Model::default();

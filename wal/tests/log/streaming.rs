@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use fake_disk::Disk;
 use wal::{
-    Entry, Error, Fill, HardState, Io, Metadata, Options, OsIo, Passage, Recovered, Start, Upkeep, Wal,
+    Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Recovered, RecoveredBatch,
+    Start, Wal,
 };
 
 use crate::support::{append, contents, create, dir, entry, options};
@@ -18,30 +19,30 @@ use crate::support::{append, contents, create, dir, entry, options};
 struct Shown {
     entries: Vec<Entry>,
     hard_state: Option<HardState>,
-    passages: usize,
+    batches: usize,
 }
 
 impl Shown {
-    fn take(&mut self, passage: Passage) {
-        self.passages += 1;
-        if let Some(first) = passage.entries.first() {
-            assert_eq!(passage.before.index + 1, first.index);
+    fn take(&mut self, batch: RecoveredBatch) {
+        self.batches += 1;
+        if let Some(first) = batch.entries.first() {
+            assert_eq!(batch.before.index + 1, first.index);
             self.entries.retain(|entry| entry.index < first.index);
-            assert!(self.entries.last().is_none_or(|last| last.index == passage.before.index), "a gap");
-            self.entries.extend(passage.entries);
+            assert!(self.entries.last().is_none_or(|last| last.index == batch.before.index), "a gap");
+            self.entries.extend(batch.entries);
         }
-        self.hard_state = passage.hard_state.or(self.hard_state);
+        self.hard_state = batch.hard_state.or(self.hard_state);
     }
 }
 
-fn follow(
+fn stream(
     dir: &Path,
     io: Arc<dyn Io>,
     options: &Options,
     after: u64,
 ) -> (Shown, Result<(Wal, Recovered), Error>) {
     let mut shown = Shown::default();
-    let opened = Wal::open_following(dir, io, options.clone(), after, &mut |passage| shown.take(passage));
+    let opened = Wal::open_streaming(dir, io, options.clone(), after, &mut |batch| shown.take(batch));
     (shown, opened)
 }
 
@@ -70,7 +71,7 @@ fn large() -> (tempfile::TempDir, Options) {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {
         segment_bytes: 6 << 20,
-        upkeep: Upkeep::Inline,
+        upkeep: Maintenance::Inline,
         fill: Fill::Allocate,
         ..Options::default()
     };
@@ -100,16 +101,16 @@ fn all_but_the_last_append(open: impl Fn(u64) -> (Shown, Result<(Wal, Recovered)
         assert!(shown.entries == expected, "after {after}");
         assert_eq!(wal.last_index(), recovered.entries.last().unwrap().index);
     }
-    let (all, some) = (open(0).0.passages, open(300).0.passages);
+    let (all, some) = (open(0).0.batches, open(300).0.batches);
     assert!(all == 72 && some < all, "what was needed no more was passed over: {some} of {all}");
 }
 
 #[test]
 fn everything_is_shown_but_the_last_append() {
     let (io, options) = small();
-    all_but_the_last_append(|after| follow(dir(), Arc::new(io.fork()), &options, after));
+    all_but_the_last_append(|after| stream(dir(), Arc::new(io.fork()), &options, after));
     let (dir, options) = large();
-    all_but_the_last_append(|after| follow(dir.path(), Arc::new(OsIo::new()), &options, after));
+    all_but_the_last_append(|after| stream(dir.path(), Arc::new(OsIo::new()), &options, after));
 }
 
 fn outcome(opened: Result<(Wal, Recovered), Error>) -> String {
@@ -124,15 +125,15 @@ fn outcome(opened: Result<(Wal, Recovered), Error>) -> String {
 fn damage_is_judged_as_without_following() {
     let (io, options) = small();
     let (mut refused, mut shown_before) = (0, 0);
-    let mut compare = |damaged: &Disk, what: &str| {
-        let plain = outcome(Wal::open(dir(), Arc::new(damaged.fork()), options.clone()));
+    let mut compare = |corrupt: &Disk, what: &str| {
+        let plain = outcome(Wal::open(dir(), Arc::new(corrupt.fork()), options.clone()));
         for after in [0, 200] {
-            let followed = damaged.fork();
+            let followed = corrupt.fork();
             let before = contents(&followed);
-            let (shown, opened) = follow(dir(), Arc::new(followed.clone()), &options, after);
+            let (shown, opened) = stream(dir(), Arc::new(followed.clone()), &options, after);
             if opened.is_err() {
                 refused += 1;
-                shown_before += usize::from(shown.passages > 0);
+                shown_before += usize::from(shown.batches > 0);
                 assert!(contents(&followed) == before, "{what}: a refused log was changed");
             }
             assert_eq!(outcome(opened), plain, "{what}, after {after}");
@@ -141,23 +142,23 @@ fn damage_is_judged_as_without_following() {
     for name in io.names() {
         let bytes = io.bytes(&name);
         for at in (0..bytes.len()).step_by(97) {
-            let damaged = io.fork();
-            damaged.flip_bits(&name, at, 1 << (at % 8));
-            compare(&damaged, &format!("{name}, byte {at}"));
+            let corrupt = io.fork();
+            corrupt.flip_bits(&name, at, 1 << (at % 8));
+            compare(&corrupt, &format!("{name}, byte {at}"));
         }
         for sector in (0..bytes.len()).step_by(2048) {
-            let damaged = io.fork();
+            let corrupt = io.fork();
             let mut without = bytes.clone();
             without[sector..sector + 512].fill(0);
-            damaged.put_file(&name, without);
-            compare(&damaged, &format!("{name}, no sector at {sector}"));
+            corrupt.put_file(&name, without);
+            compare(&corrupt, &format!("{name}, no sector at {sector}"));
         }
-        let damaged = io.fork();
-        damaged.put_file(&name, bytes[..bytes.len() / 2].to_vec());
-        compare(&damaged, &format!("{name} cut"));
-        let damaged = io.fork();
-        damaged.remove_files(|file| file == name);
-        compare(&damaged, &format!("{name} missing"));
+        let corrupt = io.fork();
+        corrupt.put_file(&name, bytes[..bytes.len() / 2].to_vec());
+        compare(&corrupt, &format!("{name} cut"));
+        let corrupt = io.fork();
+        corrupt.remove_files(|file| file == name);
+        compare(&corrupt, &format!("{name} missing"));
     }
     assert!(
         refused > 500 && shown_before > 300,
@@ -178,8 +179,8 @@ fn damage_that_is_read_by_several_threads_is_judged_as_without_following() {
             file.read_exact_at(&mut old, offset).unwrap();
             file.write_all_at(&[0x5a; 3000], offset).unwrap();
             let plain = Wal::open(dir.path(), io(), options.clone());
-            let (shown, followed) = follow(dir.path(), io(), &options, 0);
-            shown_before += usize::from(followed.is_err() && shown.passages > 0);
+            let (shown, followed) = stream(dir.path(), io(), &options, 0);
+            shown_before += usize::from(followed.is_err() && shown.batches > 0);
             assert_eq!(outcome(followed), outcome(plain), "{} at {offset}", name.display());
             file.write_all_at(&old, offset).unwrap();
         }

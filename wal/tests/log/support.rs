@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fake_disk::Disk;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Error, Fill, HardState, Metadata, Options, Recovered, Start, Upkeep, Wal};
+use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Options, Recovered, Start, Wal};
 
 /// The log's directory on the fake disk.
 pub(crate) fn dir() -> &'static Path {
@@ -22,7 +22,7 @@ pub(crate) fn contents(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
 
 /// Small segments, everything in a fixed order.
 pub(crate) fn options(segment_bytes: u64) -> Options {
-    Options { segment_bytes, upkeep: Upkeep::Inline, fill: Fill::Allocate, ..Options::default() }
+    Options { segment_bytes, upkeep: Maintenance::Inline, fill: Fill::Allocate, ..Options::default() }
 }
 
 pub(crate) fn metadata() -> Metadata {

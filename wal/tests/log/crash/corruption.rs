@@ -10,7 +10,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Error, Options, SegmentContent, inspect};
 
-use super::workload::{Life, Promise, open};
+use super::workload::{Expected, Workload, open};
 use super::{each_seed, must_find, scaled};
 use crate::support::{Model, dir};
 
@@ -20,7 +20,7 @@ const BLOCK: usize = 4096;
 struct Log {
     image: Image,
     options: Options,
-    promise: Promise,
+    expected: Expected,
     /// What it held at earlier moments.
     earlier: Vec<Model>,
     versions: BTreeMap<(usize, usize), Vec<Vec<u8>>>,
@@ -33,12 +33,12 @@ struct Log {
 impl Log {
     fn new(seed: u64, twin: bool) -> Result<Self, String> {
         let disk = Disk::recording(Image::default());
-        let mut life = Life::new(disk.clone(), seed);
-        life.twin = twin;
-        life.run(40).map_err(|error| error.to_string())?;
+        let mut workload = Workload::new(disk.clone(), seed);
+        workload.twin = twin;
+        workload.run(40).map_err(|error| error.to_string())?;
         let image = disk.image();
         let mut versions: BTreeMap<_, Vec<Vec<u8>>> = BTreeMap::new();
-        let earlier = life.history.into_iter().map(|promise| promise.acknowledged).collect();
+        let earlier = workload.history.into_iter().map(|expected| expected.acknowledged).collect();
         for op in disk.journal() {
             if let Op::Write { file, offset, bytes } | Op::WriteDurable { file, offset, bytes } = op {
                 for (at, block) in (offset as usize..).step_by(BLOCK).zip(bytes.chunks(BLOCK)) {
@@ -63,8 +63,8 @@ impl Log {
         let last = last.ok_or("no segment")?;
         Ok(Self {
             image,
-            options: life.options,
-            promise: life.promise,
+            options: workload.options,
+            expected: workload.expected,
             earlier,
             versions,
             last,
@@ -107,11 +107,11 @@ impl Log {
             Err(Error::Io { source, .. }) => Err(format!("an I/O error: {source}")),
             Err(_) => Ok(Verdict::Refused),
             Ok((_, recovered)) => {
-                let lost = match self.promise.check(&recovered) {
+                let lost = match self.expected.check(&recovered) {
                     Ok(_) => return Ok(Verdict::Harmless),
                     Err(lost) => lost,
                 };
-                let as_before = |model: &Model| model.matches(&recovered, self.promise.released_before);
+                let as_before = |model: &Model| model.matches(&recovered, self.expected.released_before);
                 if self.earlier.iter().any(as_before) {
                     return Ok(Verdict::Older { reported: recovered.torn_tail.is_some() });
                 }
@@ -121,7 +121,7 @@ impl Log {
     }
 
     /// Damages, and judges. `touches` are the blocks that were changed.
-    fn damage(
+    fn corruption(
         &self,
         class: Class,
         touches: &[(usize, usize)],
@@ -150,7 +150,7 @@ impl Log {
                 }
                 count.older += 1;
             }
-            Err(words) => return Err(format!("{}: {words}", what())),
+            Err(message) => return Err(format!("{}: {message}", what())),
         }
         Ok(())
     }
@@ -173,7 +173,7 @@ fn run(seed: u64) -> Result<[u64; 3], String> {
             return Err("the twin has another shape".to_owned());
         }
         let what = || format!("frame at {from} of file {file} from a log of the same shape");
-        log.damage(Class::Bytes, &[(file, from / BLOCK * BLOCK)], &mut count, what, |image| {
+        log.corruption(Class::Bytes, &[(file, from / BLOCK * BLOCK)], &mut count, what, |image| {
             image.write(file, from, &twin.image.files[file][from..to]);
         })?;
     }
@@ -185,13 +185,13 @@ fn bytes(log: &Log, name: &str, file: usize, rng: &mut ChaCha8Rng, count: &mut C
     for at in 0..length {
         let bit = rng.random_range(0..8);
         let what = || format!("bit {bit} of byte {at} of {name}");
-        log.damage(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
+        log.corruption(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
             image.file_mut(file)[at] ^= 1 << bit;
         })?;
     }
     for at in (0..length - 7).step_by(8) {
         let what = || format!("zeros at {at} of {name}");
-        log.damage(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
+        log.corruption(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
             image.file_mut(file)[at..at + 8].fill(0);
         })?;
     }
@@ -209,14 +209,14 @@ fn lengths(
     for _ in 0..40 {
         let cut = rng.random_range(0..length);
         let what = || format!("{name} cut at {cut}");
-        log.damage(Class::Length, &[(file, cut)], count, what, |image| {
+        log.corruption(Class::Length, &[(file, cut)], count, what, |image| {
             image.file_mut(file).truncate(cut);
         })?;
-        let mut junk = vec![0; rng.random_range(1..5000)];
-        rng.fill_bytes(&mut junk);
-        let what = || format!("{} bytes behind {name}", junk.len());
-        log.damage(Class::Length, &[(file, length)], count, what, |image| {
-            image.file_mut(file).extend_from_slice(&junk);
+        let mut garbage = vec![0; rng.random_range(1..5000)];
+        rng.fill_bytes(&mut garbage);
+        let what = || format!("{} bytes behind {name}", garbage.len());
+        log.corruption(Class::Length, &[(file, length)], count, what, |image| {
+            image.file_mut(file).extend_from_slice(&garbage);
         })?;
     }
     Ok(())
@@ -234,7 +234,7 @@ fn blocks(
         for (other_name, other) in segments {
             for other_at in (0..log.image.files[*other].len()).step_by(BLOCK) {
                 let what = || format!("block {at} of {name} and {other_at} of {other_name} swapped");
-                log.damage(Class::Blocks, &[(file, at), (*other, other_at)], count, what, |image| {
+                log.corruption(Class::Blocks, &[(file, at), (*other, other_at)], count, what, |image| {
                     let ours = image.files[file][at..at + BLOCK].to_vec();
                     let theirs = image.files[*other][other_at..other_at + BLOCK].to_vec();
                     image.write(file, at, &theirs);
@@ -244,12 +244,12 @@ fn blocks(
         }
         for (version, old) in log.versions.get(&(file, at)).into_iter().flatten().enumerate() {
             let what = || format!("block {at} of {name} as of write {version}");
-            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, old))?;
+            log.corruption(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, old))?;
         }
         if let Some(&other) = twin.image.names.get(name) {
             let theirs = &twin.image.files[other][at..at + BLOCK];
             let what = || format!("block {at} of {name} from a log of the same shape");
-            log.damage(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, theirs))?;
+            log.corruption(Class::Blocks, &[(file, at)], count, what, |image| image.write(file, at, theirs))?;
         }
     }
     Ok(())
@@ -268,7 +268,7 @@ fn everything_is_refused_or_harmless() {
 
 #[test]
 fn planted_faults_are_found() {
-    for fault in [WalFault::IgnoresChain, WalFault::IgnoresChecksum, WalFault::CutsTooMuch] {
+    for fault in [WalFault::IgnoresChain, WalFault::IgnoresChecksum, WalFault::TruncatesCorruption] {
         must_find(fault, 6, run);
     }
 }

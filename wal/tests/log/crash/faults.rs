@@ -5,7 +5,7 @@ use fake_disk::{Disk, Fault};
 use mutants::WalFault;
 use wal::exists;
 
-use super::workload::Life;
+use super::workload::Workload;
 use super::{each_seed, must_find, scaled};
 use crate::support::dir;
 
@@ -14,43 +14,50 @@ const FAULTS: [Fault; 5] = [Fault::Eio, Fault::Enospc, Fault::Short, Fault::Lose
 
 /// Runs one workload once for each operation and fault.
 fn run(seed: u64, faults: &[Fault]) -> Result<[u64; 3], String> {
-    let new = || Life { abandons: true, ..Life::new(Disk::default(), seed) };
+    let new = || Workload { closes_in_flight: true, ..Workload::new(Disk::default(), seed) };
     let mut without_faults = new();
     without_faults.run(STEPS).map_err(|error| error.to_string())?;
     let (mut stopped, mut survived, mut lost) = (0, 0, 0);
     for number in 0..without_faults.disk.operations() {
         for &fault in faults {
-            let mut life = new();
-            life.disk.fail_at(number, fault);
-            if life.run(STEPS).is_ok() {
+            let mut workload = new();
+            workload.disk.fail_at(number, fault);
+            if workload.run(STEPS).is_ok() {
                 survived += 1;
                 continue;
             }
             stopped += 1;
             lost += u64::from(fault == Fault::LosesData);
-            check_recovery(life).map_err(|message| format!("{fault:?} at operation {number}: {message}"))?;
+            check_recovery(workload)
+                .map_err(|message| format!("{fault:?} at operation {number}: {message}"))?;
         }
     }
     Ok([stopped, survived, lost])
 }
 
 /// Checks a power cut right after the failure, and after each of two restarts that keep the page cache.
-fn check_recovery(mut life: Life) -> Result<(), String> {
-    life.disk.clear_faults();
+fn check_recovery(mut workload: Workload) -> Result<(), String> {
+    workload.disk.clear_faults();
     let gone = |disk: &Disk| !exists(dir(), disk).unwrap_or(true);
-    if !life.promise.created && (gone(&Disk::new(life.disk.durable_image())) || gone(&life.disk)) {
+    if !workload.expected.created && (gone(&Disk::new(workload.disk.durable_image())) || gone(&workload.disk))
+    {
         return Ok(());
     }
-    let power_cut = |life: &Life, seed, steps| {
-        Life::again(Disk::new(life.disk.durable_image()), life.options.clone(), life.promise.clone(), seed)
-            .resume(steps)
+    let power_cut = |workload: &Workload, seed, steps| {
+        Workload::again(
+            Disk::new(workload.disk.durable_image()),
+            workload.options.clone(),
+            workload.expected.clone(),
+            seed,
+        )
+        .resume(steps)
     };
-    power_cut(&life, 1, 3).map_err(|message| format!("power cut: {message}"))?;
-    life.resume(0).map_err(|message| format!("restart: {message}"))?;
-    power_cut(&life, 2, 3).map_err(|message| format!("restart, then power cut: {message}"))?;
-    life.resume(3).map_err(|message| format!("second restart: {message}"))?;
+    power_cut(&workload, 1, 3).map_err(|message| format!("power cut: {message}"))?;
+    workload.resume(0).map_err(|message| format!("restart: {message}"))?;
+    power_cut(&workload, 2, 3).map_err(|message| format!("restart, then power cut: {message}"))?;
+    workload.resume(3).map_err(|message| format!("second restart: {message}"))?;
     // These appends went to files that the previous process had named.
-    power_cut(&life, 3, 1).map_err(|message| format!("second restart, then power cut: {message}"))
+    power_cut(&workload, 3, 1).map_err(|message| format!("second restart, then power cut: {message}"))
 }
 
 #[test]
@@ -71,7 +78,7 @@ fn a_sync_that_fails_and_loses_data_stops_the_log() {
 
 #[test]
 fn planted_faults_are_found() {
-    for fault in [WalFault::GoesOn, WalFault::ReadsCache, WalFault::TrustsNames] {
+    for fault in [WalFault::ContinuesAfterFailure, WalFault::ReadsCache, WalFault::TrustsNames] {
         must_find(fault, 10, |seed| run(seed, &FAULTS));
     }
 }

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use wal::{Options, exists};
 
-use super::workload::{Life, Promise, open};
+use super::workload::{Expected, Workload, open};
 use super::{each_seed, must_find, scaled};
 use crate::support::{Model, dir};
 
@@ -34,31 +34,37 @@ struct Explorer<'a> {
 
 impl Explorer<'_> {
     /// Checks each crash point of a workload that began on `start`. `initial` applies until its first note.
-    fn explore(&mut self, start: Image, life: &Life, initial: &Promise, crash: Crash) -> Result<(), String> {
+    fn explore(
+        &mut self,
+        start: Image,
+        workload: &Workload,
+        initial: &Expected,
+        crash: Crash,
+    ) -> Result<(), String> {
         let max_states = if crash == Crash::First { 1024 } else { 6 };
-        crash_points(start, &life.disk.journal(), |point| {
-            let promise = match point.notes.last() {
-                Some(&Note::Expectation(at)) => &life.history[at],
+        crash_points(start, &workload.disk.journal(), |point| {
+            let expected = match point.notes.last() {
+                Some(&Note::Expectation(at)) => &workload.history[at],
                 _ => initial,
             };
             let mut images = point.images_with_reordered_names(&mut self.rng, max_states).into_iter();
             images
-                .try_for_each(|image| self.check(image, promise, crash))
+                .try_for_each(|image| self.check(image, expected, crash))
                 .map_err(|message| format!("crash point {}: {message}", point.number))
         })
     }
 
-    fn check(&mut self, image: Image, promise: &Promise, crash: Crash) -> Result<(), String> {
+    fn check(&mut self, image: Image, expected: &Expected, crash: Crash) -> Result<(), String> {
         match crash {
             Crash::First => self.first_states += 1,
             Crash::Second => self.second_states += 1,
         }
         let disk = Disk::new(image.clone());
         if !exists(dir(), &disk).map_err(|error| error.to_string())? {
-            return if promise.created { Err("the log is gone".to_owned()) } else { Ok(()) };
+            return if expected.created { Err("the log is gone".to_owned()) } else { Ok(()) };
         }
         let (wal, recovered) = open(&disk, self.options).map_err(|error| format!("rejected: {error}"))?;
-        let model = promise.check(&recovered)?.clone();
+        let model = expected.check(&recovered)?.clone();
         self.torn_tails += u64::from(recovered.torn_tail.is_some());
         drop(wal);
         let (_, again) =
@@ -67,47 +73,47 @@ impl Explorer<'_> {
             return Err("the second open recovered other contents".to_owned());
         }
         if crash == Crash::First && self.rng.random_range(0..SECOND_CRASH_ONE_IN) == 0 {
-            self.crash_again(image, promise, model)?;
+            self.crash_again(image, expected, model)?;
         }
         Ok(())
     }
 
     /// Crashes the recovery, and the appends after it.
-    fn crash_again(&mut self, image: Image, promise: &Promise, model: Model) -> Result<(), String> {
+    fn crash_again(&mut self, image: Image, expected: &Expected, model: Model) -> Result<(), String> {
         let seed = self.rng.random_range(0..u64::MAX);
-        let mut life =
-            Life::again(Disk::recording(image.clone()), self.options.clone(), promise.clone(), seed);
-        life.resume(3).map_err(|message| format!("resuming: {message}"))?;
+        let mut workload =
+            Workload::again(Disk::recording(image.clone()), self.options.clone(), expected.clone(), seed);
+        workload.resume(3).map_err(|message| format!("resuming: {message}"))?;
         // The first crash has decided whether the batch in flight is in the log.
-        let mut decided = promise.clone();
-        decided.settle(model);
-        self.explore(image, &life, &decided, Crash::Second)
+        let mut decided = expected.clone();
+        decided.confirm(model);
+        self.explore(image, &workload, &decided, Crash::Second)
             .map_err(|message| format!("second crash: {message}"))
     }
 }
 
-fn explore(mut life: Life, seed: u64) -> Result<[u64; 3], String> {
-    life.abandons = true;
-    life.run(STEPS).map_err(|error| error.to_string())?;
+fn explore(mut workload: Workload, seed: u64) -> Result<[u64; 3], String> {
+    workload.closes_in_flight = true;
+    workload.run(STEPS).map_err(|error| error.to_string())?;
     let rng = ChaCha8Rng::seed_from_u64(seed);
     let mut explorer =
-        Explorer { options: &life.options, rng, first_states: 0, second_states: 0, torn_tails: 0 };
-    explorer.explore(Image::default(), &life, &Promise::default(), Crash::First)?;
+        Explorer { options: &workload.options, rng, first_states: 0, second_states: 0, torn_tails: 0 };
+    explorer.explore(Image::default(), &workload, &Expected::default(), Crash::First)?;
     Ok([explorer.first_states, explorer.second_states, explorer.torn_tails])
 }
 
 fn run(seed: u64) -> Result<[u64; 3], String> {
-    explore(Life::new(Disk::recording(Image::default()), seed), seed)
+    explore(Workload::new(Disk::recording(Image::default()), seed), seed)
 }
 
 /// A workload, and the number of a random one of its operations after the log's creation.
-fn with_random_operation(seed: u64) -> Result<(Life, u64), String> {
+fn with_random_operation(seed: u64) -> Result<(Workload, u64), String> {
     let operations = |steps| {
-        let mut life = Life::new(Disk::default(), seed);
-        life.run(steps).map(|()| life.disk.operations()).map_err(|error| error.to_string())
+        let mut workload = Workload::new(Disk::default(), seed);
+        workload.run(steps).map(|()| workload.disk.operations()).map_err(|error| error.to_string())
     };
     let number = ChaCha8Rng::seed_from_u64(seed).random_range(operations(0)?..operations(STEPS)?);
-    Ok((Life::new(Disk::recording(Image::default()), seed), number))
+    Ok((Workload::new(Disk::recording(Image::default()), seed), number))
 }
 
 /// Runs the seeds, and prints and returns the counts of first states, second states and torn tails.
@@ -127,9 +133,9 @@ fn survives_a_power_cut_at_every_sync() {
 #[test]
 fn survives_power_cuts_after_a_write_fails_with_enospc() {
     let [states, twice, _] = campaign(scaled(300), |seed| {
-        let (life, number) = with_random_operation(seed)?;
-        life.disk.fail_at(number, Fault::Full);
-        explore(life, seed)
+        let (workload, number) = with_random_operation(seed)?;
+        workload.disk.fail_at(number, Fault::Full);
+        explore(workload, seed)
     });
     assert!(states + twice >= scaled(30_000));
 }
@@ -139,9 +145,9 @@ fn survives_power_cuts_after_a_write_fails_with_enospc() {
 #[test]
 fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
     let run = |seed| {
-        let (mut life, number) = with_random_operation(seed)?;
+        let (mut workload, number) = with_random_operation(seed)?;
         let (mut operations, mut failures) = (0, 0);
-        life.disk.set_hook(move |op| {
+        workload.disk.set_hook(move |op| {
             operations += 1;
             let fails = operations > number
                 && failures < MAX_SEGMENT_ATTEMPTS
@@ -149,21 +155,24 @@ fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
             failures += u32::from(fails);
             fails.then_some(Fault::Full)
         });
-        life.moves_on = true;
-        explore(life, seed)
+        workload.skips_rejected = true;
+        explore(workload, seed)
     };
     // Three partial writes stay pending at every later crash point, so few workloads give many states.
     let [states, twice, _] = campaign(scaled(40), run);
     assert!(states + twice >= scaled(50_000));
-    must_find(WalFault::StaysInPlace, 100, run);
+    must_find(WalFault::OverwritesFailedFrame, 100, run);
 }
 
 #[test]
 fn planted_faults_are_found() {
     must_find(Mutant::LogNotSynced, 40, run);
-    for fault in
-        [WalFault::KeepsOldHeader, WalFault::ForgetsDirectory, WalFault::ReleasesEarly, WalFault::ShowsEarly]
-    {
+    for fault in [
+        WalFault::KeepsOldHeader,
+        WalFault::SkipsDirectorySync,
+        WalFault::ReleasesEarly,
+        WalFault::StreamsLastFrame,
+    ] {
         must_find(fault, 40, run);
     }
 }

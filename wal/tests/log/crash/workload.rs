@@ -6,7 +6,9 @@ use fake_disk::{Disk, Note};
 use mutants::{Fault, WalFault, planted_fault};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Error, Fill, HardState, Method, Options, Passage, Recovered, Start, Upkeep, Wal};
+use wal::{
+    Batch, Entry, Error, Fill, HardState, Maintenance, Method, Options, Recovered, RecoveredBatch, Start, Wal,
+};
 
 use crate::support::{Model, dir, metadata};
 
@@ -15,7 +17,7 @@ const MOST_ENTRIES: u64 = 3;
 
 /// What must come back.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Promise {
+pub(crate) struct Expected {
     pub(crate) created: bool,
     pub(crate) acknowledged: Model,
     /// With the batch that is under way, and with each that found no room since the last one that did.
@@ -23,7 +25,7 @@ pub(crate) struct Promise {
     pub(crate) released_before: u64,
 }
 
-impl Promise {
+impl Expected {
     /// Which of them a log holds.
     pub(crate) fn check(&self, recovered: &Recovered) -> Result<&Model, String> {
         match self.in_flight.iter().find(|model| model.matches(recovered, self.released_before)) {
@@ -33,7 +35,7 @@ impl Promise {
     }
 
     /// From now on the log is known to hold exactly this.
-    pub(crate) fn settle(&mut self, model: Model) {
+    pub(crate) fn confirm(&mut self, model: Model) {
         self.created = true;
         self.acknowledged = model;
         self.in_flight.clear();
@@ -53,7 +55,7 @@ pub(crate) fn options(seed: u64) -> Options {
     Options {
         segment_bytes,
         method: if seed.is_multiple_of(2) { Method::DirectDsync } else { Method::Fdatasync },
-        upkeep: Upkeep::Inline,
+        upkeep: Maintenance::Inline,
         fill: if seed.is_multiple_of(4) { Fill::Zeros { pace: 0 } } else { Fill::Allocate },
         spares: (seed / 2 % 3) as usize,
         ..Options::default()
@@ -67,15 +69,15 @@ pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), E
         return Wal::open(dir(), io, options.clone());
     }
     let mut shown: Vec<Entry> = Vec::new();
-    let mut show = |passage: Passage| {
-        if let Some(first) = passage.entries.first() {
+    let mut on_batch = |batch: RecoveredBatch| {
+        if let Some(first) = batch.entries.first() {
             shown.retain(|entry| entry.index < first.index);
-            shown.extend(passage.entries);
+            shown.extend(batch.entries);
         }
     };
-    let (wal, recovered) = Wal::open_following(dir(), io, options.clone(), 0, &mut show)?;
+    let (wal, recovered) = Wal::open_streaming(dir(), io, options.clone(), 0, &mut on_batch)?;
     // Other faults are to be found by their consequences.
-    if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::ShowsEarly))) {
+    if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::StreamsLastFrame))) {
         check_shown(&shown, &recovered);
     }
     Ok((wal, recovered))
@@ -120,52 +122,52 @@ fn write(wal: &mut Wal, batch: &Batch<'_>, how: u64) -> Result<(), Error> {
 }
 
 /// One log, from its creation on.
-pub(crate) struct Life {
+pub(crate) struct Workload {
     pub(crate) disk: Disk,
     pub(crate) options: Options,
-    pub(crate) promise: Promise,
-    /// Each earlier value of `promise`. The journal's notes index this list.
-    pub(crate) history: Vec<Promise>,
+    pub(crate) expected: Expected,
+    /// Each earlier value of `expected`. The journal's notes index this list.
+    pub(crate) history: Vec<Expected>,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) term: u64,
     /// The same life with other data.
     pub(crate) twin: bool,
     /// Some logs are closed while an append is under way.
-    pub(crate) abandons: bool,
+    pub(crate) closes_in_flight: bool,
     /// What is refused is not tried again: something else comes next.
-    pub(crate) moves_on: bool,
+    pub(crate) skips_rejected: bool,
 }
 
-impl Life {
+impl Workload {
     pub(crate) fn new(disk: Disk, seed: u64) -> Self {
-        Self { term: 1, ..Self::again(disk, options(seed), Promise::default(), seed) }
+        Self { term: 1, ..Self::again(disk, options(seed), Expected::default(), seed) }
     }
 
     /// A process that finds the disk and knows what was promised.
-    pub(crate) fn again(disk: Disk, options: Options, promise: Promise, seed: u64) -> Self {
+    pub(crate) fn again(disk: Disk, options: Options, expected: Expected, seed: u64) -> Self {
         Self {
             disk,
             options,
-            promise,
+            expected,
             rng: ChaCha8Rng::seed_from_u64(seed),
             term: 50,
             history: Vec::new(),
             twin: false,
-            abandons: false,
-            moves_on: false,
+            closes_in_flight: false,
+            skips_rejected: false,
         }
     }
 
-    fn record_promise(&mut self) {
+    fn record_expected(&mut self) {
         self.disk.note(Note::Expectation(self.history.len()));
-        self.history.push(self.promise.clone());
+        self.history.push(self.expected.clone());
     }
 
     pub(crate) fn run(&mut self, steps: u64) -> Result<(), Error> {
         let io = Arc::new(self.disk.clone());
         let mut wal = Wal::create(dir(), io, metadata(), Start::default(), self.options.clone())?;
-        self.promise.created = true;
-        self.record_promise();
+        self.expected.created = true;
+        self.record_expected();
         for _ in 0..steps {
             wal = self.step(wal)?;
         }
@@ -176,7 +178,7 @@ impl Life {
     /// A refusal, where it is left at that.
     fn pass(&self, result: Result<(), Error>) -> Result<(), Error> {
         match result {
-            Err(Error::NoSegment { .. }) if self.moves_on => Ok(()),
+            Err(Error::NoSegment { .. }) if self.skips_rejected => Ok(()),
             result => result,
         }
     }
@@ -184,9 +186,9 @@ impl Life {
     /// Opens what is there, and goes on a little.
     pub(crate) fn resume(&mut self, steps: u64) -> Result<(), String> {
         let (mut wal, recovered) = open(&self.disk, &self.options).map_err(|error| error.to_string())?;
-        let model = self.promise.check(&recovered)?.clone();
-        self.promise.settle(model);
-        self.record_promise();
+        let model = self.expected.check(&recovered)?.clone();
+        self.expected.confirm(model);
+        self.record_expected();
         for _ in 0..steps {
             wal = self.step(wal).map_err(|error| error.to_string())?;
         }
@@ -197,24 +199,24 @@ impl Life {
         match self.rng.random_range(0..20) {
             0..14 => self.append(&mut wal)?,
             14..17 => {
-                let from = self.promise.released_before.min(wal.last_index() + 1);
-                self.promise.released_before = self.rng.random_range(from..=wal.last_index() + 1);
-                self.record_promise();
-                wal.release_before(self.promise.released_before)?;
+                let from = self.expected.released_before.min(wal.last_index() + 1);
+                self.expected.released_before = self.rng.random_range(from..=wal.last_index() + 1);
+                self.record_expected();
+                wal.release_before(self.expected.released_before)?;
             }
             17..19 => self.pass(wal.seal())?,
             _ => {
-                if self.abandons && self.rng.random_bool(0.5) {
+                if self.closes_in_flight && self.rng.random_bool(0.5) {
                     self.begin(&mut wal)?;
                 }
                 // Waits for what is under way.
                 drop(wal);
                 let recovered;
                 (wal, recovered) = open(&self.disk, &self.options)?;
-                let found = self.promise.check(&recovered).unwrap_or_else(|lost| panic!("reopened: {lost}"));
+                let found = self.expected.check(&recovered).unwrap_or_else(|lost| panic!("reopened: {lost}"));
                 let found = found.clone();
-                self.promise.settle(found);
-                self.record_promise();
+                self.expected.confirm(found);
+                self.record_expected();
             }
         }
         Ok(wal)
@@ -228,10 +230,10 @@ impl Life {
     /// An append that nobody finishes.
     fn begin(&mut self, wal: &mut Wal) -> Result<(), Error> {
         let next = [self.entry(wal.last_index() + 1)];
-        let mut with = self.promise.acknowledged.clone();
+        let mut with = self.expected.acknowledged.clone();
         with.append(&next, None);
-        self.promise.in_flight.push(with);
-        self.record_promise();
+        self.expected.in_flight.push(with);
+        self.record_expected();
         match wal.begin(&Batch { entries: &next, hard_state: None }) {
             Err(error) if error.is_fatal() => Err(error),
             _ => Ok(()),
@@ -241,7 +243,7 @@ impl Life {
     fn append(&mut self, wal: &mut Wal) -> Result<(), Error> {
         let mut first = wal.last_index() + 1;
         if self.rng.random_range(0..8) == 0 {
-            let lowest = wal.first_index().max(self.promise.released_before);
+            let lowest = wal.first_index().max(self.expected.released_before);
             if lowest < first {
                 first = self.rng.random_range(lowest..first);
                 self.term += 1;
@@ -251,14 +253,14 @@ impl Life {
         let entries: Vec<Entry> = (first..first + count).map(|index| self.entry(index)).collect();
         let state = HardState { term: self.term, vote: self.rng.random_range(0..4), commit: first };
         let hard_state = self.rng.random_bool(0.3).then_some(state);
-        let mut with = self.promise.acknowledged.clone();
+        let mut with = self.expected.acknowledged.clone();
         with.append(&entries, hard_state);
-        self.promise.in_flight.push(with.clone());
-        self.record_promise();
+        self.expected.in_flight.push(with.clone());
+        self.record_expected();
         let batch = Batch { entries: &entries, hard_state };
         let how = wal.last_index() % 4;
         let mut result = write(wal, &batch, how);
-        if self.moves_on && matches!(result, Err(Error::NoSegment { .. })) {
+        if self.skips_rejected && matches!(result, Err(Error::NoSegment { .. })) {
             return self.pass(result);
         }
         if let Err(Error::NoSegment { .. }) = result {
@@ -274,8 +276,8 @@ impl Life {
         }
         // Where nothing was written, what was refused before may still be there.
         if !entries.is_empty() || hard_state.is_some() {
-            self.promise.settle(with);
-            self.record_promise();
+            self.expected.confirm(with);
+            self.record_expected();
         }
         Ok(())
     }

@@ -1,13 +1,14 @@
-//! Writes to their end. A file system that fills up takes a part of a write first, and says that it has no room when it is
-//! asked to take the rest.
+//! Continues short writes. A file system that fills up first accepts part of a write, and reports `ENOSPC` only for the
+//! rest.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 
 use rustix::io::{ReadWriteFlags, pwritev2, retry_on_intr};
 
-/// Has `write` take the bytes from a place on until it has taken all of them, or takes none. How many it took.
-pub(super) fn write_whole(
+/// Calls `write` with the count written so far, until all `bytes` are written or it makes no progress. Returns the
+/// count.
+pub(super) fn write_all(
     bytes: usize,
     mut write: impl FnMut(usize) -> io::Result<usize>,
 ) -> io::Result<usize> {
@@ -21,7 +22,7 @@ pub(super) fn write_whole(
     Ok(written)
 }
 
-/// One durable write, or a part of it.
+/// One durable write, which may be short.
 pub(super) fn write_dsync(file: impl AsFd, offset: u64, bytes: &[u8]) -> io::Result<usize> {
     let bytes = [IoSlice::new(bytes)];
     Ok(retry_on_intr(|| pwritev2(&file, &bytes, offset, ReadWriteFlags::DSYNC))?)
@@ -31,12 +32,12 @@ pub(super) fn write_dsync(file: impl AsFd, offset: u64, bytes: &[u8]) -> io::Res
 mod tests {
     use super::*;
 
-    /// Takes so much in one call, and all in all no more than there is room for.
-    fn write_on(room: usize, at_once: usize, bytes: usize) -> io::Result<usize> {
+    /// Accepts `at_once` bytes a call, and `space` bytes in total.
+    fn write_on(space: usize, at_once: usize, bytes: usize) -> io::Result<usize> {
         let mut taken = 0;
-        let result = write_whole(bytes, |from| {
-            assert_eq!(from, taken, "what follows what was taken");
-            let more = at_once.min(bytes - from).min(room - taken);
+        let result = write_all(bytes, |from| {
+            assert_eq!(from, taken, "continues after the written bytes");
+            let more = at_once.min(bytes - from).min(space - taken);
             taken += more;
             if more == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(more) }
         });
@@ -45,14 +46,14 @@ mod tests {
     }
 
     #[test]
-    fn a_short_write_goes_on_until_there_is_a_reason_not_to() {
+    fn continues_a_short_write_until_an_error() {
         assert_eq!(write_on(100, 100, 100).unwrap(), 100);
         assert_eq!(write_on(100, 30, 100).unwrap(), 100);
         assert_eq!(write_on(60, 30, 100).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!(
-            write_whole(100, |from| Ok(50 - from.min(50))).unwrap(),
+            write_all(100, |from| Ok(50 - from.min(50))).unwrap(),
             50,
-            "nothing more, and no reason"
+            "stops when there is no progress"
         );
     }
 }

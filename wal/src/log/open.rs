@@ -1,26 +1,26 @@
-//! How a log begins: made anew, or found in its files.
+//! Creates and opens a log.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Counters, Wal, check_whole, fatal};
-use crate::ahead::{Follower, Passage};
+use super::{Counters, Wal, check_complete_write, fatal};
 use crate::batch::{Metadata, Start};
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
+use crate::maintenance::{Maintainer, SegmentAllocator};
 use crate::options::Options;
+use crate::read_ahead::{BatchConsumer, RecoveredBatch};
 use crate::recovered::Recovered;
-use crate::recovery::{Image, Keep, Recovery, SegmentInfo, is_open, restore_block};
+use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo, is_open, restore_block};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 use crate::terms::Terms;
-use crate::upkeep::{Upkeeper, Workshop};
 
-/// Whether a directory holds a log, sound or not.
+/// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
     match io.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| matches!(Name::parse(name), Name::Segment(_)))),
@@ -29,7 +29,7 @@ pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
     }
 }
 
-/// What was given when the log was created, without looking at more of it than its segments' headers.
+/// Reads the metadata given at creation, from the segment headers only.
 pub fn metadata(dir: &Path, io: Arc<dyn Io>) -> Result<Metadata, Error> {
     Recovery { dir, io: &io, access: Access::Read }.metadata()
 }
@@ -51,8 +51,8 @@ impl Wal {
         if exists(dir, &*io).map_err(|source| failed_io("list", dir, source))? {
             return Err(Error::Exists { dir: dir.to_path_buf() });
         }
-        let mut workshop = Workshop::new(dir, &io, &options, Vec::new(), Vec::new());
-        let (temporary, file) = workshop.build_first().map_err(fatal)?;
+        let mut allocator = SegmentAllocator::new(dir, &io, &options, Vec::new(), Vec::new());
+        let (temporary, file) = allocator.build_first().map_err(fatal)?;
         let mut tail = Tail::new(1, temporary, file, options.segment_bytes);
         let header = SegmentHeader {
             id: 1,
@@ -69,11 +69,11 @@ impl Wal {
         };
         let encoded = tail.begin(&header);
         let written = tail.write_durable(&encoded);
-        check_whole(&tail, &encoded, written)?;
+        check_complete_write(&tail, &encoded, written)?;
         tail.advance(&encoded);
-        tail.path = workshop.publish(&tail.path, 1).map_err(fatal)?;
-        let upkeep =
-            Upkeeper::start(workshop, options.upkeep).map_err(|e| failed_io("spawn a thread for", dir, e))?;
+        tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
+        let maintainer = Maintainer::start(allocator, options.upkeep)
+            .map_err(|e| failed_io("spawn a thread for", dir, e))?;
         let spares = options.spares;
         let mut wal = Self {
             metadata,
@@ -90,44 +90,51 @@ impl Wal {
             segments: VecDeque::from([SegmentInfo::new(1, start)]),
             released: Vec::new(),
             spares,
-            upkeep,
-            stands_alone: false,
-            begun: None,
+            maintainer,
+            replaces_log: false,
+            in_flight: None,
             failed: None,
             counters: Counters::default(),
         };
         wal.options.watch.set_oldest(1);
         wal.options.watch.set_durable(0);
-        wal.upkeep.ask(2);
+        wal.maintainer.request(2);
         Ok(wal)
     }
 
-    /// Opens a log and returns what it holds. Files of the log are read, not written.
+    /// Opens a log and returns its contents. Does not write to its segments.
     pub fn open(dir: &Path, io: Arc<dyn Io>, options: Options) -> Result<(Self, Recovered), Error> {
         check_options(&options);
-        let image = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Entries)?;
-        Self::with(image, dir, io, options)
+        let state = Recovery { dir, io: &io, access: Access::Write }.run(Keep::Entries)?;
+        Self::with(state, dir, io, options)
     }
 
-    /// As [`Wal::open`], with the same outcome, and shows what was appended while the rest is still being read: every
-    /// append that has entries after index `after`, perhaps earlier ones, and never the last one, nor always the one
-    /// before; in order, on this thread. `show` must change nothing that outlives the process, since the log may still be refused; and an entry
-    /// shown may be replaced by a later one, unless the caller knows better. [`Recovered`] holds all of it again.
-    pub fn open_following(
+    /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
+    /// order and on this thread. It delivers every batch with entries after index `after`, and perhaps earlier ones,
+    /// but never the last batch and not always the one before it. [`Recovered`] contains all entries again.
+    ///
+    /// `on_batch` must make no durable changes, because recovery may still fail. A later batch may replace delivered
+    /// entries, unless the caller knows that they are committed.
+    pub fn open_streaming(
         dir: &Path,
         io: Arc<dyn Io>,
         options: Options,
         after: u64,
-        show: &mut dyn FnMut(Passage),
+        on_batch: &mut dyn FnMut(RecoveredBatch),
     ) -> Result<(Self, Recovered), Error> {
         check_options(&options);
         let recovery = Recovery { dir, io: &io, access: Access::Write };
-        let image = recovery.run_following(Follower { after, show })?;
-        Self::with(image, dir, io, options)
+        let state = recovery.run_streaming(BatchConsumer { after, on_batch })?;
+        Self::with(state, dir, io, options)
     }
 
-    fn with(image: Image, dir: &Path, io: Arc<dyn Io>, options: Options) -> Result<(Self, Recovered), Error> {
-        let newest = image.newest;
+    fn with(
+        state: RecoveredState,
+        dir: &Path,
+        io: Arc<dyn Io>,
+        options: Options,
+    ) -> Result<(Self, Recovered), Error> {
+        let newest = state.newest;
         let file = io
             .open(&newest.path, Access::Write, options.method)
             .map_err(|source| failed_io("open", &newest.path, source))?;
@@ -137,36 +144,36 @@ impl Wal {
         let from = if tail_closed { newest.header.file_bytes } else { offset_of(newest.end) };
         let overwriting = tail.file.keep_space(from / BLOCK as u64 * BLOCK as u64);
         let overwriting = overwriting.map_err(|source| failed_io("take space for", &newest.path, source))?;
-        let torn_tail = image.torn_tail;
-        let (last, terms) = (image.last, image.terms);
+        let torn_tail = state.torn_tail;
+        let (last, terms) = (state.last, state.terms);
 
-        // Those that are there may be what this log needs; `rest` says otherwise.
-        let spares = image.spares.len().max(options.spares);
-        let mut workshop = Workshop::new(dir, &io, &options, image.spares, image.strays);
+        // Keeps all existing spares until `trim_spares`: the log may need them again.
+        let spares = state.spares.len().max(options.spares);
+        let mut allocator = SegmentAllocator::new(dir, &io, &options, state.spares, state.unfinished);
         let next = newest.header.id + 1;
-        let blank = image.blank.as_ref();
+        let blank = state.blank.as_ref();
         let adopted = match blank {
             Some(blank) if blank.usable && newest.header.file_bytes == options.segment_bytes => {
-                workshop.adopt(blank.id, blank.recycled).map_err(fatal)?
+                allocator.adopt(blank.id, blank.recycled).map_err(fatal)?
             }
             _ => {
-                workshop.make_names_durable().map_err(fatal)?;
+                allocator.sync_dir().map_err(fatal)?;
                 None
             }
         };
         let unusable = blank.map(|blank| blank.id).filter(|_| adopted.is_none());
-        let mut upkeep =
-            Upkeeper::start(workshop, options.upkeep).map_err(|e| failed_io("spawn a thread for", dir, e))?;
+        let mut maintainer = Maintainer::start(allocator, options.upkeep)
+            .map_err(|e| failed_io("spawn a thread for", dir, e))?;
         options.watch.set_oldest(newest.oldest);
         options.watch.set_durable(newest.sequence);
-        // A blank that cannot be used makes way first: renaming another one over it would unlink it at once.
-        upkeep.release(image.released.into_iter().chain(unusable));
+        // An unusable preallocated file is retired first: a rename over it would unlink it all at once.
+        maintainer.release(state.released.into_iter().chain(unusable));
         match adopted {
-            Some(prepared) => upkeep.put(prepared),
-            None => upkeep.ask(next),
+            Some(preallocated) => maintainer.put(preallocated),
+            None => maintainer.request(next),
         }
         let wal = Self {
-            metadata: image.metadata.clone(),
+            metadata: state.metadata.clone(),
             options,
             tail,
             tail_closed,
@@ -176,28 +183,28 @@ impl Wal {
             checksum: newest.checksum,
             last,
             terms,
-            hard_state: image.hard_state,
-            segments: image.segments.into(),
+            hard_state: state.hard_state,
+            segments: state.segments.into(),
             released: Vec::new(),
             spares,
-            upkeep,
-            stands_alone: false,
-            begun: None,
+            maintainer,
+            replaces_log: false,
+            in_flight: None,
             failed: None,
             counters: Counters::default(),
         };
         let recovered = Recovered {
-            metadata: image.metadata,
-            hard_state: image.hard_state,
-            entries: image.entries,
+            metadata: state.metadata,
+            hard_state: state.hard_state,
+            entries: state.entries,
             torn_tail,
-            start: image.start,
+            start: state.start,
         };
         Ok((wal, recovered))
     }
 }
 
-/// Two blocks: the header's and one for a frame.
+/// A segment needs at least two blocks: one for the header and one for a frame.
 fn check_options(options: &Options) {
     assert!(
         options.segment_bytes.is_multiple_of(BLOCK as u64) && options.segment_bytes >= 2 * BLOCK as u64,

@@ -1,11 +1,11 @@
-//! The failure that ended a log.
+//! The I/O error that poisoned a log.
 
 use std::path::PathBuf;
 
 use crate::error::Error;
 
-/// What is repeated to every caller afterwards.
-pub(crate) struct Failed {
+/// A copy of the error, which every later call returns.
+pub(crate) struct Poison {
     operation: &'static str,
     path: PathBuf,
     offset: u64,
@@ -13,12 +13,12 @@ pub(crate) struct Failed {
     message: String,
 }
 
-impl Failed {
-    pub(crate) fn of(error: &Error) -> Failed {
+impl Poison {
+    pub(crate) fn of(error: &Error) -> Poison {
         let Error::Io { operation, path, offset, source } = error else {
             unreachable!("writing fails with an I/O error")
         };
-        Failed {
+        Poison {
             operation,
             path: path.clone(),
             offset: *offset,

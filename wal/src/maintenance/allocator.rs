@@ -1,4 +1,4 @@
-//! What the upkeep does to files.
+//! Preallocates, recycles and removes segment files.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mutants::fault;
 
-use super::handover::Worker;
+use super::handoff::Worker;
 use crate::io::{Access, AlignedBuffer, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options};
 use crate::segment::name::Name;
@@ -18,15 +18,15 @@ use crate::segment::sector::BLOCK;
 use crate::stats::NextSegment;
 use crate::sync::lock;
 
-/// Pieces in which new files are filled, so that an append waits for one of them at most.
+/// The size of the writes that fill a new file. An append waits for at most one of them.
 const FILL_BYTES: usize = 256 << 10;
 
 /// A segment file, open and ready for its first write.
-pub(crate) struct Prepared {
+pub(crate) struct Preallocated {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
     pub(crate) file: Box<dyn File>,
-    /// It holds an older segment's bytes instead of zeros.
+    /// It contains an older segment's bytes instead of zeros.
     pub(crate) recycled: bool,
 }
 
@@ -38,20 +38,20 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Whether something had run out, space or file descriptors: nothing is wrong then, and it may be waited out.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Whether space or file descriptors ran out, so that a later retry may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull, WriteZero};
-        // A file system that fills up shortens a write before it refuses one.
+        // A file system that fills up returns a short write before it returns an error.
         matches!(self.source.kind(), StorageFull | QuotaExceeded | FileTooLarge | WriteZero)
             || is_out_of_descriptors(&self.source)
     }
 
-    /// Whether trying again could hide it: what a device holds after a failed sync is unknown.
-    fn is_final(&self) -> bool {
-        self.operation == SYNC && !self.may_pass()
+    /// Whether a retry could hide the failure: after a failed sync, the device's contents are unknown.
+    fn is_permanent(&self) -> bool {
+        self.operation == SYNC && !self.is_transient()
     }
 
-    fn again(&self) -> Failure {
+    fn duplicate(&self) -> Failure {
         let source = match self.source.raw_os_error() {
             Some(errno) => io::Error::from_raw_os_error(errno),
             None => io::Error::new(self.source.kind(), self.source.to_string()),
@@ -62,23 +62,23 @@ impl Failure {
 
 const SYNC: &str = "sync";
 
-/// Of the process or the system. No sync says so, but to sync a directory it may have to be opened.
+/// A sync never returns these errors itself, but syncing a directory may have to open it.
 fn is_out_of_descriptors(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// What the worker and the log see of each other besides the hand-over.
+/// State that the allocator and the log share outside the handoff.
 #[derive(Default)]
 pub(crate) struct Shared {
-    /// The log is being created: fill without pauses.
-    hurry: AtomicBool,
-    /// An append waits for the segment that is being made ready.
+    /// The log is being created, so the fill is not rate limited.
+    unpaced: AtomicBool,
+    /// An append is waiting for the segment being preallocated.
     awaited: AtomicBool,
     stop: AtomicBool,
-    /// Bytes of the segment in use that are used.
+    /// Bytes used of the current segment.
     used: AtomicU64,
-    /// Recycling steps that failed. Nothing depends on them.
+    /// Failed recycling steps. Only for statistics.
     failures: AtomicU64,
     next: Mutex<Option<NextSegment>>,
 }
@@ -100,7 +100,7 @@ impl Shared {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn note_used(&self, bytes: u64) {
+    pub(super) fn set_used_bytes(&self, bytes: u64) {
         self.used.store(bytes, Ordering::Relaxed);
     }
 
@@ -109,31 +109,31 @@ impl Shared {
     }
 }
 
-/// Does the work.
-pub(crate) struct Workshop {
+/// Creates segment files, from spares if possible.
+pub(crate) struct SegmentAllocator {
     dir: PathBuf,
     io: Arc<dyn Io>,
     method: Method,
     segment_bytes: u64,
     fill: Fill,
-    /// Released segments that will be used again.
+    /// Released segments kept for reuse.
     spares: VecDeque<u64>,
     spare_limit: usize,
-    /// Files that nobody needs, to be removed when there is time.
+    /// Unneeded files, removed when the thread is idle.
     surplus: VecDeque<Name>,
-    /// A failure after which nothing is prepared or removed any more.
+    /// A permanent failure, after which nothing is preallocated or removed.
     failed: Option<Failure>,
     shared: Arc<Shared>,
 }
 
-impl Workshop {
-    /// `spares` and `strays` are what an earlier process left: released segments, and files that were being made ready.
+impl SegmentAllocator {
+    /// `spares` and `unfinished` are the released and the partly preallocated files that an earlier process left.
     pub(crate) fn new(
         dir: &Path,
         io: &Arc<dyn Io>,
         options: &Options,
         spares: Vec<u64>,
-        strays: Vec<u64>,
+        unfinished: Vec<u64>,
     ) -> Self {
         Self {
             dir: dir.to_path_buf(),
@@ -143,7 +143,7 @@ impl Workshop {
             fill: options.fill,
             spare_limit: spares.len().max(options.spares),
             spares: spares.into(),
-            surplus: strays.into_iter().map(Name::New).collect(),
+            surplus: unfinished.into_iter().map(Name::New).collect(),
             failed: None,
             shared: Arc::default(),
         }
@@ -153,52 +153,52 @@ impl Workshop {
         Arc::clone(&self.shared)
     }
 
-    /// Makes segment `id` ready, from a released one if there is one, and notes how that went.
-    pub(crate) fn prepare(&mut self, id: u64) -> Result<Prepared, Failure> {
-        let prepared = match &self.failed {
-            Some(failure) => Err(failure.again()),
+    /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
+    pub(crate) fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
+        let preallocated = match &self.failed {
+            Some(failure) => Err(failure.duplicate()),
             None => {
                 self.shared.set_next(NextSegment::Preparing);
                 self.reuse_or_build(id)
             }
         };
-        self.shared.set_next(match &prepared {
+        self.shared.set_next(match &preallocated {
             Ok(_) => NextSegment::Ready,
             Err(failure) => {
                 let errno = failure.source.raw_os_error();
                 let reason = format!("{} {}: {}", failure.operation, failure.path.display(), failure.source);
-                match failure.may_pass() {
+                match failure.is_transient() {
                     true => NextSegment::Refused { errno, reason },
                     false => NextSegment::Failed { errno, reason },
                 }
             }
         });
-        if let Err(failure) = &prepared {
+        if let Err(failure) = &preallocated {
             self.remember(failure);
         }
-        prepared
+        preallocated
     }
 
-    /// Nothing is done after a failure that trying again could hide.
+    /// Stops all further work after a failure that a retry could hide.
     fn remember(&mut self, failure: &Failure) {
-        if failure.is_final() && self.failed.is_none() {
-            self.failed = Some(failure.again());
+        if failure.is_permanent() && self.failed.is_none() {
+            self.failed = Some(failure.duplicate());
         }
     }
 
-    fn reuse_or_build(&mut self, id: u64) -> Result<Prepared, Failure> {
+    fn reuse_or_build(&mut self, id: u64) -> Result<Preallocated, Failure> {
         for _ in 0..self.spares.len() {
             let Some(spare) = self.spares.pop_front() else { break };
             match self.reuse(spare, id) {
-                Ok(Some(prepared)) => return Ok(prepared),
+                Ok(Some(preallocated)) => return Ok(preallocated),
                 Ok(None) => {}
-                Err(failure) if failure.is_final() => return Err(failure),
+                Err(failure) if failure.is_permanent() => return Err(failure),
                 Err(failure) => {
                     self.count_failure();
-                    match failure.may_pass() {
-                        // On a full disk it may be the only space there is: kept for the next attempt.
+                    match failure.is_transient() {
+                        // On a full disk this file may be the only space left, so it is kept for the next attempt.
                         true => self.spares.push_back(spare),
-                        // It would fail again and again.
+                        // This spare would fail every time.
                         false => self.surplus.push_back(Name::Spare(spare)),
                     }
                 }
@@ -206,23 +206,23 @@ impl Workshop {
         }
         let (from, file) = loop {
             match self.build(id) {
-                // What nobody needs may be all the space there is.
-                Err(failure) if failure.may_pass() && self.tidy() => {}
+                // Removing a surplus file may free enough space.
+                Err(failure) if failure.is_transient() && self.remove_surplus() => {}
                 built => break built?,
             }
         };
         let path = self.publish(&from, id)?;
-        Ok(Prepared { id, path, file, recycled: false })
+        Ok(Preallocated { id, path, file, recycled: false })
     }
 
-    /// Takes over a file that was made ready before the log was closed, and gives it its name again: whoever gave it may have been
-    /// killed before that was durable, or may have met a failure after which the system only seems to know of it.
-    /// None where its space would have to be found as it is used: then another one is better.
-    pub(crate) fn adopt(&mut self, id: u64, recycled: bool) -> Result<Option<Prepared>, Failure> {
+    /// Adopts a file that an earlier process preallocated, and renames it again: that process may have been killed
+    /// before the name was durable, or its sync of the directory may have failed. Returns `None` if overwriting the
+    /// file would need new space, because a new file is then better.
+    pub(crate) fn adopt(&mut self, id: u64, recycled: bool) -> Result<Option<Preallocated>, Failure> {
         let path = self.republish(id)?;
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
-        Ok(keeps.then_some(Prepared { id, path, file, recycled }))
+        Ok(keeps.then_some(Preallocated { id, path, file, recycled }))
     }
 
     fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
@@ -232,20 +232,20 @@ impl Workshop {
         self.publish(&temporary, id)
     }
 
-    /// The file of a log that is being created: somebody waits for it.
+    /// Creates a new log's first file without a rate limit, because the caller is waiting.
     pub(crate) fn build_first(&mut self) -> Result<(PathBuf, Box<dyn File>), Failure> {
-        self.shared.hurry.store(true, Ordering::Relaxed);
+        self.shared.unpaced.store(true, Ordering::Relaxed);
         let built = self.build(1);
-        self.shared.hurry.store(false, Ordering::Relaxed);
+        self.shared.unpaced.store(false, Ordering::Relaxed);
         built
     }
 
-    /// A new file under its temporary name, durable but for the name.
+    /// Creates a file under its temporary name. Its contents are durable, but its name is not.
     fn build(&mut self, id: u64) -> Result<(PathBuf, Box<dyn File>), Failure> {
         let path = Name::New(id).in_dir(&self.dir);
         if let Err(failure) = self.build_at(&path) {
             if !self.shared.stop.load(Ordering::Relaxed) {
-                // What could be had of its space goes back at once: others need it more.
+                // Frees the partly allocated space at once, because others need it more.
                 let _ = self.io.remove(&path);
             }
             return Err(failure);
@@ -255,36 +255,36 @@ impl Workshop {
     }
 
     fn build_at(&self, path: &Path) -> Result<(), Failure> {
-        // Directly, whatever the appends use: a page cache full of zeros would come down on the device all at once.
+        // Always with direct I/O: zeros in the page cache would reach the device in one burst.
         let mut file = step("create", path, self.io.open(path, Access::Create, Method::DirectDsync))?;
         step("allocate", path, file.allocate(self.segment_bytes))?;
         match self.fill {
-            // Elsewhere what is written ahead of use is written for nothing.
+            // Filling is useless unless overwrites happen in place.
             Fill::Zeros { pace } if keeps_space(path, &mut *file)? == Overwriting::InPlace => {
-                self.zero(path, &mut *file, pace)?
+                self.fill_with_zeros(path, &mut *file, pace)?
             }
             Fill::Zeros { .. } | Fill::Allocate => {}
         }
         step(SYNC, path, file.sync())
     }
 
-    /// Gives a finished file its name.
+    /// Durably renames a finished file to its segment name.
     pub(crate) fn publish(&self, from: &Path, id: u64) -> Result<PathBuf, Failure> {
         let path = Name::Segment(id).in_dir(&self.dir);
         step("rename", from, self.io.rename(from, &path))?;
-        fault!(WalFault::ForgetsDirectory, return Ok(path));
-        self.make_names_durable()?;
+        fault!(WalFault::SkipsDirectorySync, return Ok(path));
+        self.sync_dir()?;
         Ok(path)
     }
 
-    fn reuse(&mut self, spare: u64, id: u64) -> Result<Option<Prepared>, Failure> {
+    fn reuse(&mut self, spare: u64, id: u64) -> Result<Option<Preallocated>, Failure> {
         let from = Name::Spare(spare).in_dir(&self.dir);
         let mut file = match self.io.open(&from, Access::Write, self.method) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(Failure { operation: "open", path: from, source }),
         };
-        // One of the same id was made ready before, and a first write into it cut short: its stamps would pass for ours.
+        // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
         let usable = spare < id
             && step("measure", &from, file.length())? == self.segment_bytes
             && keeps_space(&from, &mut *file)? != Overwriting::Elsewhere;
@@ -292,26 +292,26 @@ impl Workshop {
             self.surplus.push_back(Name::Spare(spare));
             return Ok(None);
         }
-        self.forget_name()?;
+        self.sync_released_names()?;
         clear_header(&from, &mut *file)?;
         let path = self.publish(&from, id).inspect_err(|_| {
-            // It may have the name already, and is no spare any more; what is built instead would replace it.
+            // The rename may have succeeded. Undo it, or a newly built file would replace the spare.
             let _ = self.io.rename(&Name::Segment(id).in_dir(&self.dir), &from);
         })?;
-        Ok(Some(Prepared { id, path, file, recycled: true }))
+        Ok(Some(Preallocated { id, path, file, recycled: true }))
     }
 
-    /// Writes the whole file, piece by piece. As long as it is well ahead of the appends it goes slowly, so that
-    /// a member that was just started gives its clients what the device can do; the pace given is for when they come near. When an
-    /// append waits, what is left stays as it is, if its space was taken: it reads as zeros too, and writing to it costs some 50 us
-    /// more for once, where filling it would take a tenth of a second.
-    fn zero(&self, path: &Path, file: &mut dyn File, pace: u64) -> Result<(), Failure> {
+    /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the
+    /// clients of a member that has just started; `pace` applies when the appends catch up. If an append is waiting and
+    /// the space is reserved, the rest stays unwritten. It reads as zeros too, and each first write there costs about
+    /// 50 us more, whereas filling it would take 0.1 s.
+    fn fill_with_zeros(&self, path: &Path, file: &mut dyn File, pace: u64) -> Result<(), Failure> {
         let zeros = AlignedBuffer::new(FILL_BYTES.min(self.segment_bytes as usize));
         let direct = matches!(file.chosen().method, Method::DirectDsync | Method::Ring);
         let mut offset = 0;
         while offset < self.segment_bytes {
             let bytes = (self.segment_bytes - offset).min(zeros.len() as u64) as usize;
-            whole("fill", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
+            check_written("fill", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
             offset += bytes as u64;
             if self.shared.stop.load(Ordering::Relaxed) {
                 let source = io::Error::new(io::ErrorKind::Interrupted, "the log is being closed");
@@ -321,7 +321,7 @@ impl Workshop {
             if is_awaited && file.takes_space() {
                 break;
             }
-            if pace > 0 && !is_awaited && !self.shared.hurry.load(Ordering::Relaxed) {
+            if pace > 0 && !is_awaited && !self.shared.unpaced.load(Ordering::Relaxed) {
                 if !direct {
                     step(SYNC, path, file.sync())?;
                 }
@@ -332,7 +332,7 @@ impl Workshop {
         Ok(())
     }
 
-    /// Puts a released segment aside. If that fails, it is there when the log is opened next, and released again.
+    /// Renames a released segment to a spare. If that fails, the next open releases it again.
     pub(crate) fn release(&mut self, id: u64) {
         let path = Name::Segment(id).in_dir(&self.dir);
         match self.io.rename(&path, &Name::Spare(id).in_dir(&self.dir)) {
@@ -342,20 +342,20 @@ impl Workshop {
         }
     }
 
-    /// Has no more than so many released segments kept; the others are removed when there is time.
-    pub(crate) fn keep(&mut self, spares: usize) {
+    /// Limits the number of spares. The surplus is removed when the thread is idle.
+    pub(crate) fn set_spare_limit(&mut self, spares: usize) {
         self.spare_limit = spares;
         let surplus = self.spares.drain(spares.min(self.spares.len())..);
         self.surplus.extend(surplus.map(Name::Spare));
     }
 
-    /// Gives the space of one file back that nobody needs. Says whether there was one.
-    pub(crate) fn tidy(&mut self) -> bool {
+    /// Removes one unneeded file, and returns whether there was one.
+    pub(crate) fn remove_surplus(&mut self) -> bool {
         if self.failed.is_some() {
             return false;
         }
         let Some(name) = self.surplus.pop_front() else { return false };
-        let removed = self.forget_name().and_then(|()| {
+        let removed = self.sync_released_names().and_then(|()| {
             let path = name.in_dir(&self.dir);
             match self.io.remove(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -369,14 +369,14 @@ impl Workshop {
         true
     }
 
-    /// Makes the renames of released segments durable. Until then a power cut may bring the old name back, so that the
-    /// content must stay what that name promises.
-    fn forget_name(&self) -> Result<(), Failure> {
-        self.make_names_durable()
+    /// Makes the renames of released segments durable. Until then a power cut may restore the old name, so the contents
+    /// must not change.
+    fn sync_released_names(&self) -> Result<(), Failure> {
+        self.sync_dir()
     }
 
     /// Makes every name in the directory durable.
-    pub(crate) fn make_names_durable(&self) -> Result<(), Failure> {
+    pub(crate) fn sync_dir(&self) -> Result<(), Failure> {
         step(SYNC, &self.dir, self.io.sync_dir(&self.dir))
     }
 
@@ -385,35 +385,35 @@ impl Workshop {
     }
 }
 
-impl Worker for Workshop {
-    type Ready = Prepared;
+impl Worker for SegmentAllocator {
+    type Ready = Preallocated;
     type Failure = Failure;
 
-    fn prepare(&mut self, id: u64) -> Result<Prepared, Failure> {
-        Self::prepare(self, id)
+    fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
+        Self::preallocate(self, id)
     }
 
     fn release(&mut self, id: u64) {
         Self::release(self, id);
     }
 
-    fn keep(&mut self, spares: usize) {
-        Self::keep(self, spares);
+    fn set_spare_limit(&mut self, spares: usize) {
+        Self::set_spare_limit(self, spares);
     }
 
-    fn tidy(&mut self) -> bool {
-        Self::tidy(self)
+    fn remove_surplus(&mut self) -> bool {
+        Self::remove_surplus(self)
     }
 }
 
-/// Bytes a second at which filling goes on: as given once `filled` is less than a quarter ahead of `used`, and an eighth of it before.
+/// The fill rate in bytes a second: `pace` if `filled` is less than a quarter ahead of `used`, or else an eighth of it.
 fn fill_pace(pace: u64, filled: u64, used: u64) -> u64 {
     if filled >= used + used / 4 { (pace / 8).max(1) } else { pace }
 }
 
 fn clear_header(path: &Path, file: &mut dyn File) -> Result<(), Failure> {
     fault!(WalFault::KeepsOldHeader, return Ok(()));
-    whole("write", path, file.write_durable(0, AlignedBuffer::new(BLOCK).as_ref()), BLOCK)
+    check_written("write", path, file.write_durable(0, AlignedBuffer::new(BLOCK).as_ref()), BLOCK)
 }
 
 fn keeps_space(path: &Path, file: &mut dyn File) -> Result<Overwriting, Failure> {
@@ -424,7 +424,7 @@ fn step<T>(operation: &'static str, path: &Path, result: io::Result<T>) -> Resul
     result.map_err(|source| Failure { operation, path: path.to_path_buf(), source })
 }
 
-fn whole(
+fn check_written(
     operation: &'static str,
     path: &Path,
     result: io::Result<usize>,
@@ -445,19 +445,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_for_a_segment_does_not_wait_for_all_of_its_zeros() {
+    fn stops_filling_when_an_append_waits() {
         const BYTES: u64 = 8 << 20;
         let dir = tempfile::tempdir().unwrap();
         let io: Arc<dyn Io> = Arc::new(OsIo::new());
-        // A pause of an hour after each piece.
+        // This pace sleeps for an hour after each write.
         let fill = Fill::Zeros { pace: FILL_BYTES as u64 / 3600 };
         let options = Options { segment_bytes: BYTES, fill, ..Options::default() };
-        let mut workshop = Workshop::new(dir.path(), &io, &options, Vec::new(), Vec::new());
-        workshop.shared().set_awaited(true);
-        let Ok(prepared) = workshop.prepare(1) else { panic!("there is space for it") };
-        assert_eq!(prepared.file.length().unwrap(), BYTES);
-        let content = std::fs::read(&prepared.path).unwrap();
-        assert!(content.iter().all(|&byte| byte == 0), "what was not filled reads as zeros");
+        let mut allocator = SegmentAllocator::new(dir.path(), &io, &options, Vec::new(), Vec::new());
+        allocator.shared().set_awaited(true);
+        let Ok(preallocated) = allocator.preallocate(1) else { panic!("the disk has space") };
+        assert_eq!(preallocated.file.length().unwrap(), BYTES);
+        let content = std::fs::read(&preallocated.path).unwrap();
+        assert!(content.iter().all(|&byte| byte == 0), "the unfilled part reads as zeros");
     }
 
     #[test]
