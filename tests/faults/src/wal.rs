@@ -3,26 +3,26 @@
 /// A bug in the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WalFault {
-    /// Takes a frame that follows another history.
+    /// Accepts a frame with the wrong previous checksum.
     IgnoresChain,
-    /// Takes a frame whose checksum does not hold.
+    /// Accepts a frame with a bad checksum.
     IgnoresChecksum,
-    /// Takes whatever does not hold at the end for a write cut short.
+    /// Treats any invalid data at the end as a torn write.
     TruncatesCorruption,
-    /// Uses a released file again with its old header.
+    /// Recycles a file without clearing its old header.
     KeepsOldHeader,
     /// Uses a segment whose name is not durable.
     SkipsDirectorySync,
-    /// Takes the names it finds for durable.
+    /// Assumes that existing file names are durable.
     TrustsNames,
-    /// Puts segments aside that no durable frame has given up yet.
+    /// Retires segments before a durable frame records their release.
     ReleasesEarly,
-    /// Recovers what is only in the page cache.
+    /// Recovers data that is only in the page cache.
     ReadsCache,
-    /// Goes on after a failed write.
+    /// Accepts appends after a failed write.
     ContinuesAfterFailure,
-    /// Writes the next frame over one that found no room.
+    /// Overwrites a frame whose write failed for lack of space.
     OverwritesFailedFrame,
-    /// Shows a frame that may have been cut short.
+    /// Streams the last frame, which may be torn.
     StreamsLastFrame,
 }

@@ -1,4 +1,4 @@
-//! The control file: lines that set, text that tells.
+//! The control file: writes change settings, and reads return the status.
 
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -6,8 +6,9 @@ use crate::error::{Error, Result};
 /// In the root of the mount. Not listed, so that removing everything below the mount point works.
 pub const CONTROL: &str = ".layer";
 
-/// Follows lines like `latency 5ms`, `stall none`, `cut torn 7` or `cut-after 1000 torn 7`, up to the first that makes no sense.
-pub(crate) fn follow(disk: &Disk, text: &str) -> Result<()> {
+/// Executes lines like `latency 5ms`, `stall none`, `cut torn 7` or `cut-after 1000 torn 7`, up to the first invalid
+/// one.
+pub(crate) fn execute(disk: &Disk, text: &str) -> Result<()> {
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.as_slice() {
@@ -28,17 +29,17 @@ pub(crate) fn follow(disk: &Disk, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Settings, counters and what a cut did, a line each.
-pub(crate) fn tell(disk: &Disk) -> String {
-    let counted = disk.counted();
+/// The settings, the counters and the report of a power cut, one per line.
+pub(crate) fn status(disk: &Disk) -> String {
+    let counts = disk.counted();
     let mut text = disk.faults().to_string();
     for (name, count) in [
-        ("reads", counted.reads),
-        ("writes", counted.writes),
-        ("durable-writes", counted.durable_writes),
-        ("syncs", counted.syncs),
-        ("dropped", counted.dropped),
-        ("bytes", counted.bytes),
+        ("reads", counts.reads),
+        ("writes", counts.writes),
+        ("durable-writes", counts.durable_writes),
+        ("syncs", counts.syncs),
+        ("dropped", counts.dropped),
+        ("bytes", counts.bytes),
     ] {
         text.push_str(&format!("# {name} {count}\n"));
     }

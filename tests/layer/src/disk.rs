@@ -1,4 +1,4 @@
-//! The device: files and directories of the backing directory, each operation with its cost, and the power that can fail.
+//! The simulated device: operations on the backing directory, their delays, and power cuts.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -15,28 +15,28 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags, RenameFlags, Timestamps};
 use rustix::io::Errno;
 
-use crate::brake::{Brake, Operation};
 use crate::error::Error;
 use crate::faults::Faults;
 use crate::handles::{Handle, Handles};
 use crate::journal::Journal;
-use crate::names::{GRAVEYARD, Names};
+use crate::names::{Names, TRASH};
 use crate::nodes::{Node, Nodes, ROOT};
+use crate::throttle::{Operation, Throttle};
 
 /// `O_DSYNC`, whose bit `O_SYNC` has as well; rustix gives both the value of `O_SYNC`. The kernel sets it on each write
 /// with `RWF_DSYNC` too.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10000);
 
-/// What survives of that which was not synced when the power fails.
+/// What a power cut does to unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing.
+    /// All are lost.
     Lost,
-    /// Each write whole or not at all, by chance; names up to a moment chosen by chance.
+    /// Each write survives or is lost as a whole, at random. A random prefix of the directory changes survives.
     Reordered,
-    /// Each sector of 512 bytes of each write by chance; names as in `Reordered`.
+    /// Each sector of 512 bytes survives or is lost at random. Directory changes are as in `Reordered`.
     Torn,
-    /// Everything: the machine was reset and the disk kept its power.
+    /// None is lost: the machine was reset, but the disk kept its power.
     Nothing,
 }
 
@@ -54,33 +54,33 @@ impl FromStr for Cut {
     }
 }
 
-/// What a cut did.
+/// The effects of a power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CutReport {
-    /// Changes of files that are gone.
+    /// File changes lost.
     pub lost: u64,
-    /// Writes of which some sectors are gone.
+    /// Writes that lost some sectors.
     pub torn: u64,
-    /// Changes of files that were in danger and survived.
+    /// File changes that were at risk and survived.
     pub kept: u64,
-    /// Changes of names that are gone.
+    /// Directory changes lost.
     pub names_lost: u64,
 }
 
-/// What was asked of the layer since it was mounted.
+/// Operation counts since the mount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct Counts {
     /// Reads of files.
     pub reads: u64,
     /// Writes, durable or not.
     pub writes: u64,
-    /// Those that are durable when they return.
+    /// Durable writes.
     pub durable_writes: u64,
     /// Syncs of files and directories.
     pub syncs: u64,
-    /// Durable writes and syncs that were acknowledged and not done.
+    /// Durable writes and syncs that were acknowledged but not performed.
     pub dropped: u64,
-    /// In writes.
+    /// Bytes written.
     pub bytes: u64,
 }
 
@@ -94,14 +94,14 @@ struct Counters {
     bytes: AtomicU64,
 }
 
-/// What a cut needs to know.
+/// The undo state for a power cut.
 #[derive(Debug)]
 struct Volatile {
     journal: Journal,
     names: Names,
 }
 
-/// A cut to come.
+/// A scheduled power cut.
 #[derive(Clone, Copy, Debug)]
 struct Countdown {
     /// Syncs and durable writes until then.
@@ -110,16 +110,16 @@ struct Countdown {
     seed: u64,
 }
 
-/// What all threads of the file system share.
+/// The state shared by all threads of the file system.
 #[derive(Debug)]
 pub(crate) struct Disk {
     pub(crate) nodes: Nodes,
     pub(crate) handles: Handles,
     started: Instant,
     faults: Mutex<Faults>,
-    brake: Mutex<Brake>,
+    throttle: Mutex<Throttle>,
     volatile: Option<Mutex<Volatile>>,
-    /// What the cut did, once there was one. Held for reading by everything that touches the backing files.
+    /// Set by a power cut. Every access to the backing files holds the read lock.
     off: RwLock<Option<CutReport>>,
     countdown: Mutex<Option<Countdown>>,
     counters: Counters,
@@ -130,7 +130,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Disk {
-    /// With `volatile`, that many bytes of changes can be lost.
+    /// `volatile` is the number of unsynced bytes that a power cut can lose.
     pub(crate) fn new(backing: &Path, faults: Faults, volatile: Option<u64>) -> io::Result<Disk> {
         let volatile = match volatile {
             Some(limit) => {
@@ -142,7 +142,7 @@ impl Disk {
             nodes: Nodes::new(backing)?,
             handles: Handles::default(),
             started: Instant::now(),
-            brake: Mutex::new(Brake::new(faults.clone(), Duration::ZERO)),
+            throttle: Mutex::new(Throttle::new(faults.clone(), Duration::ZERO)),
             faults: Mutex::new(faults),
             volatile,
             off: RwLock::new(None),
@@ -154,7 +154,7 @@ impl Disk {
     pub(crate) fn set(&self, name: &str, value: &str) -> Result<(), Error> {
         let mut faults = lock(&self.faults);
         faults.set(name, value)?;
-        *lock(&self.brake) = Brake::new(faults.clone(), self.started.elapsed());
+        *lock(&self.throttle) = Throttle::new(faults.clone(), self.started.elapsed());
         Ok(())
     }
 
@@ -162,9 +162,9 @@ impl Disk {
         lock(&self.faults).clone()
     }
 
-    pub(crate) fn counted(&self) -> Counted {
+    pub(crate) fn counted(&self) -> Counts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counted {
+        Counts {
             reads: read(&self.counters.reads),
             writes: read(&self.counters.writes),
             durable_writes: read(&self.counters.durable_writes),
@@ -178,36 +178,36 @@ impl Disk {
         *self.off.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The power fails. From now on every operation fails; the backing directory holds what a reboot would find.
+    /// Cuts the power. Every later operation fails, and the backing directory has the state that a reboot would find.
     pub(crate) fn cut(&self, cut: Cut, seed: u64) -> Result<CutReport, Error> {
         let mut off = self.off.write().unwrap_or_else(PoisonError::into_inner);
         let Some(volatile) = &self.volatile else {
-            return Err(Error::Cut("a cut takes nothing back without the option volatile"));
+            return Err(Error::Cut("a power cut needs the option volatile"));
         };
         if off.is_some() {
             return Err(Error::Cut("the power is off already"));
         }
-        let mut dice = ChaCha8Rng::seed_from_u64(seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut volatile = lock(volatile);
         let names = volatile.names.len();
         let kept = match cut {
             Cut::Lost => 0,
             Cut::Nothing => names,
-            Cut::Reordered | Cut::Torn => (dice.next_u64() % (names as u64 + 1)) as usize,
+            Cut::Reordered | Cut::Torn => (rng.next_u64() % (names as u64 + 1)) as usize,
         };
-        // Files first: those that are removed again are still there for it.
-        let failed = |_: io::Error| Error::Cut("the backing directory does not take the changes back");
-        let taken = volatile.journal.cut(cut, &mut dice).map_err(failed)?;
+        // File contents first, while files whose creation will be undone still exist.
+        let failed = |_: io::Error| Error::Cut("the changes cannot be undone in the backing directory");
+        let losses = volatile.journal.cut(cut, &mut rng).map_err(failed)?;
         let names_lost = volatile.names.cut(kept).map_err(failed)?;
-        let report = CutReport { lost: taken.lost, torn: taken.torn, kept: taken.kept, names_lost };
+        let report = CutReport { lost: losses.lost, torn: losses.torn, kept: losses.kept, names_lost };
         *off = Some(report);
         Ok(report)
     }
 
-    /// The power fails at the sync or durable write of that number, counted from 1: it is not done.
+    /// Cuts the power instead of performing the `count`-th sync or durable write from now.
     pub(crate) fn cut_after(&self, count: u64, cut: Cut, seed: u64) -> Result<(), Error> {
         if self.volatile.is_none() {
-            return Err(Error::Cut("a cut takes nothing back without the option volatile"));
+            return Err(Error::Cut("a power cut needs the option volatile"));
         }
         *lock(&self.countdown) = Some(Countdown { left: count.max(1), cut, seed });
         Ok(())
@@ -220,12 +220,12 @@ impl Disk {
         if *left == 0 {
             let (cut, seed) = (*cut, *seed);
             *countdown = None;
-            // The one way to fail that is left is that the power is off already.
+            // This fails only if the power is already off.
             let _ = self.cut(cut, seed);
         }
     }
 
-    /// Does something to the backing directory while the power is on.
+    /// Accesses the backing directory, unless the power is off.
     fn powered<T>(&self, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let off = self.off.read().unwrap_or_else(PoisonError::into_inner);
         if off.is_some() {
@@ -234,8 +234,8 @@ impl Disk {
         act()
     }
 
-    /// The same for changes of names, which take several steps when they can be lost: nobody sees them halfway.
-    fn alone<T>(&self, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    /// Like `powered`, with exclusive access, because a directory change that can be undone takes several steps.
+    fn exclusive<T>(&self, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if self.volatile.is_none() {
             return self.powered(act);
         }
@@ -246,28 +246,28 @@ impl Disk {
         act()
     }
 
-    /// Waits until the device has done the operation.
+    /// Sleeps until the device has finished the operation.
     fn wait(&self, operation: Operation) {
         let now = self.started.elapsed();
-        let done = lock(&self.brake).finish(now, operation);
+        let done = lock(&self.throttle).finish(now, operation);
         if let Some(left) = done.checked_sub(self.started.elapsed()).filter(|left| !left.is_zero()) {
             precise_sleep(left);
         }
     }
 
-    /// Counts a sync, and says whether it is one that is not done.
+    /// Counts a sync, and returns whether to drop it.
     fn drops(&self, durable_write: bool) -> bool {
         let counter = if durable_write { &self.counters.durable_writes } else { &self.counters.syncs };
         counter.fetch_add(1, Ordering::Relaxed);
         self.count_down();
-        let drops = lock(&self.brake).drops();
+        let drops = lock(&self.throttle).drops();
         self.counters.dropped.fetch_add(u64::from(drops), Ordering::Relaxed);
         drops
     }
 
     pub(crate) fn look_up(&self, parent: u64, name: &OsStr) -> io::Result<Arc<Node>> {
         self.powered(|| {
-            if parent == ROOT && name == GRAVEYARD {
+            if parent == ROOT && name == TRASH {
                 return Err(Errno::NOENT.into());
             }
             self.nodes.look_up(&*self.nodes.get(parent)?, name)
@@ -293,20 +293,20 @@ impl Disk {
         flags: OFlags,
         mode: Mode,
     ) -> io::Result<(Arc<Node>, u64)> {
-        self.alone(|| {
+        self.exclusive(|| {
             let dir = self.nodes.get(parent)?;
             let make = access(flags) | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
-            let (file, made) = match rustix::fs::openat(&dir.fd, name, make, mode) {
+            let (file, created) = match rustix::fs::openat(&dir.fd, name, make, mode) {
                 Ok(file) => (file, true),
                 Err(Errno::EXIST) if !flags.contains(OFlags::EXCL) => {
                     (rustix::fs::openat(&dir.fd, name, access(flags) | OFlags::NOFOLLOW, mode)?, false)
                 }
                 Err(error) => return Err(error.into()),
             };
-            if made && let Some(volatile) = &self.volatile {
+            if created && let Some(volatile) = &self.volatile {
                 let mut volatile = lock(volatile);
                 let moment = volatile.journal.moment();
-                volatile.names.made(moment, &dir, name, false);
+                volatile.names.created(moment, &dir, name, false);
             }
             let node = self.nodes.look_up(&dir, name)?;
             let file = Arc::new(File::from(file));
@@ -316,20 +316,20 @@ impl Disk {
     }
 
     pub(crate) fn make_directory(&self, parent: u64, name: &OsStr, mode: Mode) -> io::Result<Arc<Node>> {
-        self.alone(|| {
+        self.exclusive(|| {
             let dir = self.nodes.get(parent)?;
             rustix::fs::mkdirat(&dir.fd, name, mode)?;
             if let Some(volatile) = &self.volatile {
                 let mut volatile = lock(volatile);
                 let moment = volatile.journal.moment();
-                volatile.names.made(moment, &dir, name, true);
+                volatile.names.created(moment, &dir, name, true);
             }
             self.nodes.look_up(&dir, name)
         })
     }
 
     pub(crate) fn remove(&self, parent: u64, name: &OsStr, is_dir: bool) -> io::Result<()> {
-        self.alone(|| {
+        self.exclusive(|| {
             let dir = self.nodes.get(parent)?;
             if let Some(volatile) = &self.volatile {
                 let mut volatile = lock(volatile);
@@ -347,7 +347,7 @@ impl Disk {
         to: (u64, &OsStr),
         flags: RenameFlags,
     ) -> io::Result<()> {
-        self.alone(|| {
+        self.exclusive(|| {
             let (from_dir, to_dir) = (self.nodes.get(from.0)?, self.nodes.get(to.0)?);
             let Some(volatile) = &self.volatile else {
                 return Ok(rustix::fs::renameat_with(&from_dir.fd, from.1, &to_dir.fd, to.1, flags)?);
@@ -369,7 +369,7 @@ impl Disk {
                 let entry = entry?;
                 use std::os::unix::ffi::OsStrExt;
                 let name = OsStr::from_bytes(entry.file_name().to_bytes());
-                if id != ROOT || name != GRAVEYARD {
+                if id != ROOT || name != TRASH {
                     entries.push((entry.ino(), entry.file_type(), name.to_owned()));
                 }
             }
@@ -493,7 +493,7 @@ impl Disk {
         })
     }
 
-    /// Mode and times; a cut leaves them as they are.
+    /// Sets the mode and times, which a power cut does not undo.
     pub(crate) fn set_attributes(
         &self,
         id: u64,
@@ -525,7 +525,7 @@ impl Disk {
     }
 }
 
-/// How the backing file is opened. What may be written is read as well, and the kernel does the rest itself.
+/// The flags for the backing file. A writable file must be readable too; the kernel handles the other flags.
 fn access(flags: OFlags) -> OFlags {
     match flags & OFlags::RWMODE {
         mode if mode == OFlags::RDONLY => OFlags::RDONLY,
@@ -539,7 +539,7 @@ pub(crate) fn kind(raw_mode: u32) -> FileType {
     FileType::from_raw_mode(raw_mode)
 }
 
-/// Sleeps without the 50 us by which the kernel lets timers be late.
+/// Sleeps without the kernel's timer slack of 50 us.
 fn precise_sleep(time: Duration) {
     thread_local! {
         static PRECISE: () = {

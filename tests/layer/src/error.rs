@@ -1,4 +1,4 @@
-//! Why a layer could not be mounted or told something.
+//! Errors of mounting and controlling a layer.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,34 +6,34 @@ use std::path::PathBuf;
 /// Result of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// All of them are for a person to read; none is worth a retry.
+/// These errors are for a person to read; a retry does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The machine gives no FUSE. Tests that need the layer fail with this; they do not pass in silence.
+    /// FUSE is unavailable. Tests that need the layer fail with this rather than pass silently.
     #[error(
         "/dev/fuse cannot be opened ({0}): load the module `fuse`, or pass the device into the container"
     )]
     NoFuse(#[source] io::Error),
-    /// The kernel refused the mount, mostly because this is not root.
+    /// The kernel rejected the mount, usually because the user is not root.
     #[error("{path} cannot be mounted on ({source}): run as root")]
     Mount {
         /// The mount point.
         path: PathBuf,
-        /// The system's words.
+        /// The OS error.
         source: io::Error,
     },
-    /// The backing directory or the mount point.
+    /// The backing directory or the mount point is unusable.
     #[error("{path} cannot be used: {source}")]
     Directory {
-        /// Which of the two.
+        /// Its path.
         path: PathBuf,
-        /// The system's words.
+        /// The OS error.
         source: io::Error,
     },
-    /// A setting that does not exist, or whose value makes no sense.
+    /// An unknown setting, or an invalid value.
     #[error("{0}")]
     Setting(String),
-    /// A cut without the setting `volatile`, or a second one.
+    /// A power cut without the setting `volatile`, or a second one.
     #[error("{0}")]
     Cut(&'static str),
 }

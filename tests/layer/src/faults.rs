@@ -1,11 +1,11 @@
-//! The settings, and how they are written: the same on the command line, in the control file and in reports.
+//! The settings and their syntax, which is the same on the command line, in the control file and in reports.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
 
-/// What is wrong with the storage. The default is nothing.
+/// The faults to inject. The default is none.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Faults {
     /// Added to each operation that must reach the device.
@@ -14,7 +14,7 @@ pub struct Faults {
     pub sync_latency: Duration,
     /// Added to each read.
     pub read_latency: Duration,
-    /// Up to this much more for each of them, evenly distributed.
+    /// A uniformly distributed extra delay of up to this much for each operation.
     pub jitter: Duration,
     /// Syncs and durable writes a second.
     pub sync_rate: Option<f64>,
@@ -24,33 +24,33 @@ pub struct Faults {
     pub byte_rate: Option<f64>,
     /// Bytes a second while there is credit.
     pub byte_peak: Option<f64>,
-    /// With a peak: how long full credit lasts at the peak. Without: that many seconds' worth of the rate.
+    /// With a peak: how long full credit lasts at the peak. Without: the credit, in seconds at the rate.
     pub burst: Duration,
-    /// Nothing is written or synced for `length`, each `every`, the first time after `every` minus `length`.
+    /// Writes and syncs stall for the last `length` of each period `every`.
     pub stall: Option<Stall>,
-    /// Somebody else syncs on the same device, and syncs are served one after the other.
+    /// Another process syncs on the same device, which serves syncs one at a time.
     pub neighbor: Option<Neighbor>,
-    /// How many of the syncs are acknowledged at once and not done, from 0 to 1.
+    /// The fraction of syncs, from 0 to 1, that are acknowledged at once and not performed.
     pub drop_syncs: f64,
-    /// Whether a write that asks to be durable is. In FUSE the kernel leaves that to the program behind the mount: where it does not look
-    /// at the flag, such a write returns at once, and no sync follows it.
+    /// Whether writes with `O_DSYNC` or `RWF_DSYNC` are durable. The kernel leaves that to the FUSE daemon: if it
+    /// ignores the flag, such a write returns at once and no sync follows.
     pub durable_writes: bool,
-    /// Whether honored syncs also sync the backing directory's files. Without it the layer's cost is the planted one only.
+    /// Whether syncs also sync the backing files. If not, only the injected delay remains.
     pub backing_sync: bool,
-    /// Decides jitter, the neighbor's arrivals and which syncs are dropped.
+    /// Seeds the jitter, the neighbor's arrivals and the choice of dropped syncs.
     pub seed: u64,
 }
 
 /// A stall that repeats.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Stall {
-    /// How long nothing moves.
+    /// The length of a stall.
     pub length: Duration,
-    /// From the begin of one to the begin of the next.
+    /// The period.
     pub every: Duration,
 }
 
-/// Somebody else's syncs, which arrive independently of each other.
+/// Another process's syncs, which arrive independently of each other.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Neighbor {
     /// Syncs a second on average.
@@ -59,7 +59,7 @@ pub struct Neighbor {
     pub service: Duration,
 }
 
-/// Each setting with an example and what it does: for help texts.
+/// Each setting's name, an example and a description, for the help text.
 pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("latency", "2ms", "added to each operation that must reach the device"),
     ("sync-latency", "1ms", "added to each sync and durable write, on top of latency"),
@@ -69,19 +69,11 @@ pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("sync-peak", "500/s", "that many while there is credit"),
     ("byte-rate", "20MiB/s", "at most that many bytes reach the device"),
     ("byte-peak", "100MiB/s", "that many while there is credit"),
-    (
-        "burst",
-        "30s",
-        "how long full credit lasts at the peak, or without a peak that many seconds' worth of the rate",
-    ),
-    ("stall", "1s/10s", "nothing moves for 1 s of each 10 s, beginning 9 s from now"),
-    ("neighbor", "200/s:3ms", "somebody else's syncs are in the queue, each taking 3 ms"),
+    ("burst", "30s", "how long full credit lasts at the peak, or without a peak the credit in seconds"),
+    ("stall", "1s/10s", "stalls for 1 s of each 10 s, beginning 9 s from now"),
+    ("neighbor", "200/s:3ms", "another process's syncs share the queue, each taking 3 ms"),
     ("drop-syncs", "1", "the share of syncs that are acknowledged and not done: 0 to 1"),
-    (
-        "durable-writes",
-        "no",
-        "whether writes that ask to be durable are, or return at once as elsewhere in FUSE",
-    ),
+    ("durable-writes", "no", "whether writes with RWF_DSYNC are durable, or return at once as usual in FUSE"),
     ("backing-sync", "no", "whether honored syncs sync the backing files too"),
     ("seed", "1", "decides jitter, the neighbor and which syncs are dropped"),
 ];
@@ -109,7 +101,7 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Changes one setting; `none` takes a limit, stall or neighbor away.
+    /// Changes one setting. `none` removes a limit, stall or neighbor.
     pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
         let wrong = |why: &str| Error::Setting(format!("{name} {value}: {why}"));
         let time = || duration(value).ok_or_else(|| wrong("is not a duration like 2ms"));
@@ -138,7 +130,7 @@ impl Faults {
                 let parts = value.split_once('/').and_then(|(a, b)| Some((duration(a)?, duration(b)?)));
                 let (length, every) = parts.ok_or_else(|| wrong("is not a stall like 1s/10s"))?;
                 if length.is_zero() || length >= every {
-                    return Err(wrong("a stall is shorter than what it repeats after"));
+                    return Err(wrong("a stall must be shorter than its period"));
                 }
                 next.stall = Some(Stall { length, every });
             }
@@ -166,7 +158,7 @@ impl Faults {
 }
 
 impl fmt::Display for Faults {
-    /// Lines that [`Faults::set`] takes.
+    /// Writes lines that [`Faults::set`] accepts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let limit = |rate: Option<f64>| rate.map_or("none".to_owned(), |rate| format!("{rate}/s"));
         writeln!(f, "latency {:?}", self.latency)?;
@@ -194,7 +186,7 @@ impl fmt::Display for Faults {
     }
 }
 
-/// The number at the begin of a text, and its unit.
+/// Splits a text into its number and its unit.
 fn split(text: &str) -> Option<(f64, &str)> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let number = text[..end].parse().ok()?;
@@ -204,7 +196,7 @@ fn split(text: &str) -> Option<(f64, &str)> {
 fn duration(text: &str) -> Option<Duration> {
     let (number, unit) = split(text)?;
     let seconds = match unit {
-        // Debug of a Duration says it with the Greek letter.
+        // `Duration`'s `Debug` writes microseconds with the Greek letter.
         "ns" => number * 1e-9,
         "us" | "\u{b5}s" => number * 1e-6,
         "ms" => number * 1e-3,
@@ -228,7 +220,7 @@ fn rate(text: &str) -> Option<f64> {
     Some(number * factor).filter(|rate| *rate > 0.0)
 }
 
-/// Bytes like `64MiB`.
+/// Parses a size like `64MiB`.
 pub(crate) fn size(text: &str) -> Option<u64> {
     if text.contains('/') {
         return None;
@@ -241,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_can_be_set() {
+    fn displayed_settings_parse_back() {
         let mut faults = Faults::default();
         for (name, example, _) in SETTINGS {
             faults.set(name, example).unwrap_or_else(|error| panic!("{error}"));
@@ -257,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_changes_nothing() {
+    fn rejects_invalid_settings_and_changes_nothing() {
         let mut faults = Faults::default();
         for (name, value) in [
             ("latency", "2"),

@@ -1,4 +1,4 @@
-//! The kernel's requests, translated.
+//! Translates FUSE requests into operations of the [`Disk`].
 
 use std::ffi::OsStr;
 use std::io;
@@ -17,18 +17,18 @@ use crate::disk::{self, Disk};
 use crate::handles::Handle;
 use crate::nodes::{Node, ROOT};
 
-/// How long the kernel may remember names and sizes: all changes come through it.
-const REMEMBERED: Duration = Duration::from_secs(3600);
-/// The control file's number; others count up from the root's.
+/// How long the kernel may cache names and attributes. All changes pass through the kernel.
+const CACHE_TTL: Duration = Duration::from_secs(3600);
+/// The control file's inode number. The others count up from the root's.
 const CONTROL_NODE: u64 = u64::MAX;
-/// Requests that the kernel sends without waiting for others.
-const IN_FLIGHT: u16 = 1024;
+/// The maximum number of concurrent background requests.
+const MAX_IN_FLIGHT: u16 = 1024;
 
 /// A mounted disk.
 #[derive(Debug)]
 pub(crate) struct Mounted(pub(crate) Arc<Disk>);
 
-/// Every write and read comes here as it was made, with its flags; several at a time on one file.
+/// Passes every read and write through unchanged, with its flags, and allows concurrent ones on a file.
 fn open_flags() -> FopenFlags {
     FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES
 }
@@ -106,7 +106,7 @@ fn timestamp(time: Option<TimeOrNow>) -> Timespec {
     Timespec { tv_sec, tv_nsec }
 }
 
-/// What does not answer with an errno of its own.
+/// An error without an errno becomes `EIO`.
 fn to_errno(error: io::Error) -> Errno {
     match error.raw_os_error() {
         Some(number) => Errno::from_i32(number),
@@ -116,7 +116,7 @@ fn to_errno(error: io::Error) -> Errno {
 
 fn entry(reply: ReplyEntry, found: io::Result<Arc<Node>>) {
     match found.and_then(|node| attributes(&node)) {
-        Ok(attr) => reply.entry(&REMEMBERED, &attr, Generation(0)),
+        Ok(attr) => reply.entry(&CACHE_TTL, &attr, Generation(0)),
         Err(error) => reply.error(to_errno(error)),
     }
 }
@@ -130,20 +130,20 @@ fn empty(reply: ReplyEmpty, done: io::Result<()>) {
 
 impl Filesystem for Mounted {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Without these the layer works, with fewer operations at a time or without shared maps.
+        // These are optional: without them there is less concurrency, or no shared maps.
         for wanted in
             [InitFlags::FUSE_ASYNC_DIO, InitFlags::FUSE_PARALLEL_DIROPS, InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP]
         {
             let _ = config.add_capabilities(wanted);
         }
-        let _ = config.set_max_background(IN_FLIGHT);
-        let _ = config.set_congestion_threshold(IN_FLIGHT);
+        let _ = config.set_max_background(MAX_IN_FLIGHT);
+        let _ = config.set_congestion_threshold(MAX_IN_FLIGHT);
         Ok(())
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         if parent.0 == ROOT && name == CONTROL {
-            return reply.entry(&REMEMBERED, &control_attributes(), Generation(0));
+            return reply.entry(&CACHE_TTL, &control_attributes(), Generation(0));
         }
         entry(reply, self.0.look_up(parent.0, name));
     }
@@ -154,10 +154,10 @@ impl Filesystem for Mounted {
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         if ino.0 == CONTROL_NODE {
-            return reply.attr(&REMEMBERED, &control_attributes());
+            return reply.attr(&CACHE_TTL, &control_attributes());
         }
         match self.0.node(ino.0).and_then(|node| attributes(&node)) {
-            Ok(attr) => reply.attr(&REMEMBERED, &attr),
+            Ok(attr) => reply.attr(&CACHE_TTL, &attr),
             Err(error) => reply.error(to_errno(error)),
         }
     }
@@ -181,8 +181,8 @@ impl Filesystem for Mounted {
         reply: ReplyAttr,
     ) {
         if ino.0 == CONTROL_NODE {
-            // A shell truncates what it writes to.
-            return reply.attr(&REMEMBERED, &control_attributes());
+            // A shell truncates a file before it writes to it.
+            return reply.attr(&CACHE_TTL, &control_attributes());
         }
         let mode = mode.map(Mode::from_raw_mode);
         let times = (atime.is_some() || mtime.is_some())
@@ -222,7 +222,7 @@ impl Filesystem for Mounted {
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let opened = if ino.0 == CONTROL_NODE {
-            Ok(self.0.handles.open(Handle::Control { text: control::tell(&self.0) }))
+            Ok(self.0.handles.open(Handle::Control { text: control::status(&self.0) }))
         } else {
             self.0.open(ino.0, to_flags(flags.0))
         };
@@ -242,10 +242,10 @@ impl Filesystem for Mounted {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        let made = self.0.create(parent.0, name, to_flags(flags), Mode::from_raw_mode(mode));
-        match made.and_then(|(node, handle)| Ok((attributes(&node)?, handle))) {
+        let created = self.0.create(parent.0, name, to_flags(flags), Mode::from_raw_mode(mode));
+        match created.and_then(|(node, handle)| Ok((attributes(&node)?, handle))) {
             Ok((attr, handle)) => {
-                reply.created(&REMEMBERED, &attr, Generation(0), FileHandle(handle), open_flags());
+                reply.created(&CACHE_TTL, &attr, Generation(0), FileHandle(handle), open_flags());
             }
             Err(error) => reply.error(to_errno(error)),
         }
@@ -289,7 +289,7 @@ impl Filesystem for Mounted {
     ) {
         let written = if ino.0 == CONTROL_NODE {
             let text = String::from_utf8_lossy(data);
-            control::follow(&self.0, &text).map_err(|_| rustix::io::Errno::INVAL.into())
+            control::execute(&self.0, &text).map_err(|_| rustix::io::Errno::INVAL.into())
         } else {
             self.0.write(fh.0, offset, data, to_flags(flags.0))
         };
@@ -300,7 +300,7 @@ impl Filesystem for Mounted {
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        // Closing a file promises nothing.
+        // Closing a file makes nothing durable.
         reply.ok();
     }
 

@@ -1,4 +1,4 @@
-//! Open files and directories, by the number that the kernel hands back.
+//! Open files and directories, by their FUSE handle.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -10,19 +10,18 @@ use rustix::io::Errno;
 
 use crate::nodes::Node;
 
-/// What was opened.
+/// An open file or directory.
 #[derive(Debug)]
 pub(crate) enum Handle {
-    /// Opened for reading and writing in the backing directory wherever it may be written to, whatever was asked for: what
-    /// a write replaces is read first.
+    /// A writable backing file is also opened for reading, because the journal reads the bytes that a write replaces.
     File { node: Arc<Node>, file: Arc<File> },
-    /// The names as they were when it was opened: inode number, kind, name.
+    /// The entries when it was opened: inode number, kind, name.
     Directory { entries: Vec<(u64, rustix::fs::FileType, OsString)> },
-    /// The control file, with what it said when it was opened.
+    /// The control file, with its contents when it was opened.
     Control { text: String },
 }
 
-/// All that is open.
+/// All open handles.
 #[derive(Debug, Default)]
 pub(crate) struct Handles(RwLock<(u64, HashMap<u64, Arc<Handle>>)>);
 

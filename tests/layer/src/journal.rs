@@ -1,11 +1,11 @@
-//! What a power cut may take back from the files: every change since the last honored sync, with what was there before.
+//! The undo log for file contents: every change since the last real sync, with the previous bytes.
 //!
-//! The backing files always hold the newest state, so that reads need no care. Changes of one file stay in order. A sync
-//! marks those before it as safe, a durable write only itself: what is in flight beside it may still be lost, as on a disk
-//! that serves two requests in any order. Once the oldest changes are safe they are forgotten. A cut undoes all that is
-//! remembered, newest first, and then repeats, oldest first, what was safe or what chance lets survive.
+//! The backing files always have the newest state, so reads go straight to them. A sync marks the file's earlier
+//! changes as safe. A durable write marks only itself: concurrent writes may still be lost, as on a disk that reorders
+//! requests. The oldest changes are dropped once they are safe. A power cut undoes all recorded changes, newest first,
+//! and then redoes, oldest first, those that are safe or survive by chance.
 //!
-//! More than a limit is not remembered: the oldest changes are then safe, as in a disk whose cache is full.
+//! Beyond a size limit the oldest changes become safe, as in a disk whose cache is full.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
@@ -19,7 +19,7 @@ use rustix::fs::FallocateFlags;
 
 use crate::disk::Cut;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
 /// The changes of all files.
@@ -53,7 +53,7 @@ enum Kind {
         before: Vec<u8>,
         after: Vec<u8>,
     },
-    /// With what was cut off.
+    /// `tail` is the data that a truncation removed.
     Resize {
         to: u64,
         tail: Vec<u8>,
@@ -69,21 +69,21 @@ impl Change {
     }
 }
 
-/// How many changes of files a cut took back.
+/// The effects of a power cut on file changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Losses {
     pub(crate) lost: u64,
     pub(crate) torn: u64,
     pub(crate) kept: u64,
 }
 
 impl Journal {
-    /// Remembers so many bytes at most.
+    /// Records at most `limit` bytes.
     pub(crate) fn new(limit: u64) -> Journal {
         Journal { limit, ..Journal::default() }
     }
 
-    /// Comes after everything so far.
+    /// Returns a sequence number after all changes so far.
     pub(crate) fn moment(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -96,7 +96,7 @@ impl Journal {
         let before = read(file, offset, end)?;
         file.write_all_at(data, offset)?;
         let kind = Kind::Write { offset, before, after: data.to_vec() };
-        self.remember(node, file, size_before, kind)
+        self.record(node, file, size_before, kind)
     }
 
     /// Changes the size of the file.
@@ -104,7 +104,7 @@ impl Journal {
         let size_before = file.metadata()?.len();
         let tail = read(file, to, size_before)?;
         file.set_len(to)?;
-        self.remember(node, file, size_before, Kind::Resize { to, tail })
+        self.record(node, file, size_before, Kind::Resize { to, tail })
     }
 
     /// Reserves space; only the size can be lost.
@@ -122,21 +122,21 @@ impl Journal {
         let size_before = file.metadata()?.len();
         rustix::fs::fallocate(file, flags, offset, length)?;
         let to = file.metadata()?.len();
-        self.remember(node, file, size_before, Kind::Resize { to, tail: Vec::new() })
+        self.record(node, file, size_before, Kind::Resize { to, tail: Vec::new() })
     }
 
-    fn remember(&mut self, node: u64, file: &Arc<File>, size_before: u64, kind: Kind) -> io::Result<u64> {
+    fn record(&mut self, node: u64, file: &Arc<File>, size_before: u64, kind: Kind) -> io::Result<u64> {
         let sequence = self.moment();
         let change = Change { sequence, safe: false, size_before, kind };
         self.bytes += change.bytes();
         let pending = self.files.entry(node);
         let pending = pending.or_insert_with(|| Pending { file: file.clone(), changes: VecDeque::new() });
         pending.changes.push_back(change);
-        self.make_room();
+        self.evict_oldest();
         Ok(sequence)
     }
 
-    /// A sync of the file that was asked for at `moment` is honored.
+    /// Marks the file's changes up to `moment` as safe.
     pub(crate) fn sync(&mut self, node: u64, moment: u64) {
         if let Some(pending) = self.files.get_mut(&node) {
             pending.changes.iter_mut().filter(|c| c.sequence <= moment).for_each(|c| c.safe = true);
@@ -144,7 +144,7 @@ impl Journal {
         self.forget_safe(node);
     }
 
-    /// A durable write is honored.
+    /// Marks one durable write as safe.
     pub(crate) fn make_safe(&mut self, node: u64, sequence: u64) {
         if let Some(pending) = self.files.get_mut(&node) {
             pending.changes.iter_mut().filter(|c| c.sequence == sequence).for_each(|c| c.safe = true);
@@ -162,7 +162,7 @@ impl Journal {
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict_oldest(&mut self) {
         while self.bytes > self.limit {
             let oldest = self.files.iter().filter_map(|(node, p)| Some((p.changes.front()?.sequence, *node)));
             let Some((sequence, node)) = oldest.min() else { return };
@@ -170,28 +170,28 @@ impl Journal {
         }
     }
 
-    /// The power fails: the files become what the medium holds.
-    pub(crate) fn cut(&mut self, cut: Cut, dice: &mut ChaCha8Rng) -> io::Result<Taken> {
-        let mut taken = Taken::default();
-        // In a fixed order, so that a seed always does the same.
+    /// Cuts the power: reverts the files to the device's state.
+    pub(crate) fn cut(&mut self, cut: Cut, rng: &mut ChaCha8Rng) -> io::Result<Losses> {
+        let mut losses = Losses::default();
+        // A fixed order makes each seed reproducible.
         let mut files: Vec<_> = std::mem::take(&mut self.files).into_iter().collect();
         files.sort_by_key(|(_, pending)| pending.changes.front().map(|change| change.sequence));
         self.bytes = 0;
         for (_, pending) in files {
             let Pending { file, changes } = pending;
             if cut == Cut::Nothing {
-                taken.kept += changes.len() as u64;
+                losses.kept += changes.len() as u64;
                 continue;
             }
             for change in changes.iter().rev() {
                 undo(&file, change)?;
             }
             for change in &changes {
-                repeat(&file, change, cut, dice, &mut taken)?;
+                redo(&file, change, cut, rng, &mut losses)?;
             }
             file.sync_all()?;
         }
-        Ok(taken)
+        Ok(losses)
     }
 }
 
@@ -207,49 +207,43 @@ fn undo(file: &File, change: &Change) -> io::Result<()> {
     file.set_len(change.size_before)
 }
 
-fn repeat(
-    file: &File,
-    change: &Change,
-    cut: Cut,
-    dice: &mut ChaCha8Rng,
-    taken: &mut Taken,
-) -> io::Result<()> {
-    let survives = |dice: &mut ChaCha8Rng| dice.next_u64() & 1 == 0;
-    let whole = change.safe || (cut == Cut::Reordered && survives(dice));
+fn redo(file: &File, change: &Change, cut: Cut, rng: &mut ChaCha8Rng, losses: &mut Losses) -> io::Result<()> {
+    let survives = |rng: &mut ChaCha8Rng| rng.next_u64() & 1 == 0;
+    let whole = change.safe || (cut == Cut::Reordered && survives(rng));
     match &change.kind {
         Kind::Write { offset, after, .. } if whole => {
             file.write_all_at(after, *offset)?;
-            taken.kept += 1;
+            losses.kept += 1;
         }
         Kind::Write { offset, after, .. } if cut == Cut::Torn => {
-            let (mut at, mut written, mut pieces) = (0, 0, 0);
+            let (mut at, mut written, mut sectors) = (0, 0, 0);
             while at < after.len() {
                 let sector_end = SECTOR - usize::try_from(*offset % SECTOR as u64).expect("below 512");
                 let first = if at == 0 { sector_end } else { SECTOR };
                 let end = (at + first).min(after.len());
-                pieces += 1;
-                if survives(dice) {
+                sectors += 1;
+                if survives(rng) {
                     file.write_all_at(&after[at..end], offset + at as u64)?;
                     written += 1;
                 }
                 at = end;
             }
             match written {
-                0 => taken.lost += 1,
-                all if all == pieces => taken.kept += 1,
-                _ => taken.torn += 1,
+                0 => losses.lost += 1,
+                all if all == sectors => losses.kept += 1,
+                _ => losses.torn += 1,
             }
         }
-        Kind::Resize { to, .. } if whole || (cut == Cut::Torn && survives(dice)) => {
+        Kind::Resize { to, .. } if whole || (cut == Cut::Torn && survives(rng)) => {
             file.set_len(*to)?;
-            taken.kept += 1;
+            losses.kept += 1;
         }
-        Kind::Write { .. } | Kind::Resize { .. } => taken.lost += 1,
+        Kind::Write { .. } | Kind::Resize { .. } => losses.lost += 1,
     }
     Ok(())
 }
 
-/// The bytes from `offset` to `end`, which may lie before it.
+/// The bytes from `offset` to `end`; none if `end` is smaller.
 fn read(file: &File, offset: u64, end: u64) -> io::Result<Vec<u8>> {
     let length = usize::try_from(end.saturating_sub(offset)).map_err(io::Error::other)?;
     let mut bytes = vec![0; length];
@@ -270,12 +264,12 @@ mod tests {
         read(file, 0, file.metadata().unwrap().len()).unwrap()
     }
 
-    fn cut(journal: &mut Journal, cut: Cut, seed: u64) -> Taken {
+    fn cut(journal: &mut Journal, cut: Cut, seed: u64) -> Losses {
         journal.cut(cut, &mut ChaCha8Rng::seed_from_u64(seed)).unwrap()
     }
 
     #[test]
-    fn a_cut_goes_back_to_the_last_sync() {
+    fn a_power_cut_reverts_to_the_last_sync() {
         let (file, mut journal) = (file(), Journal::new(1 << 20));
         journal.write(1, &file, 0, b"synced").unwrap();
         let moment = journal.moment();
@@ -284,12 +278,12 @@ mod tests {
         journal.resize(1, &file, 2).unwrap();
         journal.write(1, &file, 9, b"after a hole").unwrap();
         journal.allocate(1, &file, FallocateFlags::empty(), 0, 10_000).unwrap();
-        let taken = cut(&mut journal, Cut::Lost, 0);
-        assert_eq!((content(&file).as_slice(), taken.lost), (&b"synced"[..], 4));
+        let losses = cut(&mut journal, Cut::Lost, 0);
+        assert_eq!((content(&file).as_slice(), losses.lost), (&b"synced"[..], 4));
     }
 
     #[test]
-    fn a_durable_write_is_safe_beside_others_that_are_not() {
+    fn a_durable_write_survives_between_lost_writes() {
         let (file, mut journal) = (file(), Journal::new(1 << 20));
         journal.write(1, &file, 0, b"aaaa").unwrap();
         let durable = journal.write(1, &file, 2, b"bbbb").unwrap();
@@ -317,7 +311,7 @@ mod tests {
                 let (file, mut journal) = (file(), Journal::new(1 << 20));
                 file.set_len(4 * SECTOR as u64).unwrap();
                 journal.write(1, &file, 100, &[1; 3 * SECTOR]).unwrap();
-                let taken = cut(&mut journal, how, seed);
+                let losses = cut(&mut journal, how, seed);
                 let bytes = content(&file);
                 assert_eq!(bytes.len(), 4 * SECTOR);
                 for sector in bytes.chunks(SECTOR).skip(1).take(2) {
@@ -329,7 +323,7 @@ mod tests {
                     n if n == 3 * SECTOR => 1,
                     _ => 2,
                 };
-                assert_eq!([taken.lost, taken.kept, taken.torn][fate], 1, "{taken:?} with {ones} bytes");
+                assert_eq!([losses.lost, losses.kept, losses.torn][fate], 1, "{losses:?} with {ones} bytes");
                 seen[fate] += 1;
             }
             seen

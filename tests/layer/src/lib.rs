@@ -1,19 +1,18 @@
-//! A file system over a directory, with the faults that storage has: latency, a rate limit with or without burst credit,
-//! stalls, a neighbor's load, syncs that are acknowledged and not done, and a power cut. For tests; nothing ships it.
+//! A FUSE file system that adds storage faults to a directory: latency, rate limits with burst credit, stalls, a noisy
+//! neighbor, dropped syncs and power cuts. Only for tests; it is not shipped.
 //!
-//! Files below the mount point are the files of the backing directory. What an operation costs is decided in one place
-//! (`brake`) in the way a disk would: writes to the page cache are free, what must reach the device is not. That
-//! is a sync, a write with `O_DSYNC` or `RWF_DSYNC`, and a write or read with `O_DIRECT`.
+//! Files below the mount point are the files of the backing directory. `throttle` computes all delays as a disk would:
+//! writes to the page cache are free, and operations that reach the device are not. Those are syncs, writes with
+//! `O_DSYNC` or `RWF_DSYNC`, and reads and writes with `O_DIRECT`.
 //!
-//! With the setting `volatile`, what was not synced can be lost: the layer remembers, for each change since the last sync
-//! that it honored, what was there before (`journal`), and a cut takes the changes back, all or a part of them,
-//! as the harshest disk within the rules would: data of a file is safe after a sync of that file, names in a directory
-//! only after a sync of a directory. A sync that is dropped leaves the changes where a cut takes them.
+//! With the setting `volatile`, unsynced changes can be lost. The layer records the previous state for each change
+//! since the last real sync (`journal`), and a power cut undoes all or some of them. It gives the weakest permitted
+//! guarantees: a file's data is safe only after a sync of that file, and names only after a sync of a directory. A
+//! dropped sync makes nothing safe.
 //!
-//! Settings change while it is mounted: by [`Layer::set`], or by writing lines like `latency 5ms` to the file
-//! `.layer` in the root of the mount; reading that file gives the settings and what was counted.
+//! Settings can change while it is mounted: with [`Layer::set`], or by writing lines like `latency 5ms` to the file
+//! `.layer` in the root of the mount. Reading that file gives the settings and the counters.
 
-mod brake;
 mod control;
 mod disk;
 mod error;
@@ -24,9 +23,10 @@ mod journal;
 mod mount;
 mod names;
 mod nodes;
+mod throttle;
 
 pub use control::CONTROL;
-pub use disk::{Counted, Cut, CutReport};
+pub use disk::{Counts, Cut, CutReport};
 pub use error::{Error, Result};
 pub use faults::{Faults, SETTINGS};
 pub use mount::{Layer, Options, is_fuse};

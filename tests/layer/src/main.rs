@@ -11,7 +11,7 @@ use signal_hook::iterator::Signals;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments.is_empty() || arguments.iter().any(|word| word == "--help" || word == "-h") {
-        say(&usage());
+        print(&usage());
         return if arguments.is_empty() { ExitCode::from(2) } else { ExitCode::SUCCESS };
     }
     match run(&arguments) {
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: &[String]) -> Result<(), Box<dyn std::error::Error>> {
     let mut options = Options::default();
-    let mut places: Vec<PathBuf> = Vec::new();
+    let mut paths: Vec<PathBuf> = Vec::new();
     let mut words = arguments.iter();
     if words.next().is_none_or(|word| word != "mount") {
         return Err("begins with `mount`; see --help".into());
@@ -39,17 +39,17 @@ fn run(arguments: &[String]) -> Result<(), Box<dyn std::error::Error>> {
                 };
                 options.set(name, value)?;
             }
-            None => places.push(word.into()),
+            None => paths.push(word.into()),
         }
     }
-    let [backing, mountpoint] = places.as_slice() else {
+    let [backing, mountpoint] = paths.as_slice() else {
         return Err("takes a backing directory and a mount point; see --help".into());
     };
-    // Before the mount: a signal in between would leave it behind.
+    // Installed before the mount, because a signal in between would leave it mounted.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
     let layer = Layer::mount(backing, mountpoint, &options)?;
-    say(&format!("mounted {} on {}\n", backing.display(), layer.path().display()));
+    print(&format!("mounted {} on {}\n", backing.display(), layer.path().display()));
     signals.forever().next();
     layer.unmount()?;
     Ok(())
@@ -60,10 +60,10 @@ fn usage() -> String {
         "graven-layer mount BACKING MOUNTPOINT [--SETTING VALUE]...\n\n\
          Mounts a directory with the faults of bad storage, until SIGTERM, SIGINT or the parent's end.\n\
          Prints a line when it is mounted. Settings change meanwhile: echo 'latency 5ms' > MOUNTPOINT/.layer;\n\
-         cat MOUNTPOINT/.layer tells settings and counters; echo 'cut lost' (reordered, torn, nothing; then a seed)\n\
-         takes back what was not synced and fails everything after it.\n\n\
+         cat MOUNTPOINT/.layer shows settings and counters; echo 'cut lost' (reordered, torn, nothing; then a seed)\n\
+         undoes unsynced changes and fails every later operation.\n\n\
            --threads N           operations served at a time (32)\n\
-           --volatile 64MiB      what was not synced can be lost, so many bytes at most\n",
+           --volatile 64MiB      a power cut can lose up to this many unsynced bytes\n",
     );
     for (name, example, what) in SETTINGS {
         let head = format!("--{name} {example}");
@@ -72,7 +72,7 @@ fn usage() -> String {
     text
 }
 
-fn say(text: &str) {
+fn print(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

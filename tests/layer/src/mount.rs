@@ -1,4 +1,4 @@
-//! Mounting, and taking it away again whatever happens.
+//! Mounts a layer, and unmounts it on drop.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,19 +11,19 @@ use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 
 use crate::control;
-use crate::disk::{Counted, Cut, CutReport, Disk};
+use crate::disk::{Counts, Cut, CutReport, Disk};
 use crate::error::{Error, Result};
 use crate::faults::{Faults, size};
 use crate::filesystem::Mounted;
 
-/// What cannot change while it is mounted.
+/// The options of a mount.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many operations are served at a time.
     pub threads: usize,
-    /// With it, a cut takes back what was not synced: at most so many bytes, as a disk's cache of that size would hold.
+    /// The size of the disk's write cache: a power cut can lose up to this many unsynced bytes.
     pub volatile: Option<u64>,
-    /// At first.
+    /// The initial faults.
     pub faults: Faults,
 }
 
@@ -34,7 +34,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// One of `threads`, `volatile` (bytes, like `64MiB`) or a setting of [`Faults`].
+    /// Sets `threads`, `volatile` (a size like `64MiB`) or a setting of [`Faults`].
     pub fn set(&mut self, name: &str, value: &str) -> Result<()> {
         let wrong = |what: &str| Error::Setting(format!("{name} {value}: is not {what}"));
         match name {
@@ -49,7 +49,7 @@ impl Options {
     }
 }
 
-/// A mounted layer. Dropping it unmounts, also while files are open: their users get errors from then on.
+/// A mounted layer. Dropping it unmounts, even with open files, whose operations then fail.
 #[derive(Debug)]
 pub struct Layer {
     disk: Arc<Disk>,
@@ -58,15 +58,15 @@ pub struct Layer {
 }
 
 impl Layer {
-    /// Mounts the directory `backing` on the directory `mountpoint`. What a layer that was killed left mounted there is
-    /// unmounted first.
+    /// Mounts the directory `backing` on the directory `mountpoint`. First removes a stale mount that a killed layer
+    /// left there.
     pub fn mount(backing: &Path, mountpoint: &Path, options: &Options) -> Result<Layer> {
         OpenOptions::new().read(true).write(true).open("/dev/fuse").map_err(Error::NoFuse)?;
         let bad = |path: &Path| {
             let path = path.to_owned();
             move |source| Error::Directory { path, source }
         };
-        // Not `stat`, which the kernel answers from memory also when nobody is there any more.
+        // Not `stat`, which the kernel serves from its cache even if the daemon is gone.
         if let Err(Errno::NOTCONN) = rustix::fs::statfs(mountpoint) {
             let unmounted = rustix::mount::unmount(mountpoint, UnmountFlags::DETACH);
             unmounted.map_err(|error| bad(mountpoint)(error.into()))?;
@@ -99,61 +99,61 @@ impl Layer {
         }
     }
 
-    /// Where it is.
+    /// The mount point.
     pub fn path(&self) -> &Path {
         &self.mountpoint
     }
 
-    /// Changes a setting; rates begin with full credit, stalls and the neighbor anew.
+    /// Changes a setting. This refills the credit, and restarts the stalls and the neighbor.
     pub fn set(&self, name: &str, value: &str) -> Result<()> {
         self.disk.set(name, value)
     }
 
-    /// Follows lines as the control file does.
+    /// Executes lines as the control file does.
     pub fn control(&self, lines: &str) -> Result<()> {
-        control::follow(&self.disk, lines)
+        control::execute(&self.disk, lines)
     }
 
-    /// What was asked of it so far.
-    pub fn counted(&self) -> Counted {
+    /// The operation counts so far.
+    pub fn counted(&self) -> Counts {
         self.disk.counted()
     }
 
-    /// The power fails: every operation fails from now on, and the backing directory holds what the medium would.
+    /// Cuts the power. Every later operation fails, and the backing directory has the device's state.
     pub fn cut(&self, cut: Cut, seed: u64) -> Result<CutReport> {
         self.disk.cut(cut, seed)
     }
 
-    /// The power fails at the sync or durable write of that number from now, which is not done.
+    /// Cuts the power instead of performing the `count`-th sync or durable write from now.
     pub fn cut_after(&self, count: u64, cut: Cut, seed: u64) -> Result<()> {
         self.disk.cut_after(count, cut, seed)
     }
 
-    /// What the cut did, once there was one.
+    /// The effects of the power cut, if there was one.
     pub fn cut_report(&self) -> Option<CutReport> {
         self.disk.cut_report()
     }
 
-    /// Whether it is still there; somebody may have unmounted it.
+    /// Whether it is still mounted; another process may have unmounted it.
     pub fn is_mounted(&self) -> bool {
         self.session.as_ref().is_some_and(|session| !session.is_finished())
     }
 
     /// Unmounts.
     pub fn unmount(mut self) -> Result<()> {
-        self.take_away()
+        self.unmount_now()
     }
 
-    fn take_away(&mut self) -> Result<()> {
+    fn unmount_now(&mut self) -> Result<()> {
         let Some(session) = self.session.take() else { return Ok(()) };
         let fail = |source| Error::Mount { path: self.mountpoint.clone(), source };
-        // Force ends what is in flight; where a file is still open that is not enough to get it out of sight.
+        // `FORCE` aborts requests in flight, but a mount with an open file also needs `DETACH`.
         let unmount = |flags| rustix::mount::unmount(&self.mountpoint, flags);
         match unmount(UnmountFlags::FORCE) {
             Ok(()) | Err(Errno::INVAL) => {}
             Err(_) => unmount(UnmountFlags::DETACH).map_err(|error| fail(error.into()))?,
         }
-        // What the threads say at the end of the connection is of no interest.
+        // The threads' errors at the end of the connection do not matter.
         let _ = session.join();
         Ok(())
     }
@@ -161,11 +161,11 @@ impl Layer {
 
 impl Drop for Layer {
     fn drop(&mut self) {
-        let _ = self.take_away();
+        let _ = self.unmount_now();
     }
 }
 
-/// Whether the path is on a FUSE file system: for tests that must know that they are where they think.
+/// Whether the path is on a FUSE file system, so that a test can confirm that it uses the layer.
 pub fn is_fuse(path: &Path) -> io::Result<bool> {
     const FUSE: i64 = 0x6573_5546;
     Ok(rustix::fs::fstatfs(File::open(path)?)?.f_type == FUSE)

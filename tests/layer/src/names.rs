@@ -1,7 +1,7 @@
-//! What a power cut may take back from the directories. Names are safe after a sync of a directory, in the order in which
-//! they changed, as file systems with a journal keep them; syncs of files do nothing for them.
+//! The undo log for directories. Changes become safe in order, at a sync of any directory, as on a journaling file
+//! system. Syncs of files do not affect them.
 //!
-//! What is removed moves to a graveyard in the backing directory, from where a cut brings it back.
+//! A removed file moves to a trash directory, from where a power cut can restore it.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -16,15 +16,15 @@ use rustix::io::Errno;
 use crate::nodes::{Node, open_directory};
 
 /// In the root of the backing directory; the mount does not show it.
-pub(crate) const GRAVEYARD: &str = ".graven-layer";
+pub(crate) const TRASH: &str = ".graven-layer";
 
-/// Changes of names since the last sync of a directory, oldest first.
+/// Directory changes since the last sync of a directory, oldest first.
 #[derive(Debug)]
 pub(crate) struct Names {
-    graveyard: OwnedFd,
+    trash: OwnedFd,
     path: PathBuf,
     changes: VecDeque<Change>,
-    buried: u64,
+    trashed_count: u64,
 }
 
 #[derive(Debug)]
@@ -35,35 +35,35 @@ struct Change {
 
 #[derive(Debug)]
 enum Kind {
-    Made { dir: Arc<Node>, name: OsString, is_dir: bool },
-    Removed { dir: Arc<Node>, name: OsString, grave: Grave },
-    Renamed { from: (Arc<Node>, OsString), to: (Arc<Node>, OsString), grave: Option<Grave> },
+    Created { dir: Arc<Node>, name: OsString, is_dir: bool },
+    Removed { dir: Arc<Node>, name: OsString, trashed: Trashed },
+    Renamed { from: (Arc<Node>, OsString), to: (Arc<Node>, OsString), trashed: Option<Trashed> },
 }
 
-/// Something that has another name until it is gone for good.
+/// A file or directory in the trash.
 #[derive(Debug)]
-struct Grave {
+struct Trashed {
     name: String,
     is_dir: bool,
 }
 
 impl Names {
     pub(crate) fn new(backing: &Path) -> io::Result<Names> {
-        let path = backing.join(GRAVEYARD);
+        let path = backing.join(TRASH);
         match std::fs::create_dir(&path) {
-            // Left behind by a layer that was killed: what is in there was removed.
+            // A killed layer left it behind; its contents were already removed.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 std::fs::remove_dir_all(&path)?;
                 std::fs::create_dir(&path)?;
             }
-            made => made?,
+            created => created?,
         }
-        Ok(Names { graveyard: open_directory(&path)?, path, changes: VecDeque::new(), buried: 0 })
+        Ok(Names { trash: open_directory(&path)?, path, changes: VecDeque::new(), trashed_count: 0 })
     }
 
-    /// A file or a directory was made.
-    pub(crate) fn made(&mut self, sequence: u64, dir: &Arc<Node>, name: &OsStr, is_dir: bool) {
-        let kind = Kind::Made { dir: dir.clone(), name: name.to_owned(), is_dir };
+    /// Records the creation of a file or directory.
+    pub(crate) fn created(&mut self, sequence: u64, dir: &Arc<Node>, name: &OsStr, is_dir: bool) {
+        let kind = Kind::Created { dir: dir.clone(), name: name.to_owned(), is_dir };
         self.changes.push_back(Change { sequence, kind });
     }
 
@@ -78,13 +78,13 @@ impl Names {
         if self.is_directory(dir, name)? != is_dir {
             return Err(if is_dir { Errno::NOTDIR } else { Errno::ISDIR }.into());
         }
-        let grave = self.bury(dir, name, is_dir)?;
-        let kind = Kind::Removed { dir: dir.clone(), name: name.to_owned(), grave };
+        let trashed = self.move_to_trash(dir, name, is_dir)?;
+        let kind = Kind::Removed { dir: dir.clone(), name: name.to_owned(), trashed };
         self.changes.push_back(Change { sequence, kind });
         Ok(())
     }
 
-    /// Renames, over what is there.
+    /// Renames, replacing an existing target.
     pub(crate) fn rename(
         &mut self,
         sequence: u64,
@@ -92,32 +92,32 @@ impl Names {
         to: (&Arc<Node>, &OsStr),
         flags: RenameFlags,
     ) -> io::Result<()> {
-        let grave = match self.is_directory(to.0, to.1) {
+        let trashed = match self.is_directory(to.0, to.1) {
             Ok(_) if flags.contains(RenameFlags::NOREPLACE) => return Err(Errno::EXIST.into()),
             Ok(is_dir) if is_dir != self.is_directory(from.0, from.1)? => {
                 return Err(if is_dir { Errno::ISDIR } else { Errno::NOTDIR }.into());
             }
-            Ok(is_dir) => Some(self.bury(to.0, to.1, is_dir)?),
+            Ok(is_dir) => Some(self.move_to_trash(to.0, to.1, is_dir)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
         rustix::fs::renameat(&from.0.fd, from.1, &to.0.fd, to.1)?;
         let (from, to) = ((from.0.clone(), from.1.to_owned()), (to.0.clone(), to.1.to_owned()));
-        self.changes.push_back(Change { sequence, kind: Kind::Renamed { from, to, grave } });
+        self.changes.push_back(Change { sequence, kind: Kind::Renamed { from, to, trashed } });
         Ok(())
     }
 
-    /// A sync of a directory that was asked for at `moment` is honored.
+    /// Marks the changes up to `moment` as safe.
     pub(crate) fn sync(&mut self, moment: u64) -> io::Result<()> {
         while let Some(change) = self.changes.pop_front_if(|change| change.sequence <= moment) {
-            let grave = match change.kind {
-                Kind::Removed { grave, .. } => Some(grave),
-                Kind::Renamed { grave, .. } => grave,
-                Kind::Made { .. } => None,
+            let trashed = match change.kind {
+                Kind::Removed { trashed, .. } => Some(trashed),
+                Kind::Renamed { trashed, .. } => trashed,
+                Kind::Created { .. } => None,
             };
-            if let Some(Grave { name, is_dir }) = grave {
+            if let Some(Trashed { name, is_dir }) = trashed {
                 let flags = if is_dir { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-                rustix::fs::unlinkat(&self.graveyard, name, flags)?;
+                rustix::fs::unlinkat(&self.trash, name, flags)?;
             }
         }
         Ok(())
@@ -128,7 +128,7 @@ impl Names {
         self.changes.len()
     }
 
-    /// The power fails: all but the first `kept` changes are taken back, newest first.
+    /// Cuts the power: undoes all but the first `kept` changes, newest first.
     pub(crate) fn cut(&mut self, kept: usize) -> io::Result<u64> {
         let mut lost = 0;
         while self.changes.len() > kept {
@@ -141,26 +141,26 @@ impl Names {
     }
 
     fn undo(&self, kind: Kind) -> io::Result<()> {
-        let bring_back = |grave: Grave, dir: &Node, name: &OsStr| {
-            rustix::fs::renameat(&self.graveyard, grave.name, &dir.fd, name)
+        let restore = |trashed: Trashed, dir: &Node, name: &OsStr| {
+            rustix::fs::renameat(&self.trash, trashed.name, &dir.fd, name)
         };
         match kind {
-            Kind::Made { dir, name, is_dir } => {
+            Kind::Created { dir, name, is_dir } => {
                 let flags = if is_dir { AtFlags::REMOVEDIR } else { AtFlags::empty() };
                 rustix::fs::unlinkat(&dir.fd, name, flags)?;
             }
-            Kind::Removed { dir, name, grave } => bring_back(grave, &dir, &name)?,
-            Kind::Renamed { from, to, grave } => {
+            Kind::Removed { dir, name, trashed } => restore(trashed, &dir, &name)?,
+            Kind::Renamed { from, to, trashed } => {
                 rustix::fs::renameat(&to.0.fd, &to.1, &from.0.fd, &from.1)?;
-                if let Some(grave) = grave {
-                    bring_back(grave, &to.0, &to.1)?;
+                if let Some(trashed) = trashed {
+                    restore(trashed, &to.0, &to.1)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn bury(&mut self, dir: &Node, name: &OsStr, is_dir: bool) -> io::Result<Grave> {
+    fn move_to_trash(&mut self, dir: &Node, name: &OsStr, is_dir: bool) -> io::Result<Trashed> {
         if is_dir {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let opened = rustix::fs::openat(&dir.fd, name, flags, Mode::empty())?;
@@ -171,10 +171,10 @@ impl Names {
                 }
             }
         }
-        self.buried += 1;
-        let grave = Grave { name: self.buried.to_string(), is_dir };
-        rustix::fs::renameat(&dir.fd, name, &self.graveyard, &grave.name)?;
-        Ok(grave)
+        self.trashed_count += 1;
+        let trashed = Trashed { name: self.trashed_count.to_string(), is_dir };
+        rustix::fs::renameat(&dir.fd, name, &self.trash, &trashed.name)?;
+        Ok(trashed)
     }
 
     fn is_directory(&self, dir: &Node, name: &OsStr) -> io::Result<bool> {
@@ -185,7 +185,7 @@ impl Names {
 
 impl Drop for Names {
     fn drop(&mut self) {
-        // Unmounted with the power on: nothing is lost, and what was removed stays so.
+        // A clean unmount loses nothing, so removals are final.
         let _ = std::fs::remove_dir_all(&self.path);
     }
 }

@@ -1,5 +1,4 @@
-//! What the kernel knows by number: each a place in the backing directory, held open so that renames and removals below
-//! do not matter.
+//! The inode table. Each node keeps its backing file open, so that renames and removals do not affect it.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -16,9 +15,9 @@ use rustix::io::Errno;
 /// One file or directory.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// As the kernel knows it.
+    /// The FUSE inode number.
     pub(crate) id: u64,
-    /// Opened as a path only; its inode number is not used again while this is held.
+    /// Opened with `O_PATH`, which prevents the reuse of its inode number.
     pub(crate) fd: OwnedFd,
     /// Bytes written to the page cache since the last sync.
     pub(crate) dirty: AtomicU64,
@@ -26,7 +25,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Opens what the node stands for, also when it has no name any more.
+    /// Opens the node's file, even if it was unlinked.
     pub(crate) fn open(&self, flags: OFlags) -> io::Result<File> {
         let path = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
         Ok(File::from(rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty())?))
@@ -36,13 +35,13 @@ impl Node {
         Ok(rustix::fs::fstat(&self.fd)?)
     }
 
-    /// A path for calls that know no descriptors.
+    /// A path for system calls that accept no descriptor.
     pub(crate) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
     }
 }
 
-/// All nodes the kernel may ask for.
+/// All nodes that the kernel references.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     tables: Mutex<Tables>,
@@ -50,13 +49,13 @@ pub(crate) struct Nodes {
 
 #[derive(Debug)]
 struct Tables {
-    /// With the number of times the kernel was told of it.
+    /// With the kernel's lookup count.
     by_id: HashMap<u64, (Arc<Node>, u64)>,
     by_key: HashMap<(u64, u64), u64>,
     next: u64,
 }
 
-/// FUSE's number of the root.
+/// FUSE's inode number of the root.
 pub(crate) const ROOT: u64 = 1;
 
 impl Nodes {
@@ -79,7 +78,7 @@ impl Nodes {
         tables.by_id.get(&id).map(|(node, _)| node.clone()).ok_or_else(|| Errno::STALE.into())
     }
 
-    /// Finds a name, and counts that the kernel is told of it.
+    /// Looks up a name, and increments the node's lookup count.
     pub(crate) fn look_up(&self, parent: &Node, name: &OsStr) -> io::Result<Arc<Node>> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(&parent.fd, name, flags, Mode::empty())?;
@@ -87,8 +86,8 @@ impl Nodes {
         let key = (stat.st_dev, stat.st_ino);
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(id) = tables.by_key.get(&key).copied() {
-            let (node, told) = tables.by_id.get_mut(&id).expect("both tables hold the same nodes");
-            *told += 1;
+            let (node, lookups) = tables.by_id.get_mut(&id).expect("both tables contain the same nodes");
+            *lookups += 1;
             return Ok(node.clone());
         }
         let id = tables.next;
@@ -99,12 +98,12 @@ impl Nodes {
         Ok(node)
     }
 
-    /// The kernel forgets what it was told so many times.
+    /// Decrements the node's lookup count by `times`.
     pub(crate) fn forget(&self, id: u64, times: u64) {
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((node, told)) = tables.by_id.get_mut(&id) else { return };
-        *told = told.saturating_sub(times);
-        if *told == 0 && id != ROOT {
+        let Some((node, lookups)) = tables.by_id.get_mut(&id) else { return };
+        *lookups = lookups.saturating_sub(times);
+        if *lookups == 0 && id != ROOT {
             let key = node.key;
             tables.by_id.remove(&id);
             tables.by_key.remove(&key);
@@ -112,7 +111,6 @@ impl Nodes {
     }
 }
 
-/// Where a layer keeps what was removed until the removal is safe; in the root of the backing directory.
 pub(crate) fn open_directory(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     Ok(rustix::fs::openat(CWD, path, flags, Mode::empty())?)

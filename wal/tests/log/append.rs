@@ -1,4 +1,4 @@
-//! What an append promises, over real files and every method.
+//! Appends on real files, with every method.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ fn put(wal: &mut Wal, entries: &[Entry]) {
     wal.append(&Batch { entries, hard_state: None }).unwrap();
 }
 
-/// Every other append is begun and left to the next call; the last one to nobody.
+/// Every second append is asynchronous, and the next call finishes it. Dropping the log finishes the last one.
 #[test]
-fn begun_appends_come_back() {
+fn recovers_asynchronous_appends() {
     for method in METHODS {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = create(dir.path(), options(method));
@@ -47,7 +47,7 @@ fn begun_appends_come_back() {
                 wal.append(&batch).unwrap();
             } else {
                 wal.begin(&batch).unwrap();
-                assert_eq!(wal.last_index(), index - 1, "{method:?}: not durable, and so not there");
+                assert_eq!(wal.last_index(), index - 1, "{method:?}: an unfinished append is not visible");
             }
             expected.extend(entries);
         }
@@ -61,7 +61,7 @@ fn begun_appends_come_back() {
 }
 
 #[test]
-fn entries_hard_state_and_metadata_come_back() {
+fn recovers_entries_hard_state_and_metadata() {
     for method in METHODS {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = create(dir.path(), options(method));
@@ -102,7 +102,7 @@ fn a_later_frame_replaces_a_conflicting_suffix() {
 }
 
 #[test]
-fn released_segments_are_used_again_and_the_hard_state_stays() {
+fn recycles_released_segments_and_keeps_the_hard_state() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let dir = tempfile::tempdir().unwrap();
         let options = Options { upkeep, ..options(Method::Auto) };
@@ -134,7 +134,7 @@ fn released_segments_are_used_again_and_the_hard_state_stays() {
 }
 
 #[test]
-fn refusals_leave_the_log_usable() {
+fn rejected_calls_leave_the_log_usable() {
     let dir = tempfile::tempdir().unwrap();
     let missing = Wal::open(dir.path(), Arc::new(OsIo::new()), options(Method::Auto)).err().unwrap();
     assert!(matches!(missing, Error::NotFound { .. }));
@@ -157,9 +157,9 @@ fn refusals_leave_the_log_usable() {
     wal.close().unwrap();
 }
 
-/// Whoever writes whole blocks writes a partial one again with the next frame. Long frames leave none.
+/// The next frame rewrites a partial block. Large frames are padded, so they leave none.
 #[test]
-fn behind_a_long_append_nothing_is_written_again() {
+fn rewrites_no_block_after_a_large_append() {
     const BLOCK: u64 = 4096;
     let dir = tempfile::tempdir().unwrap();
     let options = Options { segment_bytes: 1 << 20, ..options(Method::Auto) };
@@ -170,10 +170,10 @@ fn behind_a_long_append_nothing_is_written_again() {
         let before = wal.stats().bytes;
         let next = entry(index, 1, 20_000 + index as usize * 97);
         put(&mut wal, std::slice::from_ref(&next));
-        // What sectors and frame add is less than a hundredth and 200 bytes; the first one continues a block.
+        // Stamps add 1/63, and the frame less than 200 bytes. The first of these frames continues a block.
         let content = next.data.len() as u64 + next.data.len() as u64 / 63 + 200;
-        let most = content.next_multiple_of(BLOCK) + if index == 2 { BLOCK } else { 0 };
-        assert!(wal.stats().bytes - before <= most, "entry {index}");
+        let max_bytes = content.next_multiple_of(BLOCK) + if index == 2 { BLOCK } else { 0 };
+        assert!(wal.stats().bytes - before <= max_bytes, "entry {index}");
         expected.push(next);
     }
     drop(wal);
@@ -181,14 +181,14 @@ fn behind_a_long_append_nothing_is_written_again() {
     assert_eq!(recovered.entries, expected);
 }
 
-/// Files of the log's directory whose names end so.
+/// Counts the files whose names have this suffix.
 fn files(dir: &Path, end: &str) -> usize {
     let names = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(end)).count()
 }
 
 #[test]
-fn a_log_keeps_as_many_segments_as_it_needs_again_until_it_rests() {
+fn keeps_extra_spares_until_they_are_trimmed() {
     let dir = tempfile::tempdir().unwrap();
     let options = options(Method::Auto);
     let kept = options.spares;
@@ -208,7 +208,7 @@ fn a_log_keeps_as_many_segments_as_it_needs_again_until_it_rests() {
     assert!(spares > kept + 2, "{spares} spares");
     for _ in 0..3 {
         grow(&mut wal);
-        assert!(all(dir.path()) <= long + 1, "what was released is used again");
+        assert!(all(dir.path()) <= long + 1, "released segments are recycled");
     }
     wal.trim_spares();
     assert_eq!(files(dir.path(), ".spare"), kept);

@@ -1,4 +1,4 @@
-//! A kernel that denies io_uring, as most container runtimes make it: the log falls back, says so and works.
+//! If io_uring is denied, as in most containers, the log falls back to another method and reports why.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -15,7 +15,7 @@ const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;
 
 #[test]
-fn falls_back_where_the_ring_is_refused() {
+fn falls_back_if_io_uring_is_denied() {
     for errno in [EPERM, ENOSYS] {
         let dir = tempfile::tempdir().unwrap();
         let status = Command::new(std::env::current_exe().unwrap())
@@ -28,7 +28,7 @@ fn falls_back_where_the_ring_is_refused() {
     }
 }
 
-/// Runs only as a child of the test above: the filter stays with the process.
+/// Runs only as a child process of the test above, because a seccomp filter cannot be removed.
 #[test]
 fn child() {
     let Ok(variable) = std::env::var(CHILD) else { return };

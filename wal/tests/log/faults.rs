@@ -1,23 +1,23 @@
-//! A fault at every operation, and a power cut during every operation: nothing acknowledged is lost, a failed write or
-//! sync stops the log, and what was in flight is there whole or not at all.
+//! Injects a fault or a power cut at every operation. No acknowledged batch is lost, a failed write or sync stops the
+//! log, and the batch in flight is atomic.
 
 use fake_disk::{Disk, Fault};
 use wal::{Batch, Entry, Error, HardState, Maintenance, NextSegment, Options, Recovered, Wal, exists};
 
 use crate::support::{Model, append, create, dir, entry, open, options, size};
 
-/// What was promised so far.
+/// A script's progress, and the contents that recovery must find.
 #[derive(Default)]
 struct Run {
-    /// Appends are begun and finished.
-    begins: bool,
+    /// Appends use `begin` and `finish`.
+    is_async: bool,
     created: bool,
     acknowledged: Model,
-    /// With the append that was under way when something failed.
+    /// The contents with the append that was in flight at the failure.
     in_flight: Option<Model>,
     released_before: u64,
-    /// Appends refused without harm, and then taken.
-    refusals: u64,
+    /// Appends that were rejected and then retried.
+    rejections: u64,
 }
 
 impl Run {
@@ -31,18 +31,18 @@ impl Run {
         with.append(entries, hard_state);
         let batch = Batch { entries, hard_state };
         let write = |wal: &mut Wal| {
-            if !self.begins {
+            if !self.is_async {
                 return wal.append(&batch);
             }
             let last = wal.last_index();
             wal.begin(&batch)?;
-            assert_eq!(wal.last_index(), last, "what is not durable is not there");
+            assert_eq!(wal.last_index(), last, "an unfinished append is not visible");
             wal.finish()
         };
         let mut result = write(wal);
         if let Err(Error::NoSegment { .. }) = result {
-            // Not poisoned: when there is room again, the same append succeeds.
-            self.refusals += 1;
+            // The log is not poisoned: the same append succeeds once there is space.
+            self.rejections += 1;
             result = write(wal);
         }
         match result {
@@ -60,7 +60,7 @@ impl Run {
         }
     }
 
-    /// Creates, appends over several segments, replaces, releases, seals, closes, opens and goes on.
+    /// Creates a log, appends over several segments, replaces, releases, seals, closes, reopens and continues.
     fn script(&mut self, io: &Disk, options: &Options) -> Result<(), Error> {
         let mut wal = create(io, options)?;
         self.created = true;
@@ -101,7 +101,7 @@ impl Run {
         self.acknowledged.check(recovered, self.released_before)
     }
 
-    /// Opens what is left, checks it, and goes on.
+    /// Opens and checks the log, and appends to it.
     fn reopen(&mut self, io: &Disk, options: &Options, what: &str) {
         if !self.created && !exists(dir(), io).unwrap() {
             return;
@@ -119,7 +119,7 @@ impl Run {
     }
 }
 
-/// After a failure every call says what failed, and nothing is written any more.
+/// After a failure, every call repeats the error and writes nothing.
 fn assert_stopped(wal: &mut Wal, error: &Error) {
     let Error::Io { path, offset, source, .. } = error else { panic!("{error}") };
     let last = wal.last_index();
@@ -154,7 +154,7 @@ fn operations() -> u64 {
 #[test]
 fn a_fault_at_every_operation() {
     let mut stopped = 0;
-    let mut mended = 0;
+    let mut retried = 0;
     for number in 0..operations() {
         for fault in [Fault::Eio, Fault::Enospc, Fault::Short] {
             let what = format!("{fault:?} at operation {number}");
@@ -162,8 +162,8 @@ fn a_fault_at_every_operation() {
             io.fail_at(number, fault);
             let mut run = Run::default();
             match run.script(&io, &small()) {
-                // Upkeep failed, and was done again.
-                Ok(()) => mended += 1,
+                // Maintenance failed, and its retry succeeded.
+                Ok(()) => retried += 1,
                 Err(error) => {
                     assert!(matches!(error, Error::Io { .. }), "{what}: {error}");
                     assert!(error.to_string().contains("/log"), "{what}: {error} names no path");
@@ -174,7 +174,7 @@ fn a_fault_at_every_operation() {
             }
         }
     }
-    assert!(stopped > 100 && mended > 10, "{stopped} stopped, {mended} mended");
+    assert!(stopped > 100 && retried > 10, "{stopped} stopped, {retried} retried");
 }
 
 #[test]
@@ -185,21 +185,21 @@ fn power_fails_during_every_operation() {
             let what = format!("operation {number} seed {seed}");
             let io = Disk::default();
             io.stop_at(number, Fault::Interrupted);
-            let mut run = Run { begins: seed % 4 < 2, ..Run::default() };
+            let mut run = Run { is_async: seed % 4 < 2, ..Run::default() };
             let result = run.script(&io, &small());
             let left = io.power_cut(seed + number * seeds);
-            assert!(result.is_err() || run.refusals == 0, "{what}: nothing works after the power cut");
+            assert!(result.is_err() || run.rejections == 0, "{what}: nothing works after the power cut");
             // Power fails again while the log is being opened, at an operation chosen by the seed.
             if seed % 2 == 1 && exists(dir(), &left).unwrap() {
                 let again = left.fork();
                 again.stop_at(seed * 7 % 23, Fault::Interrupted);
                 let mut second = Run {
-                    begins: run.begins,
+                    is_async: run.is_async,
                     created: true,
                     acknowledged: run.acknowledged.clone(),
                     in_flight: run.in_flight.take(),
                     released_before: run.released_before,
-                    refusals: 0,
+                    rejections: 0,
                 };
                 if let Ok((mut wal, recovered)) = open(&again, &small()) {
                     second.check(&recovered).unwrap_or_else(|lost| panic!("{what}, opened: {lost}"));
@@ -221,10 +221,10 @@ fn power_fails_during_every_operation() {
     }
 }
 
-/// Space is foreseen: while none is to be had, what was prepared is filled, then appends are refused, and service
-/// resumes by itself.
+/// On a full disk, appends fill the preallocated segments and are then rejected. They succeed again once there is
+/// space.
 #[test]
-fn without_space_appends_are_refused_until_there_is_some() {
+fn rejects_appends_until_there_is_space() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..small() };
@@ -247,7 +247,7 @@ fn without_space_appends_are_refused_until_there_is_some() {
                 break error;
             }
         };
-        assert!(wal.stats().rotations >= 1, "what was ready is used");
+        assert!(wal.stats().rotations >= 1, "the preallocated segment is used");
         for error in [error, put(&mut wal, &mut model).unwrap_err()] {
             assert!(!error.is_fatal());
             let Error::NoSegment { path, source, .. } = &error else { panic!("{error}") };
@@ -263,16 +263,16 @@ fn without_space_appends_are_refused_until_there_is_some() {
     }
 }
 
-/// Whatever else than missing space is in the way of the next segment stops the log where the segment is needed. A
-/// failed sync does so even where trying again would succeed.
+/// Any other preallocation failure stops the log when it needs the segment. A failed sync does so even if a retry would
+/// succeed.
 #[test]
-fn what_is_not_missing_space_stops_the_log() {
+fn other_preallocation_failures_stop_the_log() {
     let (mut stopped, mut syncs) = (0, 0);
     for number in 0..39 {
-        for (fault, waited_out) in [(Fault::Enospc, true), (Fault::Eio, false)] {
+        for (fault, is_transient) in [(Fault::Enospc, true), (Fault::Eio, false)] {
             let io = Disk::default();
             let mut wal = create(&io, &small()).unwrap();
-            // The second segment is ready; the third is prepared when the second is begun.
+            // The second segment is ready; the third is preallocated when the second is started.
             io.fail_at(number, fault);
             let error = loop {
                 let next = [entry(wal.last_index() + 1, 1, 800)];
@@ -283,9 +283,9 @@ fn what_is_not_missing_space_stops_the_log() {
                 }
             };
             let failed = matches!(wal.stats().next_segment, NextSegment::Failed { errno: Some(5), .. });
-            let Some(error) = error.filter(|_| failed || waited_out) else { continue };
+            let Some(error) = error.filter(|_| failed || is_transient) else { continue };
             let what = format!("{fault:?} at operation {number}: {error}");
-            if waited_out {
+            if is_transient {
                 assert!(!failed, "{what}");
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Logs that earlier releases wrote stay readable: `fixtures/` holds one of each format.
+//! Logs of earlier releases stay readable. `fixtures/` has one of each format.
 //!
 //! `GRAVEN_WRITE_FIXTURE=1 cargo test -p graven-wal format::version_1` writes the current one, when there is a new format.
 
@@ -12,7 +12,7 @@ use wal::{
 };
 
 const LAST: u64 = 44;
-/// Entries below were released.
+/// Earlier entries were released.
 const FIRST: u64 = 16;
 
 fn fixture() -> PathBuf {
@@ -30,7 +30,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Several segments, one of them in a file that was used before, a replaced suffix, hard states, a seal.
+/// Writes several segments (one recycled), a replaced suffix, hard states and a seal.
 fn write(dir: &Path) {
     let metadata = Metadata("cluster 1 member 2".into());
     let mut wal = Wal::create(dir, Arc::new(OsIo::new()), metadata, Start::default(), options()).unwrap();
@@ -74,12 +74,12 @@ fn version_1() {
         let expected: Vec<_> =
             (FIRST..=LAST + round).map(|index| entry(index, term(index), bytes(index))).collect();
         assert_eq!(recovered.entries, expected);
-        // It goes on where it was.
+        // Appends continue after the fixture's entries.
         wal.append(&Batch { entries: &[entry(LAST + round + 1, 2, 10)], hard_state: None }).unwrap();
     }
 }
 
-/// What is written today is what was written then, byte by byte: a change of the format needs a new version and a new fixture.
+/// The log must still write the fixture byte for byte. A format change needs a new version and a new fixture.
 #[test]
 fn the_format_has_not_changed() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,10 +1,10 @@
-//! The hand-over between the appending thread and the upkeep thread, in interleavings chosen by a scheduler: nothing hangs,
-//! nothing is lost, nothing is done twice. It is the log's own source file, compiled against a scheduler's locks.
+//! Runs the handoff between the appending thread and the maintenance thread under a random scheduler: nothing hangs, is
+//! lost or runs twice. The log's own source file is compiled against the scheduler's locks.
 
 #[path = "../../src/maintenance/handoff.rs"]
 mod under_test;
 
-/// What `src/sync.rs` offers, run by the scheduler.
+/// The scheduler's version of `src/sync.rs`.
 pub(crate) mod sync {
     use std::io;
     use std::ops::{Deref, DerefMut};
@@ -16,11 +16,11 @@ pub(crate) mod sync {
     pub(crate) use shuttle::sync::{Arc, Condvar};
     pub(crate) use shuttle::thread::JoinHandle;
 
-    /// The planted fault: between letting go of the lock and waiting there is a gap.
+    /// The planted fault: a gap between unlocking and waiting.
     pub(crate) static LOSE_WAKE_UPS: AtomicBool = AtomicBool::new(false);
 
-    /// Otherwise a time runs out now or never.
-    pub(crate) static TIMES_RUN_OUT: AtomicBool = AtomicBool::new(false);
+    /// Every timed wait times out.
+    pub(crate) static ALWAYS_TIME_OUT: AtomicBool = AtomicBool::new(false);
 
     pub(crate) struct Mutex<T>(inner::Mutex<T>);
 
@@ -52,7 +52,7 @@ pub(crate) mod sync {
         MutexGuard { mutex, guard: mutex.0.lock().unwrap() }
     }
 
-    /// Lets others have the lock for a while.
+    /// Unlocks, yields and locks again.
     fn relock<T>(guard: MutexGuard<'_, T>) -> MutexGuard<'_, T> {
         let mutex = guard.mutex;
         drop(guard);
@@ -65,13 +65,13 @@ pub(crate) mod sync {
         MutexGuard { mutex: guard.mutex, guard: condvar.wait(guard.guard).unwrap() }
     }
 
-    /// The time runs out now or never.
+    /// Times out either at once or never.
     pub(crate) fn wait_timeout<'a, T>(
         condvar: &Condvar,
         guard: MutexGuard<'a, T>,
         _: Duration,
     ) -> (MutexGuard<'a, T>, bool) {
-        let timed_out = TIMES_RUN_OUT.load(Ordering::Relaxed) || thread_rng().gen_bool(0.5);
+        let timed_out = ALWAYS_TIME_OUT.load(Ordering::Relaxed) || thread_rng().gen_bool(0.5);
         if timed_out { (relock(guard), true) } else { (wait(condvar, guard), false) }
     }
 
@@ -87,25 +87,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use shuttle::rand::{Rng, thread_rng};
 use under_test::{Handoff, Taken, Worker};
 
-/// One at a time: the planted fault is for all.
-static ALONE: Mutex<()> = Mutex::new(());
+/// Serializes these tests, because the flags in `sync` are global.
+static SERIAL: Mutex<()> = Mutex::new(());
 
 #[derive(Default)]
-struct Done {
+struct WorkDone {
     preallocated: Vec<u64>,
     released: Vec<u64>,
-    /// As was said last.
+    /// The last spare limit.
     kept: Option<usize>,
     failures: u64,
-    tidied: u64,
+    removed: u64,
 }
 
-struct Crew {
-    done: Arc<Mutex<Done>>,
-    to_tidy: u64,
+struct FakeWorker {
+    done: Arc<Mutex<WorkDone>>,
+    surplus_files: u64,
 }
 
-impl Worker for Crew {
+impl Worker for FakeWorker {
     type Ready = u64;
     type Failure = u64;
 
@@ -123,7 +123,7 @@ impl Worker for Crew {
     fn release(&mut self, id: u64) {
         shuttle::thread::yield_now();
         self.done.lock().unwrap().released.push(id);
-        self.to_tidy += 1;
+        self.surplus_files += 1;
     }
 
     fn set_spare_limit(&mut self, spares: usize) {
@@ -132,17 +132,17 @@ impl Worker for Crew {
     }
 
     fn remove_surplus(&mut self) -> bool {
-        let more = self.to_tidy > 0;
-        self.to_tidy -= u64::from(more);
-        self.done.lock().unwrap().tidied += u64::from(more);
+        let more = self.surplus_files > 0;
+        self.surplus_files -= u64::from(more);
+        self.done.lock().unwrap().removed += u64::from(more);
         more
     }
 }
 
-/// What a log does, in an order that the scheduler's dice decide.
-fn play(failures: &AtomicU64, waits: &AtomicU64) {
-    let done = Arc::new(Mutex::new(Done::default()));
-    let handoff = Handoff::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
+/// Calls the handoff as a log does, in a random order.
+fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
+    let done = Arc::new(Mutex::new(WorkDone::default()));
+    let handoff = Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
     let mut next = 1;
     let mut released = Vec::new();
     let mut kept = None;
@@ -162,9 +162,9 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
             1 => {
                 let ready = handoff.is_ready();
                 let Taken { result, waited } = handoff.take();
-                assert!(!(ready && waited), "nobody waits for what is ready");
+                assert!(!(ready && waited), "taking a ready segment does not wait");
                 waits.fetch_add(u64::from(waited), Ordering::Relaxed);
-                match result.expect("the thread is there") {
+                match result.expect("the thread is running") {
                     Ok(id) => {
                         assert_eq!(id, next);
                         next += 1;
@@ -178,11 +178,11 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
                 let ready = handoff.is_ready();
                 let done = done.lock().unwrap();
                 assert_eq!(
-                    (&done.released, done.tidied, done.kept),
+                    (&done.released, done.removed, done.kept),
                     (&released, released.len() as u64, kept),
                     "all of it is done"
                 );
-                assert!(ready || done.failures > 0, "the segment is there or could not be had");
+                assert!(ready || done.failures > 0, "the segment is ready or has failed");
             }
             3 => {
                 let spares = thread_rng().gen_range(0..9);
@@ -194,7 +194,7 @@ fn play(failures: &AtomicU64, waits: &AtomicU64) {
     }
     drop(handoff);
     let done = done.lock().unwrap();
-    assert_eq!(done.kept, kept, "what was said last holds");
+    assert_eq!(done.kept, kept, "the last limit applies");
     assert_eq!(done.released, released, "all of them, once, in order");
     let each_once = done.preallocated.windows(2).all(|pair| pair[1] == pair[0] + 1);
     assert!(
@@ -211,12 +211,12 @@ fn schedules() -> usize {
 
 #[test]
 fn nothing_hangs_and_nothing_is_lost() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let failures = Arc::new(AtomicU64::new(0));
     let waits = Arc::new(AtomicU64::new(0));
     let (count_failures, count_waits) = (Arc::clone(&failures), Arc::clone(&waits));
     let half = schedules() / 2;
-    let run = move || play(&count_failures, &count_waits);
+    let run = move || run_random(&count_failures, &count_waits);
     shuttle::check_random_with_seed(run.clone(), 1, half);
     shuttle::check_pct(run, half, 4);
     let (failures, waits) = (failures.load(Ordering::Relaxed), waits.load(Ordering::Relaxed));
@@ -224,18 +224,19 @@ fn nothing_hangs_and_nothing_is_lost() {
     assert!(2 * half >= 10_000 && failures > 1000 && waits > 1000);
 }
 
-/// A segment that could not be prepared is tried again although nobody asks, or releases anything: time alone does it.
+/// The backoff timer alone retries a failed preallocation, without a new request or release.
 #[test]
-fn a_failure_is_tried_again_by_itself() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    sync::TIMES_RUN_OUT.store(true, Ordering::Relaxed);
+fn retries_a_failed_preallocation_after_the_backoff() {
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    sync::ALWAYS_TIME_OUT.store(true, Ordering::Relaxed);
     let failures = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&failures);
     let run = catch_unwind(AssertUnwindSafe(|| {
         shuttle::check_random_with_seed(
             move || {
-                let done = Arc::new(Mutex::new(Done::default()));
-                let handoff = Handoff::start(Crew { done: Arc::clone(&done), to_tidy: 0 }).unwrap();
+                let done = Arc::new(Mutex::new(WorkDone::default()));
+                let handoff =
+                    Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
                 handoff.request(1);
                 while !handoff.is_ready() {
                     shuttle::thread::yield_now();
@@ -247,7 +248,7 @@ fn a_failure_is_tried_again_by_itself() {
             2000,
         );
     }));
-    sync::TIMES_RUN_OUT.store(false, Ordering::Relaxed);
+    sync::ALWAYS_TIME_OUT.store(false, Ordering::Relaxed);
     run.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let failures = failures.load(Ordering::Relaxed);
     assert!(failures > 500, "{failures} attempts failed");
@@ -255,11 +256,11 @@ fn a_failure_is_tried_again_by_itself() {
 
 #[test]
 fn a_lost_wake_up_is_found() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     sync::LOSE_WAKE_UPS.store(true, Ordering::Relaxed);
     let found = catch_unwind(AssertUnwindSafe(|| {
         let unused = Arc::new(AtomicU64::new(0));
-        shuttle::check_random_with_seed(move || play(&unused, &unused), 3, 10_000);
+        shuttle::check_random_with_seed(move || run_random(&unused, &unused), 3, 10_000);
     }));
     sync::LOSE_WAKE_UPS.store(false, Ordering::Relaxed);
     let panic = found.expect_err("a gap between unlocking and waiting must be noticed");

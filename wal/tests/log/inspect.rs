@@ -1,4 +1,4 @@
-//! The read-only walk says what opening would say, and shows every sound frame of a damaged log.
+//! Inspection gives the same result as recovery, and lists every valid frame of a corrupt log.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use wal::{Error, SegmentContent, inspect};
 use crate::support::{append, contents, create, dir, entry, open, options};
 
 #[test]
-fn shows_every_frame_and_the_verdict() {
+fn lists_every_frame_and_the_recovery_result() {
     let io = Disk::default();
     let options = options(8192);
     let mut wal = create(&io, &options).unwrap();
@@ -46,11 +46,11 @@ fn shows_every_frame_and_the_verdict() {
     assert_eq!(error.to_string(), open(&io, &options).err().unwrap().to_string());
     let Error::Damaged(corruption) = error else { panic!("{error}") };
     assert_eq!(corruption.offset, frames.last().map(|_| *end).unwrap());
-    assert_names_the_place(&corruption.to_string());
+    assert_names_the_location(&corruption.to_string());
 }
 
 /// The message names the file, the offset and what was expected.
-fn assert_names_the_place(message: &str) {
+fn assert_names_the_location(message: &str) {
     for part in ["/log/0000000000000001.wal", "offset ", "expected frame ", "segment 2 was created later"] {
         assert!(message.contains(part), "{message}");
     }

@@ -25,7 +25,7 @@ impl Storage {
     }
 }
 
-fn play(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64) {
+fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64) {
     let what = format!("seed {seed}, {options:?}");
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let start = Start { index: rng.random_range(0..3) * 100, term: 1 };
@@ -45,8 +45,8 @@ fn play(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64
                 }
                 let entries: Vec<Entry> = (first..first + rng.random_range(0..5))
                     .map(|index| {
-                        let largest = [30, 300, 1600][rng.random_range(0..3)];
-                        entry(index, term, rng.random_range(0..largest))
+                        let max_bytes = [30, 300, 1600][rng.random_range(0..3)];
+                        entry(index, term, rng.random_range(0..max_bytes))
                     })
                     .collect();
                 let hard_state = rng.random_bool(0.3).then(|| HardState {
@@ -89,7 +89,7 @@ fn play(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, steps: u64
                 assert_eq!(recovered.hard_state, model.hard_state, "{what}");
                 assert_eq!(opened.last_index(), model.entries.last().map_or(first - 1, |entry| entry.index));
                 wal = opened;
-                // What had not been recorded is not released yet.
+                // A release that no frame recorded is lost.
                 released_before = recorded_before.max(wal.first_index());
                 recorded_before = released_before;
                 wal.release_before(released_before).unwrap();
@@ -108,7 +108,7 @@ fn in_memory() {
             spares: (seed % 4) as usize,
             ..support::options(8192)
         };
-        play(&mut Storage::Memory(Disk::default()), support::dir(), &options, seed, 400);
+        run_random(&mut Storage::Memory(Disk::default()), support::dir(), &options, seed, 400);
     }
 }
 
@@ -123,7 +123,7 @@ fn on_real_files_with_every_method() {
         {
             let dir = tempfile::tempdir().unwrap();
             let options = Options { segment_bytes: 16384, method, upkeep, fill, ..Options::default() };
-            play(&mut Storage::Real(OsIo::new()), dir.path(), &options, seed as u64, 150);
+            run_random(&mut Storage::Real(OsIo::new()), dir.path(), &options, seed as u64, 150);
         }
     }
 }

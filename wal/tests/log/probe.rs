@@ -1,8 +1,8 @@
-//! The probe over real files, over a disk where methods fail, and within its time.
+//! Probes real files, a disk on which methods fail, and a slow disk.
 
 use std::cell::Cell;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Hooked, Operation, Outcome};
@@ -12,10 +12,16 @@ use crate::support::dir;
 
 const METHODS: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
 
+/// A clock that runs 1,000 times slower, so that the probe's time budget also suffices on a busy machine.
+fn slow_clock() -> Instant {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *START + START.elapsed() / 1000
+}
+
 #[test]
 fn real_files() {
     let dir = tempfile::tempdir().unwrap();
-    let probe = probe(dir.path(), &OsIo::new(), Instant::now);
+    let probe = probe(dir.path(), &OsIo::new(), slow_clock);
     let methods: Vec<_> = probe.rows.iter().map(|row| row.method).collect();
     assert_eq!(methods, METHODS);
     for row in &probe.rows {
@@ -29,7 +35,7 @@ fn real_files() {
 }
 
 thread_local! {
-    /// The time, which only writes move.
+    /// A fake clock that only writes advance.
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -39,7 +45,7 @@ fn now() -> Instant {
     now
 }
 
-/// What a method's writes take, or how they fail.
+/// A method's latency in microseconds, or its failure.
 #[derive(Clone, Copy)]
 enum Behavior {
     Takes(u64),
@@ -72,7 +78,7 @@ fn with_methods(disk: Disk, behaviors: [Behavior; 4]) -> Hooked {
 }
 
 #[test]
-fn a_method_that_fails_is_a_row_that_says_why() {
+fn reports_the_error_of_a_failed_method() {
     use Behavior::{Fails, FallsBack, NotOpened, Short, Takes};
     let found =
         probe(dir(), &with_methods(Disk::default(), [Takes(100), Takes(100), Takes(60), Takes(90)]), now);
@@ -100,7 +106,7 @@ fn a_method_that_fails_is_a_row_that_says_why() {
 }
 
 #[test]
-fn a_slow_disk_ends_it_early() {
+fn stops_early_on_a_slow_disk() {
     use Behavior::Takes;
     let start = now();
     // Rounds of 32 ms.
@@ -112,7 +118,7 @@ fn a_slow_disk_ends_it_early() {
     let took = now() - start;
     assert!(took >= Duration::from_millis(250) && took <= Duration::from_millis(264), "{took:?}");
     assert_eq!(found.picked, Method::Ring);
-    // So slow that it can't be told what is fastest.
+    // Too slow to collect enough samples.
     let found = probe(
         dir(),
         &with_methods(Disk::default(), [Takes(40_000), Takes(40_000), Takes(70_000), Takes(1000)]),

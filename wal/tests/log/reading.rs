@@ -1,4 +1,4 @@
-//! Long segments are read by several threads, ahead of the scan, and what a former life left in them is not kept.
+//! Several threads read large segments ahead of the scan, and skip stale data.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -24,7 +24,7 @@ fn entry(index: u64, bytes: usize) -> Entry {
     Entry { index, term: 1, kind: 0, data: Bytes::from(vec![index as u8 | 1; bytes]) }
 }
 
-/// A log in its fourth segment, whose file and the prepared one are recycled; the last entry is 2 MiB long.
+/// A log whose newest and preallocated segments are recycled files. The last entry has 2 MiB.
 fn recycled_log(dir: &Path) -> u64 {
     let mut wal =
         Wal::create(dir, Arc::new(OsIo::new()), Metadata::default(), Start::default(), options()).unwrap();
@@ -49,19 +49,19 @@ fn newest(dir: &Path) -> PathBuf {
     inspection.segments.iter().rev().find(begun).unwrap().file.clone()
 }
 
-/// Puts a former life's sectors, as far as the log can tell, into a file.
+/// Overwrites sectors with data that looks stale to the log.
 fn overwrite(file: &Path, from: u64, to: u64) {
     let file = OpenOptions::new().write(true).open(file).unwrap();
     file.write_all_at(&vec![0x5a; (to - from) as usize], from).unwrap();
 }
 
 #[test]
-fn several_recycled_segments_come_back() {
+fn recovers_several_recycled_segments() {
     let dir = tempfile::tempdir().unwrap();
     let last = recycled_log(dir.path());
     for _ in 0..2 {
         let (wal, recovered) = open(dir.path()).unwrap();
-        assert!(wal.stats().segments > 1, "there is something to read ahead");
+        assert!(wal.stats().segments > 1, "several segments are read ahead");
         assert_eq!(wal.last_index(), last);
         assert_eq!(recovered.entries.len() as u64, last - recovered.start.index);
         for found in recovered.entries {
@@ -71,15 +71,18 @@ fn several_recycled_segments_come_back() {
     }
 }
 
-/// The last frame's middle was never written: what is there instead was left out at the first reading, and is asked for.
+/// The middle of the last frame was never written. The first read skips the stale sectors there, and the scan then
+/// needs them.
 #[test]
-fn a_long_torn_frame_in_a_recycled_file_is_cut() {
+fn discards_a_large_torn_frame_in_a_recycled_file() {
     let dir = tempfile::tempdir().unwrap();
     let last = recycled_log(dir.path());
     let file = newest(dir.path());
     let end = {
         let inspection = wal::inspect_segment(&file, Arc::new(OsIo::new())).unwrap().0;
-        let wal::SegmentContent::Frames { end, .. } = inspection.content else { panic!("it was begun") };
+        let wal::SegmentContent::Frames { end, .. } = inspection.content else {
+            panic!("the segment was started")
+        };
         end
     };
     let middle = (end - (1 << 20)) / 4096 * 4096;
@@ -88,7 +91,7 @@ fn a_long_torn_frame_in_a_recycled_file_is_cut() {
     assert_eq!(wal.last_index(), last - 1);
     assert!(recovered.torn_tail.unwrap().bytes > 2 << 20);
     drop(wal);
-    // Something that was written later: damage.
+    // The log continues after the torn frame.
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.append(&Batch { entries: &[entry(last, 10)], hard_state: None }).unwrap();
     drop(wal);
@@ -96,7 +99,7 @@ fn a_long_torn_frame_in_a_recycled_file_is_cut() {
 }
 
 #[test]
-fn loss_in_the_middle_of_any_segment_is_damage() {
+fn rejects_lost_sectors_in_the_middle_of_any_segment() {
     let dir = tempfile::tempdir().unwrap();
     recycled_log(dir.path());
     let valid = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();
@@ -116,9 +119,9 @@ fn loss_in_the_middle_of_any_segment_is_damage() {
     open(dir.path()).unwrap();
 }
 
-/// A verdict that needs the bytes of sectors that are left out at first: the frame holds, and stamps in it do not.
+/// The frame is valid but some of its stamps are not, so the scan needs sectors that the first read skipped.
 #[test]
-fn lost_stamps_under_a_sound_frame_are_told_apart() {
+fn reports_lost_stamps_in_a_valid_frame() {
     let dir = tempfile::tempdir().unwrap();
     recycled_log(dir.path());
     let valid = wal::inspect(dir.path(), Arc::new(OsIo::new())).unwrap();

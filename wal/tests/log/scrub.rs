@@ -1,4 +1,4 @@
-//! The scrubber finds every damage to what is durable, and nothing where there is none, also while the log goes on.
+//! The scrub finds all corruption of durable data and raises no false alarm, also during appends.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::support::{self, append, contents, create, dir, entry, options};
 
 const SEGMENT: u64 = 16 << 10;
 
-/// Several segments, recycled ones among them, open.
+/// An open log of several segments, some of them recycled.
 fn build(io: &Disk) -> (Wal, Options) {
     let options = options(SEGMENT);
     let mut wal = create(io, &options).unwrap();
@@ -19,7 +19,7 @@ fn build(io: &Disk) -> (Wal, Options) {
             wal.release_before(80).unwrap();
         }
     }
-    // One frame over many pieces.
+    // One frame that spans many chunks.
     append(&mut wal, &[entry(221, 1, 13_000)]).unwrap();
     append(&mut wal, &[entry(222, 1, 300)]).unwrap();
     let stats = wal.stats();
@@ -41,7 +41,7 @@ fn round(scrub: &mut Scrub, slice: u64) -> Result<u64, Error> {
 }
 
 #[test]
-fn every_damaged_sector_is_found_at_its_place() {
+fn locates_every_corrupt_sector() {
     let io = Disk::default();
     let (wal, options) = build(&io);
     let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());
@@ -56,7 +56,7 @@ fn every_damaged_sector_is_found_at_its_place() {
     for id in oldest..=newest {
         let name = format!("{id:016x}.wal");
         let bytes = io.bytes(&name);
-        // With options of its own: the watch belongs to the log that is open.
+        // With separate options, because the monitor belongs to the open log.
         let (_, recovered) = support::open(&io.fork(), &support::options(SEGMENT)).unwrap();
         for byte in (0..bytes.len()).step_by(61) {
             io.flip_bits(&name, byte, 1 << (byte % 8));
@@ -72,7 +72,7 @@ fn every_damaged_sector_is_found_at_its_place() {
                         assert!(corruption.offset < (byte + SECTOR) as u64, "{name} byte {byte}: {text}");
                     }
                 }
-                // Nobody wrote there in this segment's life, or opening would complain.
+                // The byte is in an unused part, or recovery would have failed.
                 (Ok(_), Ok((_, again))) => assert_eq!(again.entries, recovered.entries, "{name} byte {byte}"),
                 (Ok(_), Err(error)) => {
                     let Error::Damaged(corruption) = &error else { panic!("{name} byte {byte}: {error}") };
@@ -88,7 +88,7 @@ fn every_damaged_sector_is_found_at_its_place() {
     round(&mut scrub, 4096).unwrap();
 }
 
-/// File offset after the last sound frame.
+/// File offset after the last valid frame.
 fn wal_end(id: u64, io: &Disk) -> u64 {
     let walk = wal::inspect(dir(), Arc::new(io.fork())).unwrap();
     let segment = walk.segments.into_iter().find(|segment| segment.id == id).unwrap();
@@ -99,7 +99,7 @@ fn wal_end(id: u64, io: &Disk) -> u64 {
 }
 
 #[test]
-fn lost_files_and_lost_sectors() {
+fn detects_lost_files_and_sectors() {
     let io = Disk::default();
     let (wal, options) = build(&io);
     let newest = wal.stats().rotations + 1;
@@ -110,7 +110,7 @@ fn lost_files_and_lost_sectors() {
         gone.remove_files(|file| file == name);
         let error = round(&mut Scrub::new(dir(), Arc::new(gone), options.watch.clone()), 4096).unwrap_err();
         assert!(matches!(error, Error::Damaged(_)), "{error}");
-        // Not even the very last sector may be missing: the log that is open vouches for it.
+        // Even the loss of the last sector is detected, because the open log knows that it was durable.
         let used = wal_end(id, &io).div_ceil(SECTOR as u64) as usize;
         for sector in 0..used {
             let zeroed = io.fork();
@@ -123,9 +123,9 @@ fn lost_files_and_lost_sectors() {
     }
 }
 
-/// Slices between appends, rotations, releases and reuse, in every phase: no false alarm.
+/// Slices between appends, rotations, releases and recycling raise no false alarm.
 #[test]
-fn the_log_goes_on() {
+fn raises_no_false_alarm_between_appends() {
     for slice in [4096, 8192, 20480] {
         let io = Disk::default();
         let options = options(SEGMENT);
@@ -145,10 +145,10 @@ fn the_log_goes_on() {
     }
 }
 
-/// The same with threads and real files, and what is released taken into use again at once.
+/// The same with threads and real files, and with released segments recycled at once.
 #[test]
-fn beside_a_log_on_real_files() {
-    let place = tempfile::tempdir().unwrap();
+fn runs_concurrently_with_appends_on_real_files() {
+    let temporary = tempfile::tempdir().unwrap();
     let io = Arc::new(OsIo::new());
     let options = Options {
         segment_bytes: 64 << 10,
@@ -157,9 +157,9 @@ fn beside_a_log_on_real_files() {
         ..Options::default()
     };
     let mut wal =
-        Wal::create(place.path(), io.clone(), Metadata::default(), Start::default(), options.clone())
+        Wal::create(temporary.path(), io.clone(), Metadata::default(), Start::default(), options.clone())
             .unwrap();
-    let mut scrub = Scrub::new(place.path(), io, options.watch.clone());
+    let mut scrub = Scrub::new(temporary.path(), io, options.watch.clone());
     std::thread::scope(|scope| {
         let writer = scope.spawn(move || {
             for index in 1..=1200 {
@@ -181,9 +181,9 @@ fn beside_a_log_on_real_files() {
     });
 }
 
-/// A write that was cut short stays where it was, in any of its sectors, when the log goes on in another segment.
+/// Any subset of a torn write's sectors stays in its segment when the log continues in the next one.
 #[test]
-fn a_torn_tail_is_no_damage() {
+fn accepts_a_torn_tail() {
     let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
@@ -213,7 +213,7 @@ fn a_torn_tail_is_no_damage() {
 }
 
 #[test]
-fn after_everything_is_released_no_damage_before_it_matters() {
+fn ignores_corruption_before_release_all() {
     let io = Disk::default();
     let (mut wal, options) = build(&io);
     let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());

@@ -1,5 +1,5 @@
-//! Space is foreseen: what can be appended for sure is told, a refused append leaves the log as it was, what could not be
-//! prepared is tried again by itself, and nothing that nobody needs stays behind.
+//! The log on a full disk: `headroom` is reliable, a rejected append changes nothing, failed preallocations are
+//! retried, and unneeded files are removed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use wal::{
 use crate::support::{Model, append, contents, create, dir, entry, metadata, open, options};
 
 const SEGMENT: u64 = 16 << 10;
-/// Data of an entry; with its framing and what is left behind at the end of a segment it needs less than twice that.
+/// An entry's data. With framing and the unused end of a segment, it needs less than twice this.
 const DATA: usize = 700;
 
 fn put(wal: &mut Wal, model: &mut Model) -> Result<(), Error> {
@@ -23,7 +23,7 @@ fn put(wal: &mut Wal, model: &mut Model) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until the segment after the one in use has its name, without asking for it; and then until the log has it.
+/// Waits until the next segment's file appears without being requested, and then until the log has it.
 fn await_next(io: &Disk, wal: &mut Wal) {
     // The first segment is 1.
     let (name, started) = (format!("{:016x}.wal", wal.stats().rotations + 2), Instant::now());
@@ -36,7 +36,7 @@ fn await_next(io: &Disk, wal: &mut Wal) {
 }
 
 #[test]
-fn headroom_is_a_promise() {
+fn headroom_can_be_appended_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
@@ -48,7 +48,7 @@ fn headroom_is_a_promise() {
         assert!(before > SEGMENT * 19 / 10 && before < SEGMENT * 2, "{before} bytes");
         while wal.headroom() >= 2 * DATA as u64 {
             put(&mut wal, &mut model).unwrap();
-            // A rotation leaves a rest behind; nothing else takes more than the frame.
+            // A rotation wastes the rest of a segment; otherwise an append uses only its frame.
             assert!(before - wal.headroom() < 2 * DATA as u64, "{before} to {}", wal.headroom());
             before = wal.headroom();
         }
@@ -67,10 +67,10 @@ fn headroom_is_a_promise() {
         assert!(reason.contains("allocate /log/0000000000000003.new"), "{reason}");
         assert!(
             !io.names().iter().any(|name| name.ends_with(".new")),
-            "its space went back: {:?}",
+            "the unfinished file is removed: {:?}",
             io.names()
         );
-        // What fits still goes.
+        // A batch that fits is still accepted.
         let small = [entry(wal.last_index() + 1, 1, 1)];
         if wal.headroom() > 200 {
             append(&mut wal, &small).unwrap();
@@ -78,11 +78,11 @@ fn headroom_is_a_promise() {
         }
         let left = contents(&io);
         put(&mut wal, &mut model).unwrap_err();
-        assert!(contents(&io) == left, "a refusal writes nothing");
+        assert!(contents(&io) == left, "a rejected append writes nothing");
 
         io.configure(|disk| disk.full = false);
         if upkeep == Maintenance::Thread {
-            // Nobody asks: the thread tries by itself.
+            // The thread retries without a request.
             await_next(&io, &mut wal);
             assert!(wal.headroom() > SEGMENT * 9 / 10);
             let waits = wal.stats().waits;
@@ -96,9 +96,9 @@ fn headroom_is_a_promise() {
     }
 }
 
-/// A disk that stays full: what is released is enough to go on.
+/// On a disk that stays full, released segments let the log continue.
 #[test]
-fn released_segments_help_at_once() {
+fn reuses_released_segments_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
         let options = Options { upkeep, ..options(SEGMENT) };
@@ -126,7 +126,7 @@ fn released_segments_help_at_once() {
 }
 
 #[test]
-fn files_that_nobody_needs_go_away() {
+fn removes_unneeded_files() {
     let io = Disk::default();
     let options = options(SEGMENT);
     let mut wal = create(&io, &options).unwrap();
@@ -136,7 +136,7 @@ fn files_that_nobody_needs_go_away() {
     }
     drop(wal);
     let written = io.clone();
-    // A first write into the prepared file that was cut short: its header did not make it.
+    // A torn first write into the preallocated file, without the header.
     let (mut wal, _) = open(&io, &options).unwrap();
     let io = loop {
         let before = io.fork();
@@ -150,13 +150,13 @@ fn files_that_nobody_needs_go_away() {
     let mut torn = io.bytes("0000000000000004.wal");
     torn[512..].copy_from_slice(&written.bytes("0000000000000004.wal")[512..]);
     io.put_file("0000000000000004.wal", torn);
-    // Processes that ended while they made segments ready.
+    // Files of processes that exited during preallocation.
     io.put_file("0000000000000005.new", vec![0; 5000]);
     io.put_file("0000000000000009.new", vec![0; 16384]);
 
     let (mut wal, recovered) = open(&io, &options).unwrap();
     model.check(&recovered, 0).unwrap();
-    assert!(io.bytes("0000000000000004.wal").iter().all(|&byte| byte == 0), "made anew");
+    assert!(io.bytes("0000000000000004.wal").iter().all(|&byte| byte == 0), "the file is recreated");
     wal.release_before(10).unwrap();
     put(&mut wal, &mut model).unwrap();
     drop(wal);
@@ -165,8 +165,9 @@ fn files_that_nobody_needs_go_away() {
     assert!(!names.contains(&"0000000000000004.spare".to_owned()), "{names:?}");
 }
 
-/// A log with spares, on which an operation fails while it goes on for three segments; how that ended, and what was done since.
-fn go_on_with(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Vec<String>) {
+/// Fails operation `number` (from 1) while a log with spares writes three more segments. Returns the result and the
+/// trace.
+fn continue_with_fault(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Vec<String>) {
     let io = Disk::default();
     let mut wal = create(&io, &options(SEGMENT)).unwrap();
     let mut model = Model::default();
@@ -182,12 +183,12 @@ fn go_on_with(number: u64, fault: Fault) -> (Result<(), Error>, Wal, Vec<String>
     (result, wal, io.trace())
 }
 
-/// A spare that fails is given up, and the segment is built instead. What stops the log is a failed append or sync.
+/// A failing spare is dropped and a new file is built. Only a failed append or sync stops the log.
 #[test]
-fn a_spare_that_cannot_be_used_is_passed_over() {
-    let (mut obsolete, mut skipped_frames, mut stopped) = (0, 0, 0);
+fn skips_an_unusable_spare() {
+    let (mut dropped, mut skipped, mut stopped) = (0, 0, 0);
     for number in 1.. {
-        let (result, wal, trace) = go_on_with(number, Fault::Eio);
+        let (result, wal, trace) = continue_with_fault(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
         if let (true, Err(error)) = (failed.starts_with("write durably"), &result) {
             let of_append = matches!(error, Error::Io { operation: "write", path, .. } if path.extension().is_some_and(|name| name == "wal"));
@@ -196,30 +197,31 @@ fn a_spare_that_cannot_be_used_is_passed_over() {
             continue;
         }
         if failed.starts_with("sync ") {
-            // At the end of the script nothing was needed any more.
+            // Near the end of the script, the failed segment is never needed.
             let failed_next = matches!(wal.stats().next_segment, NextSegment::Failed { errno: Some(5), .. });
             assert!(failed_next && result.err().is_none_or(|error| error.is_fatal()), "{failed}");
             stopped += 1;
             continue;
         }
-        result.unwrap_or_else(|error| panic!("{failed} was made good before it was needed: {error}"));
-        skipped_frames += 1;
+        result
+            .unwrap_or_else(|error| panic!("{failed} must be retried before the segment is needed: {error}"));
+        skipped += 1;
         if let Some((_, spare)) = failed.rsplit_once(' ').filter(|(_, name)| name.ends_with(".spare")) {
-            // Once is enough: it is not tried for every segment from now on.
+            // The spare is removed, so that it is not retried for every segment.
             let removed = trace.contains(&format!("remove {spare}"));
             assert!(removed || failed.starts_with("remove"), "{failed}: {trace:?}");
-            obsolete += u64::from(removed);
+            dropped += u64::from(removed);
         }
     }
-    assert!(obsolete >= 2 && skipped_frames >= 5 && stopped >= 5, "{obsolete}, {skipped_frames}, {stopped}");
+    assert!(dropped >= 2 && skipped >= 5 && stopped >= 5, "{dropped}, {skipped}, {stopped}");
 }
 
-/// What the directory holds after a sync that failed is unknown, and another sync would not tell.
+/// After a failed sync the directory's state is unknown, and a second sync would hide that.
 #[test]
-fn a_failed_sync_of_the_directory_is_not_repeated() {
+fn never_retries_a_failed_directory_sync() {
     let (mut met, mut stopped) = (0, 0);
     for number in 1.. {
-        let (result, wal, trace) = go_on_with(number, Fault::Eio);
+        let (result, wal, trace) = continue_with_fault(number, Fault::Eio);
         let Some(failed) = trace.get(number as usize - 1) else { break };
         if failed != "sync log" {
             continue;
@@ -227,7 +229,7 @@ fn a_failed_sync_of_the_directory_is_not_repeated() {
         met += 1;
         assert!(!trace[number as usize..].contains(failed), "{trace:?}");
         assert!(matches!(wal.stats().next_segment, NextSegment::Failed { errno: Some(5), .. }));
-        // At the end of the script nothing was needed any more.
+        // Near the end of the script, the failed segment is never needed.
         let Err(error) = result else { continue };
         assert!(matches!(&error, Error::Io { operation: "sync", path, .. } if path == dir()), "{error}");
         stopped += 1;
@@ -235,12 +237,12 @@ fn a_failed_sync_of_the_directory_is_not_repeated() {
     assert!(met >= 4 && stopped >= 3, "{met}, {stopped}");
 }
 
-/// Running out of file descriptors is waited out as a lack of space is.
+/// A lack of file descriptors is retried like a lack of space.
 #[test]
-fn descriptors_may_run_out() {
+fn survives_running_out_of_descriptors() {
     let mut met = 0;
     for number in 1.. {
-        let (result, _, trace) = go_on_with(number, Fault::Emfile);
+        let (result, _, trace) = continue_with_fault(number, Fault::Emfile);
         let Some(failed) = trace.get(number as usize - 1) else { break };
         met += u64::from(failed.starts_with("open ") || failed == "sync log");
         result.unwrap_or_else(|error| panic!("{failed}: {error}"));
@@ -248,7 +250,7 @@ fn descriptors_may_run_out() {
     assert!(met >= 5, "{met}");
 }
 
-/// The name of the segment that was prepared may not be durable when it is adopted: whoever gave it was killed right after.
+/// The preallocated segment's name may not be durable: the process that renamed it was killed before the sync.
 #[test]
 fn an_adopted_segment_keeps_its_name() {
     let io = Disk::default();
@@ -269,7 +271,7 @@ fn an_adopted_segment_keeps_its_name() {
     }
 }
 
-/// However appends are made durable: a page cache full of zeros would come down on the device, and on them, all at once.
+/// With every method: zeros in the page cache would reach the device in one burst, and stall the appends.
 #[test]
 fn files_are_filled_directly() {
     for method in [Method::Auto, Method::Ring, Method::DirectDsync, Method::Dsync, Method::Fdatasync] {
@@ -286,7 +288,7 @@ fn files_are_filled_directly() {
     }
 }
 
-/// Zeros are written ahead of use where that spares the appends work, and nowhere else.
+/// Segments are filled with zeros only where that speeds up appends.
 #[test]
 fn segments_are_filled_where_that_helps() {
     let operations = |fill, copies_on_write| {
@@ -302,9 +304,9 @@ fn segments_are_filled_where_that_helps() {
     assert_eq!(operations(zeros, true), allocated);
 }
 
-/// An append that waits for a segment does not wait for all of its zeros, unless nothing else takes the space.
+/// A waiting append cuts the fill short, unless only the fill reserves the space.
 #[test]
-fn a_promise_of_space_is_not_taken_for_space() {
+fn fills_completely_if_allocation_is_sparse() {
     const BYTES: u64 = 8 << 20;
     let fills = |sparse_allocation| {
         let fills = Arc::new(AtomicUsize::new(0));
@@ -328,13 +330,13 @@ fn a_promise_of_space_is_not_taken_for_space() {
         drop(wal);
         fills.load(Ordering::Relaxed)
     };
-    let (taken, promised) = (fills(false), fills(true));
-    assert!(taken < promised, "{taken} pieces of zeros, {promised} where they take the space");
+    let (taken, sparse) = (fills(false), fills(true));
+    assert!(taken < sparse, "{taken} fill writes, {sparse} with sparse allocation");
 }
 
-/// Whoever watches for a device that hangs sees it also while an append waits for its segment.
+/// The monitor reports an append that waits for its segment as a sync in flight.
 #[test]
-fn a_wait_for_the_next_segment_is_seen() {
+fn the_monitor_reports_a_wait_for_the_next_segment() {
     let held = Arc::new(AtomicBool::new(false));
     let hangs = Arc::clone(&held);
     let io = Hooked::new(move |operation| {
@@ -357,9 +359,9 @@ fn a_wait_for_the_next_segment_is_seen() {
             }
         });
         let begun = Instant::now();
-        // No write takes as long as this wait, which ends only when it was seen.
+        // No write takes this long; the wait lasts until the monitor shows it.
         while watch.in_flight(Instant::now()).is_none_or(|wait| wait < Duration::from_secs(1)) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "nobody sees that it waits");
+            assert!(begun.elapsed() < Duration::from_secs(60), "the monitor does not report the wait");
             std::thread::yield_now();
         }
         held.store(false, Ordering::SeqCst);
@@ -367,8 +369,7 @@ fn a_wait_for_the_next_segment_is_seen() {
     });
 }
 
-/// Segments that are begun while the disk is full, `fault` being an operation that fails for want of space and no more
-/// than once. And what was done.
+/// Counts the rotations on a full disk, and returns the trace. Operation `fault` (from 1) fails once with `ENOSPC`.
 fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
     let io = Disk::default();
     let options = options(SEGMENT);
@@ -382,11 +383,11 @@ fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
     put(&mut wal, &mut model).unwrap();
     io.configure(|disk| disk.full = true);
     io.fail_at(fault.map_or(u64::MAX, |number| number - 1), Fault::Enospc);
-    let mut refusals = 0;
-    while refusals < 3 {
+    let mut rejections = 0;
+    while rejections < 3 {
         match put(&mut wal, &mut model) {
             Ok(()) => {}
-            Err(Error::NoSegment { .. }) => refusals += 1,
+            Err(Error::NoSegment { .. }) => rejections += 1,
             Err(error) => panic!("{fault:?}: {error}"),
         }
     }
@@ -399,12 +400,12 @@ fn rotations_on_a_full_disk(fault: Option<u64>) -> (u64, Vec<String>) {
     (rotations - 6, trace)
 }
 
-/// A spare is the only space there is on a full disk: one that could not be made ready is tried again. Only an append that finds
-/// no room costs the segment it was for.
+/// On a full disk the spares are the only space, so one that fails to be recycled is retried. Only an append that fails
+/// costs its segment.
 #[test]
 fn no_spare_is_lost_on_a_full_disk() {
     let (expected, operations) = rotations_on_a_full_disk(None);
-    assert!(expected > 2, "the prepared segment and the spares: {expected}");
+    assert!(expected > 2, "the preallocated segment and the spares: {expected}");
     let (mut appends, mut others) = (0, 0);
     for number in 1..=operations.len() {
         let (rotations, operations) = rotations_on_a_full_disk(Some(number as u64));
@@ -420,11 +421,11 @@ fn no_spare_is_lost_on_a_full_disk() {
     assert!(appends >= 20 && others >= 6, "{appends} appends, {others} others");
 }
 
-/// Where every write takes new space there is none for an append on a full disk, whatever was made ready. It is refused, any part of it may
-/// be on disk, and nothing is wrong: not for the log that is open, nor for the one that is opened then, nor when there is space again.
+/// On a full copy-on-write file system, an append fails even in a preallocated segment, and any part of it may be on
+/// disk. The log stays valid: while it is open, when it is reopened, and when there is space again.
 #[test]
-fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
-    let (mut refused, mut found) = (0, 0);
+fn survives_a_full_copy_on_write_disk() {
+    let (mut rejected, mut found) = (0, 0);
     for seed in 0..200 {
         let mut io = Disk::default();
         io.configure(|disk| disk.copy_on_write = true);
@@ -454,9 +455,9 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
                     "{error}"
                 );
                 assert_eq!(wal.last_index() + 1, next[0].index, "seed {seed}");
-                refused += 1;
+                rejected += 1;
             }
-            // The same process goes on, or another one finds the disk as full.
+            // The same process continues, or a new one opens the log on the full disk.
             if (seed + round) % 3 != 0 {
                 io = if (seed + round) % 3 == 1 { io.fork() } else { io.power_cut(seed) };
                 io.configure(|disk| disk.copy_on_write = true);
@@ -473,13 +474,13 @@ fn a_full_disk_is_waited_out_where_nothing_is_overwritten_in_place() {
             io.configure(|disk| disk.full = false);
             put(&mut wal, &mut model).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
-        // What was passed over is no damage to who reads the log again.
+        // The scrub does not report the skipped frames as corruption.
         let mut scrub = Scrub::new(dir(), Arc::new(io.clone()), options.watch.clone());
         while !scrub.slice(1 << 20).unwrap_or_else(|error| panic!("seed {seed}: {error}")).round_done {}
         drop(wal);
         let (_, recovered) = open(&io, &options).unwrap();
         model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     }
-    println!("{refused} appends refused, {found} of them found whole");
-    assert!(refused == 1200 && found > 0);
+    println!("{rejected} appends rejected, {found} of them recovered");
+    assert!(rejected == 1200 && found > 0);
 }

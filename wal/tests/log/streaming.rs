@@ -1,5 +1,5 @@
-//! What is shown of a log while it is being opened is what comes back in the end, and following changes nothing about
-//! what is refused, and why.
+//! The batches streamed during recovery equal the recovered entries, and streaming does not change which logs are
+//! rejected, or why.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -14,15 +14,15 @@ use wal::{
 
 use crate::support::{append, contents, create, dir, entry, options};
 
-/// What was shown, as a log.
+/// The log that the streamed batches form.
 #[derive(Default)]
-struct Shown {
+struct Streamed {
     entries: Vec<Entry>,
     hard_state: Option<HardState>,
     batches: usize,
 }
 
-impl Shown {
+impl Streamed {
     fn take(&mut self, batch: RecoveredBatch) {
         self.batches += 1;
         if let Some(first) = batch.entries.first() {
@@ -40,13 +40,13 @@ fn stream(
     io: Arc<dyn Io>,
     options: &Options,
     after: u64,
-) -> (Shown, Result<(Wal, Recovered), Error>) {
-    let mut shown = Shown::default();
-    let opened = Wal::open_streaming(dir, io, options.clone(), after, &mut |batch| shown.take(batch));
-    (shown, opened)
+) -> (Streamed, Result<(Wal, Recovered), Error>) {
+    let mut streamed = Streamed::default();
+    let opened = Wal::open_streaming(dir, io, options.clone(), after, &mut |batch| streamed.take(batch));
+    (streamed, opened)
 }
 
-/// Six entries an append; now and then some are replaced by a later term.
+/// Six entries per append. Every tenth append replaces some with a later term.
 fn fill(wal: &mut Wal, appends: u64, bytes: usize) {
     for number in 1..=appends {
         let back = if number.is_multiple_of(10) { 4.min(wal.last_index()) } else { 0 };
@@ -66,7 +66,7 @@ fn small() -> (Disk, Options) {
     (io, options)
 }
 
-/// Segments so large that they are read by several threads.
+/// Segments large enough to be read by several threads.
 fn large() -> (tempfile::TempDir, Options) {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {
@@ -82,13 +82,13 @@ fn large() -> (tempfile::TempDir, Options) {
     (dir, options)
 }
 
-fn all_but_the_last_append(open: impl Fn(u64) -> (Shown, Result<(Wal, Recovered), Error>)) {
+fn all_but_the_last_append(open: impl Fn(u64) -> (Streamed, Result<(Wal, Recovered), Error>)) {
     for after in [0, 1, 5, 6, 150, 300, 390, 1000] {
-        let (shown, opened) = open(after);
+        let (streamed, opened) = open(after);
         let (wal, recovered) = opened.unwrap();
         let missing = &recovered.entries[recovered.entries.len() - 6..];
-        let Some(first) = shown.entries.first() else {
-            assert!(after >= missing[0].index - 1, "after {after} nothing was shown");
+        let Some(first) = streamed.entries.first() else {
+            assert!(after >= missing[0].index - 1, "after {after} nothing was streamed");
             continue;
         };
         assert!(
@@ -98,15 +98,15 @@ fn all_but_the_last_append(open: impl Fn(u64) -> (Shown, Result<(Wal, Recovered)
         );
         let expected = recovered.entries.iter().filter(|entry| entry.index >= first.index);
         let expected: Vec<_> = expected.filter(|entry| entry.index < missing[0].index).cloned().collect();
-        assert!(shown.entries == expected, "after {after}");
+        assert!(streamed.entries == expected, "after {after}");
         assert_eq!(wal.last_index(), recovered.entries.last().unwrap().index);
     }
     let (all, some) = (open(0).0.batches, open(300).0.batches);
-    assert!(all == 72 && some < all, "what was needed no more was passed over: {some} of {all}");
+    assert!(all == 72 && some < all, "unneeded batches are skipped: {some} of {all}");
 }
 
 #[test]
-fn everything_is_shown_but_the_last_append() {
+fn streams_all_but_the_last_append() {
     let (io, options) = small();
     all_but_the_last_append(|after| stream(dir(), Arc::new(io.fork()), &options, after));
     let (dir, options) = large();
@@ -120,21 +120,21 @@ fn outcome(opened: Result<(Wal, Recovered), Error>) -> String {
     }
 }
 
-/// Every hundredth byte or so of every file, and every file that is missing or cut.
+/// Corrupts about every hundredth byte of every file, and removes or truncates each file.
 #[test]
-fn damage_is_judged_as_without_following() {
+fn streaming_rejects_the_same_corruption() {
     let (io, options) = small();
-    let (mut refused, mut shown_before) = (0, 0);
+    let (mut rejected, mut streamed_before_error) = (0, 0);
     let mut compare = |corrupt: &Disk, what: &str| {
         let plain = outcome(Wal::open(dir(), Arc::new(corrupt.fork()), options.clone()));
         for after in [0, 200] {
             let followed = corrupt.fork();
             let before = contents(&followed);
-            let (shown, opened) = stream(dir(), Arc::new(followed.clone()), &options, after);
+            let (streamed, opened) = stream(dir(), Arc::new(followed.clone()), &options, after);
             if opened.is_err() {
-                refused += 1;
-                shown_before += usize::from(shown.batches > 0);
-                assert!(contents(&followed) == before, "{what}: a refused log was changed");
+                rejected += 1;
+                streamed_before_error += usize::from(streamed.batches > 0);
+                assert!(contents(&followed) == before, "{what}: a rejected log was changed");
             }
             assert_eq!(outcome(opened), plain, "{what}, after {after}");
         }
@@ -161,17 +161,17 @@ fn damage_is_judged_as_without_following() {
         compare(&corrupt, &format!("{name} missing"));
     }
     assert!(
-        refused > 500 && shown_before > 300,
-        "{refused} refused, {shown_before} after something was shown"
+        rejected > 500 && streamed_before_error > 300,
+        "{rejected} rejected, {streamed_before_error} after streaming began"
     );
 }
 
 #[test]
-fn damage_that_is_read_by_several_threads_is_judged_as_without_following() {
+fn streaming_rejects_the_same_corruption_with_several_readers() {
     let (dir, options) = large();
     let io = || Arc::new(OsIo::new());
     let names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path()).collect();
-    let mut shown_before = 0;
+    let mut streamed_before_error = 0;
     for name in names {
         for offset in [0, 1 << 20, 3 << 20, (5 << 20) + 777] {
             let file = OpenOptions::new().read(true).write(true).open(&name).unwrap();
@@ -179,11 +179,11 @@ fn damage_that_is_read_by_several_threads_is_judged_as_without_following() {
             file.read_exact_at(&mut old, offset).unwrap();
             file.write_all_at(&[0x5a; 3000], offset).unwrap();
             let plain = Wal::open(dir.path(), io(), options.clone());
-            let (shown, followed) = stream(dir.path(), io(), &options, 0);
-            shown_before += usize::from(followed.is_err() && shown.batches > 0);
+            let (streamed, followed) = stream(dir.path(), io(), &options, 0);
+            streamed_before_error += usize::from(followed.is_err() && streamed.batches > 0);
             assert_eq!(outcome(followed), outcome(plain), "{} at {offset}", name.display());
             file.write_all_at(&old, offset).unwrap();
         }
     }
-    assert!(shown_before > 0);
+    assert!(streamed_before_error > 0);
 }

@@ -20,7 +20,7 @@ pub(crate) fn contents(disk: &Disk) -> BTreeMap<String, Vec<u8>> {
     disk.names().into_iter().map(|name| (name.clone(), disk.bytes(&name))).collect()
 }
 
-/// Small segments, everything in a fixed order.
+/// Small segments and inline maintenance.
 pub(crate) fn options(segment_bytes: u64) -> Options {
     Options { segment_bytes, upkeep: Maintenance::Inline, fill: Fill::Allocate, ..Options::default() }
 }
@@ -37,11 +37,11 @@ pub(crate) fn open(io: &Disk, options: &Options) -> Result<(Wal, Recovered), Err
     Wal::open(dir(), Arc::new(io.clone()), options.clone())
 }
 
-/// An entry whose content follows from its index, term and length.
+/// An entry whose data depends on its index, term and length.
 pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     let mut data = vec![0; bytes];
     ChaCha8Rng::seed_from_u64(index << 32 | term << 16 | bytes as u64).fill_bytes(&mut data);
-    // Zeros too, as whole sectors: they must not pass for sectors that were never written.
+    // Some entries are zeros, whose sectors must not be mistaken for unwritten ones.
     if index.is_multiple_of(3) {
         data.fill(0);
     }
@@ -52,7 +52,7 @@ pub(crate) fn append(wal: &mut Wal, entries: &[Entry]) -> Result<(), Error> {
     wal.append(&Batch { entries, hard_state: None })
 }
 
-/// What a log must hold.
+/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     pub(crate) entries: Vec<Entry>,
@@ -93,7 +93,7 @@ impl Model {
     }
 }
 
-/// The size of a heavy test: from the environment, or the one given.
-pub(crate) fn size(name: &str, usual: u64) -> u64 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
+/// The size of a slow test, from the environment variable `name` or the default.
+pub(crate) fn size(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }

@@ -1,6 +1,7 @@
-//! For comparisons with bbolt itself: `bolt list FILE` prints what a file has, `bolt write SEED FILE` writes random buckets.
+//! For comparisons with bbolt: `bolt list FILE` prints a file's contents, and `bolt write SEED FILE` writes random
+//! buckets.
 
-#[path = "../tests/support/mod.rs"]
+#[path = "../tests/bolt/support/mod.rs"]
 mod support;
 
 use std::error::Error;
@@ -20,7 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         ["write", seed, path] => {
             let buckets = support::random_buckets(&mut ChaCha8Rng::seed_from_u64(seed.parse()?));
-            fs::write(path, support::written(&buckets)?)?;
+            fs::write(path, support::write_file(&buckets)?)?;
         }
         _ => return Err("usage: bolt list FILE | write SEED FILE".into()),
     }

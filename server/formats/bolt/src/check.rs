@@ -1,28 +1,28 @@
-//! The whole file: no page belongs to two.
+//! Checks a whole file for pages with two owners.
 
 use std::collections::BTreeMap;
 
 use crate::cursor::{Cursor, Entry};
-use crate::page::{HEAD_BYTES, Kind, u64_at};
+use crate::page::{HEADER_BYTES, Kind, u64_at};
 use crate::{Error, Reader, Source};
 
-/// Numbers of a freelist that are read at once.
-const PIECE: u64 = 8192;
-/// In place of a freelist's count: the real one follows, for 16 bits are too few.
+/// Freelist entries per read.
+const FREELIST_CHUNK: u64 = 8192;
+/// This count means that the real one follows, because it exceeds 16 bits.
 const COUNT_FOLLOWS: u16 = u16::MAX;
 
-/// What a file has.
+/// Counts of a file's contents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Contents {
     /// Buckets on all levels, without the root.
     pub buckets: u64,
     /// Keys with a value.
     pub records: u64,
-    /// Pages that nothing refers to and that the file does not call free: bbolt loses some when buckets are deleted.
+    /// Pages that are neither referenced nor free. bbolt leaks some when buckets are deleted.
     pub lost_pages: u64,
 }
 
-/// A bit for each page that was met, however many a file claims to have.
+/// A sparse bitmap of visited pages, whose size does not depend on the page count that the file declares.
 #[derive(Debug, Default)]
 pub(crate) struct PageSet {
     words: BTreeMap<u64, u64>,
@@ -33,12 +33,12 @@ impl PageSet {
         self.words.values().map(|word| u64::from(word.count_ones())).sum()
     }
 
-    /// Adds pages that are there; if one has been added before, `reason` is what's wrong with it.
+    /// Adds a run of pages. Fails with `reason` if one was already added.
     pub(crate) fn add_run(&mut self, page: u64, pages: u64, reason: &'static str) -> Result<(), Error> {
         for page in page..page + pages {
             let (word, bit) = (self.words.entry(page / 64).or_default(), 1 << (page % 64));
             if *word & bit != 0 {
-                return Err(Error::damaged(page, reason));
+                return Err(Error::corrupt(page, reason));
             }
             *word |= bit;
         }
@@ -47,14 +47,14 @@ impl PageSet {
 }
 
 impl<S: Source> Reader<S> {
-    /// Reads everything, and finds what reading a part of it would not: pages with two owners.
-    /// Needs a bit of memory for each page, and a few bytes for each bucket that is not small.
+    /// Reads the whole file, and also detects pages with two owners, which a partial read cannot. Uses one bit of
+    /// memory per page, and a few bytes per bucket that is not inline.
     pub fn check(&self) -> Result<Contents, Error> {
         let mut contents = Contents::default();
         let mut seen = PageSet::default();
         self.add_free_pages(&mut seen)?;
-        let mut waiting = vec![self.root()];
-        while let Some(bucket) = waiting.pop() {
+        let mut pending = vec![self.root()];
+        while let Some(bucket) = pending.pop() {
             let mut cursor = Cursor::new(self, bucket, Some(seen))?;
             while let Some(entry) = cursor.next()? {
                 let bucket = match entry {
@@ -66,7 +66,7 @@ impl<S: Source> Reader<S> {
                 };
                 contents.buckets += 1;
                 if bucket.has_pages() {
-                    waiting.push(bucket);
+                    pending.push(bucket);
                     continue;
                 }
                 let mut inline = Cursor::new(self, bucket, None)?;
@@ -74,9 +74,9 @@ impl<S: Source> Reader<S> {
                     contents.records += 1;
                 }
             }
-            seen = cursor.seen.take().expect("it was given");
+            seen = cursor.seen.take().expect("the cursor was given the set");
         }
-        // Without a list, whatever nobody refers to is free.
+        // Without a freelist, every unreferenced page is free.
         if self.freelist().is_some() {
             contents.lost_pages = self.pages() - 2 - seen.len();
         }
@@ -85,36 +85,36 @@ impl<S: Source> Reader<S> {
 
     fn add_free_pages(&self, seen: &mut PageSet) -> Result<(), Error> {
         let Some(page) = self.freelist() else { return Ok(()) };
-        let (head, _) = self.head(page)?;
-        if head.kind != Kind::Freelist as u16 {
-            return Err(Error::damaged(page, format!("its kind is {:#x}, not a freelist", head.kind)));
+        let (header, _) = self.header(page)?;
+        if header.kind != Kind::Freelist as u16 {
+            return Err(Error::corrupt(page, format!("its kind is {:#x}, not a freelist", header.kind)));
         }
-        let pages = u64::from(head.more) + 1;
+        let pages = u64::from(header.overflow) + 1;
         if pages > self.pages() * 8 / u64::from(self.page_bytes()) + 2 {
-            return Err(Error::damaged(page, format!("no list of free pages needs {pages} pages")));
+            return Err(Error::corrupt(page, format!("no freelist needs {pages} pages")));
         }
-        seen.add_run(page, pages, "it is the freelist's, and something else")?;
-        let mut at = HEAD_BYTES as u64;
-        let mut left = u64::from(head.count);
-        if head.count == COUNT_FOLLOWS {
+        seen.add_run(page, pages, "it is both the freelist and another page")?;
+        let mut at = HEADER_BYTES as u64;
+        let mut left = u64::from(header.count);
+        if header.count == COUNT_FOLLOWS {
             left = u64_at(&self.read(page, at, 8)?, 0);
             at += 8;
         }
         if left > (pages * u64::from(self.page_bytes()) - at) / 8 {
-            return Err(Error::damaged(page, format!("{left} free pages do not fit into the list of them")));
+            return Err(Error::corrupt(page, format!("{left} free pages do not fit into the freelist")));
         }
         while left > 0 {
-            let piece = left.min(PIECE);
-            let numbers = self.read(page, at, piece as usize * 8)?;
+            let chunk = left.min(FREELIST_CHUNK);
+            let numbers = self.read(page, at, chunk as usize * 8)?;
             for number in numbers.chunks_exact(8) {
                 let free = u64_at(number, 0);
                 if !(2..self.pages()).contains(&free) {
-                    return Err(Error::damaged(page, format!("it lists page {free}, which is not there")));
+                    return Err(Error::corrupt(page, format!("it lists page {free}, which does not exist")));
                 }
-                seen.add_run(free, 1, "it is free, and something else")?;
+                seen.add_run(free, 1, "it is both free and in use")?;
             }
-            left -= piece;
-            at += piece * 8;
+            left -= chunk;
+            at += chunk * 8;
         }
         Ok(())
     }

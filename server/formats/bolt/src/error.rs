@@ -1,25 +1,25 @@
-//! Why a file can't be read or written.
+//! Errors of reading and writing.
 
 use std::io;
 
 /// A file that can't be read, or records that can't be written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused to read.
+    /// A read failed.
     #[error("read at byte {offset}: {source}")]
     Read {
-        /// Where in the file.
+        /// The file offset.
         offset: u64,
-        /// The errno.
+        /// The OS error.
         source: io::Error,
     },
-    /// Whoever takes the file refused to.
+    /// A write to the sink failed.
     #[error("write: {0}")]
     Write(#[from] io::Error),
-    /// Not a file of bbolt's, or nothing of one is left that could be read.
+    /// Not a bbolt file, or both meta pages are unreadable.
     #[error("not a bbolt database: {0}")]
     Foreign(String),
-    /// A page is not what bbolt writes.
+    /// A page is corrupt.
     #[error("page {page} is damaged: {reason}")]
     Damaged {
         /// The page's number.
@@ -27,25 +27,25 @@ pub enum Error {
         /// What was expected and what was found.
         reason: String,
     },
-    /// More than the format holds.
+    /// A length is outside the format's limits.
     #[error("{what} of {found} bytes; between {least} and {most} are possible")]
     Limit {
-        /// What is too short or too long.
+        /// The item that is too short or too long.
         what: &'static str,
         /// Its length.
         found: u64,
-        /// The least length.
+        /// The minimum length.
         least: u64,
-        /// The greatest length.
+        /// The maximum length.
         most: u64,
     },
-    /// What was brought to the writer contradicts itself.
+    /// The records passed to the writer are inconsistent.
     #[error("records to be written {0}")]
     Records(&'static str),
 }
 
 impl Error {
-    pub(crate) fn damaged(page: u64, reason: impl Into<String>) -> Self {
+    pub(crate) fn corrupt(page: u64, reason: impl Into<String>) -> Self {
         Self::Damaged { page, reason: reason.into() }
     }
 }

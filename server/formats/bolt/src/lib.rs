@@ -2,26 +2,26 @@
 //!
 //! # The format
 //!
-//! Numbers are little-endian. A file is an array of pages of equal size, 4 KiB as a rule. Each page, or run of pages
-//! that belong together, begins with 16 bytes: its own number (u64), its kind (u16), how many elements it has (u16), and
-//! how many pages follow in the run (u32).
+//! Numbers are little-endian. A file is an array of pages of equal size, usually 4 KiB. Each page, or *run* of a page
+//! and its overflow pages, begins with a header of 16 bytes: its page number (u64), its kind (u16), its element count
+//! (u16), and the number of overflow pages (u32).
 //!
-//! | pages | hold |
+//! | pages | contents |
 //! |---|---|
-//! | 0 and 1 | a meta page each: page size, the root's page, the number of pages, a transaction's number and a checksum. The valid one with the higher number counts |
-//! | freelist | the numbers of pages that nobody uses; a file may do without |
+//! | 0 and 1 | a meta page each: page size, the root's page, the page count, a transaction id and a checksum. The valid one with the higher id applies |
+//! | freelist | the numbers of the free pages; optional |
 //! | branch | for each child: its first key, or a lower one, and its page |
 //! | leaf | keys and values; a value may be another bucket |
 //!
-//! A bucket is a tree of branches and leaves. Its entry in the parent is the root's page and a counter; a small one has
-//! page 0 there, and its only leaf follows in the entry ("inline"). The root is a bucket whose values are all buckets.
+//! A bucket is a tree of branches and leaves. Its entry in the parent contains its root page and a sequence counter. A
+//! small bucket has page 0 there, and its only leaf follows in the entry ("inline"). The root is a bucket whose values
+//! are all buckets.
 //!
 //! # Writing
 //!
-//! The meta pages come first and name the root, which is known last. So what is written is brought twice, from a view
-//! that does not change: to [`Sizes`], which only adds up lengths, and then to [`Writer`], which gives out the file from
-//! its first byte to its last. A branch follows its children as soon as it is full, so that neither of them keeps more
-//! than a page for each level of a tree.
+//! The meta pages come first, but name the root page, which is known last. So the caller makes two passes over an
+//! unchanging view: [`Sizes`] adds up the lengths, and [`Writer`] then emits the file sequentially. A branch is written
+//! as soon as it is full, so each pass keeps at most one page per tree level.
 //!
 //! ```
 //! let records = [("a", "1"), ("b", "2")];
@@ -47,29 +47,33 @@
 //!
 //! # Reading
 //!
-//! Nothing in a file is trusted: every page is compared with what its parent says about it before anything in it is
-//! given out, a run of pages is read only if its elements need it, and no walk looks at more pages than the file has.
-//! A walk keeps up to 256 KiB for each level of a tree, and one value, of up to 64 MiB.
+//! The reader trusts nothing in a file. It checks every page against its parent before returning any of its contents,
+//! reads overflow pages only if the elements need them, and never visits more pages than the file has. A cursor keeps
+//! up to 256 KiB per tree level, and one value of up to 64 MiB.
 //!
-//! [`Writer`] puts the pages of a bucket side by side and its leaves in order, so [`Arriving`] can read one from a stream.
+//! [`Writer`] stores a bucket's pages contiguously and its leaves in order, so [`BucketStream`] can read one from a
+//! stream.
 
-mod arriving;
 mod check;
 mod cursor;
+mod stream;
+#[rustfmt::skip]
+mod deprecated;
 mod error;
+mod layout;
 mod meta;
 mod node;
 mod page;
 mod reader;
-mod shape;
 mod source;
 mod writer;
 
-pub use arriving::{Arrived, Arriving};
 pub use check::Contents;
 pub use cursor::{Cursor, Entry};
+pub use deprecated::*;
 pub use error::Error;
+pub use layout::{Layout, Sizes};
 pub use reader::{Bucket, Reader};
-pub use shape::{Layout, Sizes};
 pub use source::Source;
+pub use stream::{BucketStream, StreamedBucket};
 pub use writer::Writer;

@@ -1,45 +1,45 @@
-//! A leaf or a branch as it was read, compared with what bbolt writes.
+//! Parses and validates a leaf or branch.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::Error;
-use crate::page::{ELEMENT_BYTES, HEAD_BYTES, Head, IS_BUCKET, Kind, u32_at, u64_at};
+use crate::page::{ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, Kind, PageHeader, u32_at, u64_at};
 
-/// What a node keeps in memory at most. bbolt splits a node that has more than a page and four keys.
-pub(crate) const KEPT_BYTES: u64 = 256 << 10;
-/// The longest value that is read. etcd advises against requests of more than 10 MiB.
-pub(crate) const LONGEST_VALUE: u64 = 64 << 20;
+/// The maximum memory that a node caches. bbolt splits a node with more than one page and four keys.
+pub(crate) const MAX_CACHED_BYTES: u64 = 256 << 10;
+/// The largest value that is read. etcd advises against requests above 10 MiB.
+pub(crate) const MAX_VALUE_BYTES: u64 = 64 << 20;
 
-/// A page, or run of pages, whose elements can be asked for.
+/// A validated page or run of pages.
 #[derive(Debug)]
 pub(crate) struct Node<'f> {
-    /// Where it was found: its own number, or that of the leaf which it lies in.
+    /// Its page number, or for an inline bucket that of the enclosing leaf.
     pub(crate) page: u64,
     pub(crate) kind: Kind,
     pub(crate) count: usize,
-    /// All of it; of a long run only head and elements.
+    /// The whole node, or only the header and elements of a large run.
     bytes: Cow<'f, [u8]>,
-    /// Of a long run, whose values stay in the file until they are asked for.
+    /// The keys of a large run, whose values are read on demand.
     keys: Option<Vec<Cow<'f, [u8]>>>,
 }
 
 /// A value of a leaf.
 pub(crate) enum Value<'n> {
-    Kept(&'n [u8]),
-    /// Counted from the start of the run.
+    Cached(&'n [u8]),
+    /// A byte range relative to the start of the run.
     InFile(Range<usize>),
 }
 
-/// Where an element's key and value lie.
-struct Place {
+/// The byte ranges of an element's key and value.
+struct ElementRanges {
     key: Range<usize>,
     value: Range<usize>,
 }
 
-/// Which of the two kinds of a tree's pages a head says; else the reason why it is neither.
-pub(crate) fn kind(head: Head) -> Result<Kind, String> {
-    match head.kind {
+/// Whether a header is a branch's or a leaf's. Any other kind is an error.
+pub(crate) fn kind(header: PageHeader) -> Result<Kind, String> {
+    match header.kind {
         1 => Ok(Kind::Branch),
         2 => Ok(Kind::Leaf),
         other => Err(format!("its kind is {other:#x}, neither a branch nor a leaf")),
@@ -47,19 +47,19 @@ pub(crate) fn kind(head: Head) -> Result<Kind, String> {
 }
 
 /// Bytes up to the end of the elements, without keys and values.
-pub(crate) fn table_bytes(head: Head) -> usize {
-    HEAD_BYTES + usize::from(head.count) * ELEMENT_BYTES
+pub(crate) fn table_bytes(header: PageHeader) -> usize {
+    HEADER_BYTES + usize::from(header.count) * ELEMENT_BYTES
 }
 
-/// Where the last key or value ends, counted from the start of `table`, which has all elements.
+/// The end of the last key or value, relative to the start of `table`, which contains all elements.
 pub(crate) fn end_of(kind: Kind, table: &[u8], count: usize) -> u64 {
-    let Some(last) = count.checked_sub(1) else { return HEAD_BYTES as u64 };
-    let at = HEAD_BYTES + last * ELEMENT_BYTES;
+    let Some(last) = count.checked_sub(1) else { return HEADER_BYTES as u64 };
+    let at = HEADER_BYTES + last * ELEMENT_BYTES;
     let (position, key, value) = numbers(kind, table, at);
     at as u64 + position + key + value
 }
 
-/// Position, length of the key and of the value of the element at `at`.
+/// The position, key length and value length of the element at `at`.
 fn numbers(kind: Kind, bytes: &[u8], at: usize) -> (u64, u64, u64) {
     let number = |index: usize| u64::from(u32_at(bytes, at + index * 4));
     match kind {
@@ -69,105 +69,105 @@ fn numbers(kind: Kind, bytes: &[u8], at: usize) -> (u64, u64, u64) {
 }
 
 impl<'f> Node<'f> {
-    /// Takes the bytes of a whole page or run if all elements lie in it, one after the other, and their keys ascend.
+    /// Validates a whole page or run: its elements lie within it without overlap, and their keys ascend.
     pub(crate) fn new(page: u64, bytes: Cow<'f, [u8]>) -> Result<Self, Error> {
         let length = bytes.len() as u64;
-        Self::placed(page, bytes, length)?.ordered()
+        Self::with_checked_bounds(page, bytes, length)?.check_order()
     }
 
-    /// The same for a run of `length` bytes that is too long to be kept. `read` gives parts of it.
-    pub(crate) fn long(
+    /// Like `new`, for a run of `length` bytes that is too large to cache. `read` returns parts of it.
+    pub(crate) fn large(
         page: u64,
         table: Cow<'f, [u8]>,
         length: u64,
         read: impl Fn(Range<usize>) -> Result<Cow<'f, [u8]>, Error>,
     ) -> Result<Self, Error> {
-        let mut node = Self::placed(page, table, length)?;
-        let keys = (0..node.count).map(|index| node.place(index).key);
+        let mut node = Self::with_checked_bounds(page, table, length)?;
+        let keys = (0..node.count).map(|index| node.location(index).key);
         let kept = node.bytes.len() + keys.clone().map(|key| key.len()).sum::<usize>();
-        if kept as u64 > KEPT_BYTES {
-            return Err(Error::damaged(
+        if kept as u64 > MAX_CACHED_BYTES {
+            return Err(Error::corrupt(
                 page,
-                format!("its keys take {kept} bytes; up to {KEPT_BYTES} are read"),
+                format!("its keys take {kept} bytes; up to {MAX_CACHED_BYTES} are read"),
             ));
         }
         node.keys = Some(keys.map(read).collect::<Result<_, _>>()?);
-        node.ordered()
+        node.check_order()
     }
 
-    /// Looks at head and elements only.
-    fn placed(page: u64, bytes: Cow<'f, [u8]>, length: u64) -> Result<Self, Error> {
-        let damaged = |reason: String| Error::damaged(page, reason);
-        if bytes.len() < HEAD_BYTES {
-            return Err(damaged(format!("{} bytes are too few for its head", bytes.len())));
+    /// Validates only the header and the elements.
+    fn with_checked_bounds(page: u64, bytes: Cow<'f, [u8]>, length: u64) -> Result<Self, Error> {
+        let corrupt = |reason: String| Error::corrupt(page, reason);
+        if bytes.len() < HEADER_BYTES {
+            return Err(corrupt(format!("{} bytes are too few for its header", bytes.len())));
         }
-        let head = Head::decode(&bytes);
-        let kind = kind(head).map_err(damaged)?;
-        let mut free = table_bytes(head);
+        let header = PageHeader::decode(&bytes);
+        let kind = kind(header).map_err(corrupt)?;
+        let mut free = table_bytes(header);
         if free > bytes.len() {
-            return Err(damaged(format!("{} elements do not fit into {} bytes", head.count, bytes.len())));
+            return Err(corrupt(format!("{} elements do not fit into {} bytes", header.count, bytes.len())));
         }
-        let node = Self { page, kind, count: usize::from(head.count), bytes, keys: None };
+        let node = Self { page, kind, count: usize::from(header.count), bytes, keys: None };
         for index in 0..node.count {
-            let at = HEAD_BYTES + index * ELEMENT_BYTES;
+            let at = HEADER_BYTES + index * ELEMENT_BYTES;
             let (position, key, value) = numbers(kind, &node.bytes, at);
             let start = at as u64 + position;
             if start < free as u64 || start + key + value > length {
-                return Err(damaged(format!("element {index} lies outside of its place")));
+                return Err(corrupt(format!("element {index} is out of bounds")));
             }
             if key == 0 {
-                return Err(damaged(format!("element {index} has no key")));
+                return Err(corrupt(format!("element {index} has no key")));
             }
             if kind == Kind::Leaf && u32_at(&node.bytes, at) > IS_BUCKET {
-                return Err(damaged(format!("element {index} has unknown flags")));
+                return Err(corrupt(format!("element {index} has unknown flags")));
             }
-            if value > LONGEST_VALUE {
-                return Err(damaged(format!(
-                    "element {index} has {value} bytes; up to {LONGEST_VALUE} are read"
+            if value > MAX_VALUE_BYTES {
+                return Err(corrupt(format!(
+                    "element {index} has {value} bytes; up to {MAX_VALUE_BYTES} are read"
                 )));
             }
-            free = usize::try_from(start + key + value).expect("it was compared with a length");
+            free = usize::try_from(start + key + value).expect("bounds were checked");
         }
         Ok(node)
     }
 
-    fn ordered(self) -> Result<Self, Error> {
+    fn check_order(self) -> Result<Self, Error> {
         let Some(index) = (1..self.count).find(|index| self.key(index - 1) >= self.key(*index)) else {
             return Ok(self);
         };
-        Err(Error::damaged(self.page, format!("the key of element {index} does not follow the one before")))
+        Err(Error::corrupt(self.page, format!("the key of element {index} does not follow the one before")))
     }
 
-    fn place(&self, index: usize) -> Place {
+    fn location(&self, index: usize) -> ElementRanges {
         assert!(index < self.count, "page {} has {} elements", self.page, self.count);
-        let at = HEAD_BYTES + index * ELEMENT_BYTES;
+        let at = HEADER_BYTES + index * ELEMENT_BYTES;
         let (position, key, value) = numbers(self.kind, &self.bytes, at);
-        let [position, key, value] = [position, key, value]
-            .map(|number| usize::try_from(number).expect("it was compared with a length"));
+        let [position, key, value] =
+            [position, key, value].map(|number| usize::try_from(number).expect("bounds were checked"));
         let start = at + position;
-        Place { key: start..start + key, value: start + key..start + key + value }
+        ElementRanges { key: start..start + key, value: start + key..start + key + value }
     }
 
     pub(crate) fn key(&self, index: usize) -> &[u8] {
         match &self.keys {
             Some(keys) => &keys[index],
-            None => &self.bytes[self.place(index).key],
+            None => &self.bytes[self.location(index).key],
         }
     }
 
-    /// Of a leaf.
+    /// For a leaf.
     pub(crate) fn value(&self, index: usize) -> Value<'_> {
-        let place = self.place(index).value;
-        if self.keys.is_some() { Value::InFile(place) } else { Value::Kept(&self.bytes[place]) }
+        let location = self.location(index).value;
+        if self.keys.is_some() { Value::InFile(location) } else { Value::Cached(&self.bytes[location]) }
     }
 
-    /// Of a leaf: whether the value is a bucket.
+    /// For a leaf: whether the value is a bucket.
     pub(crate) fn is_bucket(&self, index: usize) -> bool {
-        u32_at(&self.bytes, HEAD_BYTES + index * ELEMENT_BYTES) == IS_BUCKET
+        u32_at(&self.bytes, HEADER_BYTES + index * ELEMENT_BYTES) == IS_BUCKET
     }
 
-    /// Of a branch: the child's page.
+    /// For a branch: the child's page.
     pub(crate) fn child(&self, index: usize) -> u64 {
-        u64_at(&self.bytes, HEAD_BYTES + index * ELEMENT_BYTES + 8)
+        u64_at(&self.bytes, HEADER_BYTES + index * ELEMENT_BYTES + 8)
     }
 }

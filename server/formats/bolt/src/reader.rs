@@ -1,68 +1,68 @@
-//! Opening a file, and reading its pages.
+//! Opens a file and reads its pages.
 
 use std::borrow::Cow;
 
 use crate::cursor::{Cursor, Entry};
 use crate::meta::{META_PAGE_BYTES, Meta};
-use crate::node::{self, KEPT_BYTES, Node};
-use crate::page::{BUCKET_BYTES, Head, u64_at};
+use crate::node::{self, MAX_CACHED_BYTES, Node};
+use crate::page::{BUCKET_BYTES, PageHeader, u64_at};
 use crate::{Error, Source};
 
-/// Sizes that a page may have: what bbolt itself looks for.
-const SMALLEST_PAGE: u32 = 1 << 10;
-const LARGEST_PAGE: u32 = 16 << 20;
-/// The longest run of pages: bbolt puts up to four values into one, however long they are.
-const LONGEST_RUN: u64 = 1 << 30;
+/// The range of page sizes that bbolt itself probes.
+const MIN_PAGE_BYTES: u32 = 1 << 10;
+const MAX_PAGE_BYTES: u32 = 16 << 20;
+/// The largest run of pages. bbolt puts up to four values into one, whatever their size.
+const MAX_RUN_BYTES: u64 = 1 << 30;
 
-/// A file of bbolt's.
+/// A bbolt file.
 #[derive(Debug)]
 pub struct Reader<S> {
     source: S,
     meta: Meta,
 }
 
-/// A bucket that was found, and can be walked through with [`Reader::cursor`].
+/// A handle to a bucket, for [`Reader::cursor`].
 #[derive(Debug, Clone)]
 pub struct Bucket {
-    /// The counter that users of bbolt may raise.
+    /// The bucket's sequence counter.
     pub sequence: u64,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// The root's page.
     Page(u64),
-    /// The only leaf, which lies in an entry on this page.
+    /// The only leaf, stored in an entry on this page.
     Inline { page: u64, leaf: Vec<u8> },
 }
 
 impl Bucket {
-    /// From an entry on `page`.
+    /// Decodes an entry on `page`.
     pub(crate) fn decode(page: u64, entry: &[u8]) -> Result<Self, Error> {
         if entry.len() < BUCKET_BYTES {
-            return Err(Self::misfit(page, entry.len()));
+            return Err(Self::invalid_entry(page, entry.len()));
         }
-        let place = match u64_at(entry, 0) {
-            0 => Place::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
-            root => Place::Page(root),
+        let location = match u64_at(entry, 0) {
+            0 => Location::Inline { page, leaf: entry[BUCKET_BYTES..].to_owned() },
+            root => Location::Page(root),
         };
-        Ok(Self { sequence: u64_at(entry, 8), place })
+        Ok(Self { sequence: u64_at(entry, 8), location })
     }
 
-    /// An entry on `page` has a length that no bucket's has.
-    pub(crate) fn misfit(page: u64, bytes: usize) -> Error {
-        Error::damaged(page, format!("the entry of a bucket has {bytes} bytes"))
+    /// The error for a bucket entry of an impossible length.
+    pub(crate) fn invalid_entry(page: u64, bytes: usize) -> Error {
+        Error::corrupt(page, format!("the entry of a bucket has {bytes} bytes"))
     }
 
     /// Whether it has pages of its own.
     pub(crate) fn has_pages(&self) -> bool {
-        matches!(self.place, Place::Page(_))
+        matches!(self.location, Location::Page(_))
     }
 }
 
 impl<S: Source> Reader<S> {
-    /// Opens a file by the valid meta page of the last transaction. Bytes after the last page are nobody's.
+    /// Opens a file at its newest valid meta page. Bytes after the last page are ignored.
     pub fn open(source: S) -> Result<Self, Error> {
         let length = source.length().map_err(|source| Error::Read { offset: 0, source })?;
         let read = |offset: u64| {
@@ -81,9 +81,9 @@ impl<S: Source> Reader<S> {
                     .filter(|second| second.txn > first.txn && second.page_bytes == first.page_bytes);
                 newer.unwrap_or(first)
             }
-            // The second page begins where the first ends, and only the first says where.
+            // The second meta page's offset is the page size, which only the first records. So try every size.
             Err(reason) => {
-                let mut sizes = (SMALLEST_PAGE.ilog2()..=LARGEST_PAGE.ilog2()).map(|power| 1_u32 << power);
+                let mut sizes = (MIN_PAGE_BYTES.ilog2()..=MAX_PAGE_BYTES.ilog2()).map(|power| 1_u32 << power);
                 let found = sizes.find_map(|size| {
                     let second = read(u64::from(size));
                     second.map(|second| second.ok().filter(|second| second.page_bytes == size)).transpose()
@@ -94,19 +94,19 @@ impl<S: Source> Reader<S> {
             }
         };
         let page_bytes = meta.page_bytes;
-        if !page_bytes.is_power_of_two() || !(SMALLEST_PAGE..=LARGEST_PAGE).contains(&page_bytes) {
-            return Err(Error::Foreign(format!("its pages are said to have {page_bytes} bytes")));
+        if !page_bytes.is_power_of_two() || !(MIN_PAGE_BYTES..=MAX_PAGE_BYTES).contains(&page_bytes) {
+            return Err(Error::Foreign(format!("its meta page declares pages of {page_bytes} bytes")));
         }
         let end = meta.pages.checked_mul(u64::from(page_bytes));
         if end.is_none_or(|end| end > length) {
             let pages = meta.pages;
             let reason = format!("the file ends after {length} bytes, before the last of {pages} pages");
-            return Err(Error::damaged(length / u64::from(page_bytes), reason));
+            return Err(Error::corrupt(length / u64::from(page_bytes), reason));
         }
         Ok(Self { source, meta })
     }
 
-    /// Number of pages. What follows them in the file does not belong to the database.
+    /// The page count. Any bytes after these pages do not belong to the database.
     pub fn pages(&self) -> u64 {
         self.meta.pages
     }
@@ -116,12 +116,12 @@ impl<S: Source> Reader<S> {
         self.meta.page_bytes
     }
 
-    /// The bucket that has all others.
+    /// The root bucket, which contains all others.
     pub fn root(&self) -> Bucket {
-        Bucket { sequence: self.meta.sequence, place: Place::Page(self.meta.root) }
+        Bucket { sequence: self.meta.sequence, location: Location::Page(self.meta.root) }
     }
 
-    /// A bucket of the root.
+    /// Looks up a top-level bucket.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Bucket>, Error> {
         let mut cursor = self.cursor(self.root())?;
         while let Some(entry) = cursor.next()? {
@@ -148,58 +148,61 @@ impl<S: Source> Reader<S> {
         self.source.read(offset, length).map_err(|source| Error::Read { offset, source })
     }
 
-    /// The head of a page that something refers to, if the page can be there and says that it is this one. Also
-    /// returns what was read for it: the whole page, as a rule.
-    pub(crate) fn head(&self, page: u64) -> Result<(Head, Cow<'_, [u8]>), Error> {
+    /// Reads the header of a referenced page, and checks its range and page number. Also returns the bytes read,
+    /// usually the whole page.
+    pub(crate) fn header(&self, page: u64) -> Result<(PageHeader, Cow<'_, [u8]>), Error> {
         let pages = self.meta.pages;
         if !(2..pages).contains(&page) {
-            return Err(Error::damaged(
+            return Err(Error::corrupt(
                 page,
-                format!("it is referred to, but is none of 2 to {}", pages.saturating_sub(1)),
+                format!("it is referenced, but outside the range 2 to {}", pages.saturating_sub(1)),
             ));
         }
-        let first = self.read(page, 0, u64::from(self.meta.page_bytes).min(KEPT_BYTES) as usize)?;
-        let head = Head::decode(&first);
-        if head.page != page {
-            return Err(Error::damaged(page, format!("it says that it is page {}", head.page)));
+        let first = self.read(page, 0, u64::from(self.meta.page_bytes).min(MAX_CACHED_BYTES) as usize)?;
+        let header = PageHeader::decode(&first);
+        if header.page != page {
+            return Err(Error::corrupt(page, format!("its header has page number {}", header.page)));
         }
-        if u64::from(head.more) >= pages - page {
-            return Err(Error::damaged(page, format!("the {} pages after it go past the end", head.more)));
+        if u64::from(header.overflow) >= pages - page {
+            return Err(Error::corrupt(
+                page,
+                format!("the {} pages after it go past the end", header.overflow),
+            ));
         }
-        Ok((head, first))
+        Ok((header, first))
     }
 
-    /// A leaf or a branch. Also returns the number of its pages.
+    /// Reads a leaf or branch. Also returns its page count.
     pub(crate) fn node(&self, page: u64) -> Result<(Node<'_>, u64), Error> {
-        let (head, first) = self.head(page)?;
-        let kind = node::kind(head).map_err(|reason| Error::damaged(page, reason))?;
+        let (header, first) = self.header(page)?;
+        let kind = node::kind(header).map_err(|reason| Error::corrupt(page, reason))?;
         let page_bytes = u64::from(self.meta.page_bytes);
-        let pages = u64::from(head.more) + 1;
+        let pages = u64::from(header.overflow) + 1;
         let run_bytes = pages * page_bytes;
         let length = first.len() as u64;
         if length == run_bytes {
             return Ok((Node::new(page, first)?, pages));
         }
-        // More is read only after the elements have said that they need it.
-        let damaged = |reason: String| Err(Error::damaged(page, reason));
-        let table = match node::table_bytes(head) as u64 {
+        // Reads overflow pages only after checking that the elements need them.
+        let corrupt = |reason: String| Err(Error::corrupt(page, reason));
+        let table = match node::table_bytes(header) as u64 {
             bytes if bytes > run_bytes => {
-                return damaged(format!("{} elements do not fit into its pages", head.count));
+                return corrupt(format!("{} elements do not fit into its pages", header.count));
             }
             bytes if bytes <= length => Cow::Owned(first[..bytes as usize].to_vec()),
             bytes => self.read(page, 0, bytes as usize)?,
         };
-        let end = node::end_of(kind, &table, usize::from(head.count));
-        // Old versions of bbolt took a page more where the last one was filled to its end.
-        if end > run_bytes || end / page_bytes < u64::from(head.more) {
-            return damaged(format!("its elements take {end} bytes, but {pages} pages are theirs"));
+        let end = node::end_of(kind, &table, usize::from(header.count));
+        // Old versions of bbolt allocated an extra page if the last one was exactly full.
+        if end > run_bytes || end / page_bytes < u64::from(header.overflow) {
+            return corrupt(format!("its elements take {end} bytes, but {pages} pages are allocated"));
         }
-        if run_bytes > LONGEST_RUN {
-            return damaged(format!("it has {run_bytes} bytes; up to {LONGEST_RUN} are read"));
+        if run_bytes > MAX_RUN_BYTES {
+            return corrupt(format!("it has {run_bytes} bytes; up to {MAX_RUN_BYTES} are read"));
         }
         let node = match run_bytes {
-            ..=KEPT_BYTES => Node::new(page, self.read(page, 0, run_bytes as usize)?),
-            _ => Node::long(page, table, run_bytes, |part| self.read(page, part.start as u64, part.len())),
+            ..=MAX_CACHED_BYTES => Node::new(page, self.read(page, 0, run_bytes as usize)?),
+            _ => Node::large(page, table, run_bytes, |part| self.read(page, part.start as u64, part.len())),
         };
         Ok((node?, pages))
     }

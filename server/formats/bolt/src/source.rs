@@ -1,16 +1,16 @@
-//! Where a file's bytes come from.
+//! The reader's input.
 
 use std::borrow::Cow;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-/// A file to read from: an open one, or bytes in memory, such as a map of it.
+/// An open file, or bytes in memory such as a map of one.
 pub trait Source {
     /// Length in bytes.
     fn length(&self) -> io::Result<u64>;
 
-    /// The bytes from `offset` on; all of them, or an error.
+    /// Reads exactly `length` bytes at `offset`.
     fn read(&self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>>;
 }
 

@@ -1,29 +1,29 @@
-//! The second pass: the file, from its first byte to its last.
+//! The second pass, which writes the file sequentially.
 
 use std::io::Write;
 
 use crate::Error;
+use crate::layout::{FREELIST_PAGE, FullPage, Layout, Planner, Step};
 use crate::meta::Meta;
-use crate::page::{ELEMENT_BYTES, HEAD_BYTES, Head, IS_BUCKET, Kind, PAGE_BYTES};
-use crate::shape::{FREELIST_PAGE, Full, Layout, Shape, Step};
+use crate::page::{ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, Kind, PAGE_BYTES, PageHeader};
 
-/// Writes a file, given the records whose lengths [`Sizes`](crate::Sizes) was given, in the same order. `W` is written
-/// to in pieces of any size.
+/// Writes a file from the records whose lengths [`Sizes`](crate::Sizes) received, in the same order. Writes to `W` have
+/// any size.
 #[derive(Debug)]
 pub struct Writer<W> {
-    shape: Shape,
+    planner: Planner,
     layout: Layout,
     pages: Pages<W>,
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes what stands before the first bucket.
+    /// Writes the meta pages and the freelist.
     pub fn begin(sink: W, layout: Layout) -> Result<Self, Error> {
         let mut pages = Pages {
             sink,
             end: layout.pages,
-            bucket: Draft::default(),
-            root: Draft::default(),
+            bucket: PendingTree::default(),
+            root: PendingTree::default(),
             name: Vec::new(),
         };
         for txn in [0, 1] {
@@ -37,69 +37,69 @@ impl<W: Write> Writer<W> {
             };
             pages.padded(&meta.encode())?;
         }
-        let freelist = Head { page: FREELIST_PAGE, kind: Kind::Freelist as u16, count: 0, more: 0 };
+        let freelist = PageHeader { page: FREELIST_PAGE, kind: Kind::Freelist as u16, count: 0, overflow: 0 };
         pages.padded(&freelist.encode())?;
-        Ok(Self { shape: Shape::default(), layout, pages })
+        Ok(Self { planner: Planner::default(), layout, pages })
     }
 
-    /// Begins the next bucket; names ascend.
+    /// Begins the next bucket. Names must ascend.
     pub fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
-        self.shape.bucket(name.len(), &mut |step| self.pages.take(step))?;
+        self.planner.bucket(name.len(), &mut |step| self.pages.execute(step))?;
         if !self.pages.name.is_empty() && *self.pages.name >= *name {
             return Err(Error::Records("have buckets that do not ascend"));
         }
         self.pages.name = name.to_owned();
-        self.pages.bucket = Draft::default();
+        self.pages.bucket = PendingTree::default();
         Ok(())
     }
 
-    /// Adds a record to the bucket that was begun last; keys ascend.
+    /// Adds a record to the current bucket. Keys must ascend.
     pub fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.shape.record(key.len(), value.len(), &mut |step| self.pages.take(step))?;
-        let draft = &mut self.pages.bucket;
-        if !draft.last_key.is_empty() && *draft.last_key >= *key {
+        self.planner.record(key.len(), value.len(), &mut |step| self.pages.execute(step))?;
+        let tree = &mut self.pages.bucket;
+        if !tree.last_key.is_empty() && *tree.last_key >= *key {
             return Err(Error::Records("have keys that do not ascend"));
         }
-        draft.last_key.clear();
-        draft.last_key.extend_from_slice(key);
-        draft.level(0).add(key, &[value], Rest::Flags(0));
+        tree.last_key.clear();
+        tree.last_key.extend_from_slice(key);
+        tree.level(0).add(key, &[value], ElementExtra::Flags(0));
         Ok(())
     }
 
-    /// Writes what is left, and flushes.
+    /// Writes the remaining pages, and flushes.
     pub fn finish(mut self) -> Result<W, Error> {
-        let layout = self.shape.finish(&mut |step| self.pages.take(step))?;
+        let layout = self.planner.finish(&mut |step| self.pages.execute(step))?;
         if layout != self.layout {
-            return Err(DIFFERS);
+            return Err(PASSES_DIFFER);
         }
         self.pages.sink.flush()?;
         Ok(self.pages.sink)
     }
 }
 
-const DIFFERS: Error = Error::Records("differ from those of the first pass");
+const PASSES_DIFFER: Error = Error::Records("differ from those of the first pass");
 
 #[derive(Debug)]
 struct Pages<W> {
     sink: W,
-    /// Pages that the file may have.
+    /// The page count from the first pass.
     end: u64,
-    /// The bucket that was begun last.
-    bucket: Draft,
-    root: Draft,
+    /// The current bucket.
+    bucket: PendingTree,
+    root: PendingTree,
     /// The bucket's name.
     name: Vec<u8>,
 }
 
-/// What waits for pages that are not full, on each level of a tree; leaf first.
+/// The elements of the open page on each level of a tree, leaf first.
 #[derive(Debug, Default)]
-struct Draft {
-    levels: Vec<Waiting>,
+struct PendingTree {
+    levels: Vec<PendingPage>,
     last_key: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingPage {
     elements: Vec<Element>,
     /// Keys and values, one after the other.
     data: Vec<u8>,
@@ -109,60 +109,62 @@ struct Waiting {
 struct Element {
     key_bytes: u32,
     value_bytes: u32,
-    rest: Rest,
+    extra: ElementExtra,
 }
 
-/// What an element has besides lengths.
+/// An element's remaining field.
 #[derive(Debug, Clone, Copy)]
-enum Rest {
+enum ElementExtra {
     /// In a leaf.
     Flags(u32),
     /// In a branch: the child's page.
     Child(u64),
 }
 
-impl Draft {
-    fn level(&mut self, level: usize) -> &mut Waiting {
+impl PendingTree {
+    fn level(&mut self, level: usize) -> &mut PendingPage {
         while self.levels.len() <= level {
-            self.levels.push(Waiting::default());
+            self.levels.push(PendingPage::default());
         }
         &mut self.levels[level]
     }
 }
 
-impl Waiting {
+impl PendingPage {
     /// Adds an element whose value comes in parts.
-    fn add(&mut self, key: &[u8], value: &[&[u8]], rest: Rest) {
+    fn add(&mut self, key: &[u8], value: &[&[u8]], extra: ElementExtra) {
         let length = |bytes: usize| u32::try_from(bytes).expect("lengths were checked");
         let value_bytes = length(value.iter().map(|part| part.len()).sum());
-        self.elements.push(Element { key_bytes: length(key.len()), value_bytes, rest });
+        self.elements.push(Element { key_bytes: length(key.len()), value_bytes, extra });
         self.data.extend_from_slice(key);
         value.iter().for_each(|part| self.data.extend_from_slice(part));
     }
 
-    /// The first so many elements as a page; without zeros up to its end.
-    fn encode(&self, count: usize, page: u64, more: u64) -> (Vec<u8>, usize) {
+    /// Encodes the header and the first `count` elements. Also returns the length of their keys and values.
+    fn encode(&self, count: usize, page: u64, overflow: u64) -> (Vec<u8>, usize) {
         let elements = &self.elements[..count];
         let kind = match elements.first() {
-            Some(Element { rest: Rest::Child(_), .. }) => Kind::Branch,
+            Some(Element { extra: ElementExtra::Child(_), .. }) => Kind::Branch,
             _ => Kind::Leaf,
         };
-        let head = Head {
+        let header = PageHeader {
             page,
             kind: kind as u16,
-            count: u16::try_from(count).expect("a page holds fewer elements"),
-            more: u32::try_from(more).expect("a run holds a few values"),
+            count: u16::try_from(count).expect("a page's element count fits"),
+            overflow: u32::try_from(overflow).expect("a run contains only a few values"),
         };
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + count * ELEMENT_BYTES);
-        bytes.extend_from_slice(&head.encode());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + count * ELEMENT_BYTES);
+        bytes.extend_from_slice(&header.encode());
         let mut taken = 0;
         for (at, element) in elements.iter().enumerate() {
-            // Counted from the element's own first byte.
-            let position =
-                u32::try_from((count - at) * ELEMENT_BYTES + taken).expect("a run holds a few values");
-            let (numbers, child) = match element.rest {
-                Rest::Flags(flags) => ([flags, position, element.key_bytes, element.value_bytes], None),
-                Rest::Child(page) => ([position, element.key_bytes, 0, 0], Some(page)),
+            // Relative to the element's first byte.
+            let position = u32::try_from((count - at) * ELEMENT_BYTES + taken)
+                .expect("a run contains only a few values");
+            let (numbers, child) = match element.extra {
+                ElementExtra::Flags(flags) => {
+                    ([flags, position, element.key_bytes, element.value_bytes], None)
+                }
+                ElementExtra::Child(page) => ([position, element.key_bytes, 0, 0], Some(page)),
             };
             numbers.iter().for_each(|number| bytes.extend_from_slice(&number.to_le_bytes()));
             if let Some(page) = child {
@@ -176,7 +178,7 @@ impl Waiting {
 }
 
 impl<W: Write> Pages<W> {
-    fn take(&mut self, step: Step) -> Result<(), Error> {
+    fn execute(&mut self, step: Step) -> Result<(), Error> {
         match step {
             Step::OfBucket(full) => write_full(&mut self.sink, self.end, &mut self.bucket, full),
             Step::OfRoot(full) => write_full(&mut self.sink, self.end, &mut self.root, full),
@@ -184,37 +186,38 @@ impl<W: Write> Pages<W> {
                 let mut entry = [0; 16];
                 entry[..8].copy_from_slice(&root.unwrap_or(0).to_le_bytes());
                 let leaf = self.bucket.level(0);
-                let (head, _) = leaf.encode(leaf.elements.len(), 0, 0);
-                let inline: &[&[u8]] = if root.is_none() { &[&entry, &head, &leaf.data] } else { &[&entry] };
-                self.root.level(0).add(&self.name, inline, Rest::Flags(IS_BUCKET));
+                let (header, _) = leaf.encode(leaf.elements.len(), 0, 0);
+                let inline: &[&[u8]] =
+                    if root.is_none() { &[&entry, &header, &leaf.data] } else { &[&entry] };
+                self.root.level(0).add(&self.name, inline, ElementExtra::Flags(IS_BUCKET));
                 Ok(())
             }
         }
     }
 
-    /// A page that begins with `bytes`.
+    /// Writes a page that begins with `bytes`, padded with zeros.
     fn padded(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.sink.write_all(bytes)?;
         Ok(self.sink.write_all(&[0; PAGE_BYTES][bytes.len()..])?)
     }
 }
 
-/// Writes a page of what waits in `draft`, and has it wait for a place in its parent.
-fn write_full(sink: &mut impl Write, end: u64, draft: &mut Draft, full: Full) -> Result<(), Error> {
+/// Writes a page of pending elements, and adds it to its parent's pending elements.
+fn write_full(sink: &mut impl Write, end: u64, tree: &mut PendingTree, full: FullPage) -> Result<(), Error> {
     if full.page + full.pages > end {
-        return Err(DIFFERS);
+        return Err(PASSES_DIFFER);
     }
-    let waiting = draft.level(full.level);
-    let (head, taken) = waiting.encode(full.elements, full.page, full.pages - 1);
-    sink.write_all(&head)?;
-    sink.write_all(&waiting.data[..taken])?;
-    let used = head.len() + taken;
+    let pending = tree.level(full.level);
+    let (header, taken) = pending.encode(full.elements, full.page, full.pages - 1);
+    sink.write_all(&header)?;
+    sink.write_all(&pending.data[..taken])?;
+    let used = header.len() + taken;
     sink.write_all(&[0; PAGE_BYTES][..used.next_multiple_of(PAGE_BYTES) - used])?;
 
-    let first = waiting.elements.first().map_or(0, |element| element.key_bytes as usize);
-    let key = waiting.data[..first].to_vec();
-    waiting.elements.drain(..full.elements);
-    waiting.data.drain(..taken);
-    draft.level(full.level + 1).add(&key, &[], Rest::Child(full.page));
+    let first = pending.elements.first().map_or(0, |element| element.key_bytes as usize);
+    let key = pending.data[..first].to_vec();
+    pending.elements.drain(..full.elements);
+    pending.data.drain(..taken);
+    tree.level(full.level + 1).add(&key, &[], ElementExtra::Child(full.page));
     Ok(())
 }

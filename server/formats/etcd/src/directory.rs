@@ -1,4 +1,4 @@
-//! A data directory that etcd has left behind.
+//! Reads a stopped etcd member's data directory.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,45 +9,44 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use crate::Error;
-use crate::log::{Cut, Identity, Log};
+use crate::log::{Identity, Log, TornTail};
 use crate::members::{Member, Members};
-use crate::request::{Asked, MEMBERSHIP, asked};
-use crate::snapshot::{Found, snapshots};
+use crate::request::{Effect, MEMBERSHIP, effect_of};
+use crate::snapshot::{LoadedSnapshot, snapshots};
 
-/// A stopped member's directory. As long as this value lives no etcd starts on it; nothing in it is changed.
+/// A stopped member's directory, read-only. Its lock prevents etcd from starting while this value exists.
 ///
-/// etcd brings the database to disk now and then, the log with every request. So the state is that of the database, and
-/// what the requests make of it that the log has after that.
+/// etcd syncs its log with every request, but its database only periodically. So the member's state is the database
+/// plus the later requests in the log.
 pub struct Directory {
     database: PathBuf,
     applied: u64,
     log: Log,
-    /// The newest snapshot that the log knows.
-    snapshot: Option<Found>,
+    /// The newest snapshot that the log references.
+    snapshot: Option<LoadedSnapshot>,
     _lock: File,
 }
 
-/// Which members the state is to go on with.
+/// How to treat the cluster's other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
-    /// Those there are. Only a member that is alone can go on by itself.
+    /// Keep the membership, which must be a single-member cluster.
     AsIs,
-    /// This one alone, whoever else there was. What the others had not agreed to is left out, as by etcd's
-    /// `--force-new-cluster`.
+    /// Keep only this member, and drop uncommitted entries, like etcd's `--force-new-cluster`.
     Forced,
 }
 
-/// A member's state, next to its database.
+/// The part of a member's state that is not in its database.
 #[derive(Debug)]
 pub struct State {
-    /// The member itself, as the cluster knows it.
+    /// The member's own record.
     pub member: Member,
-    /// What is still to be done, in this order: `InternalRaftRequest`s that change keys, leases, alarms, users or roles.
+    /// The `InternalRaftRequest`s still to apply, in order. They change keys, leases, alarms, users or roles.
     pub requests: Vec<Bytes>,
 }
 
 impl Directory {
-    /// Reads the log of a data directory. `wal_dir` says where that is if not in it.
+    /// Reads a data directory's log, from `wal_dir` if it is stored separately.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Directory, Error> {
         let member = data_dir.join("member");
         let snap_dir = member.join("snap");
@@ -60,18 +59,18 @@ impl Directory {
         let lock = lock(&database)?;
         let applied = consistent_index(&database)?;
         let log = Log::read(&wal_dir, applied)?;
-        let known = |found: &Found| {
+        let known = |found: &LoadedSnapshot| {
             log.snapshots.get(&found.at.index) == Some(&found.at.term) && found.at.index <= log.last
         };
         let snapshot = snapshots(&snap_dir)?.into_iter().find(known);
         let mut directory = Directory { database, applied, log, snapshot, _lock: lock };
-        directory.take_newer_database(&snap_dir)?;
+        directory.use_received_database(&snap_dir)?;
         directory.check()?;
         Ok(directory)
     }
 
-    /// A crash may have come between another member's state and its taking the place of the database.
-    fn take_newer_database(&mut self, snap_dir: &Path) -> Result<(), Error> {
+    /// Uses a snapshot from the leader that was received but, because of a crash, not yet renamed to the database.
+    fn use_received_database(&mut self, snap_dir: &Path) -> Result<(), Error> {
         let newest = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
         if newest <= self.applied {
             return Ok(());
@@ -103,22 +102,22 @@ impl Directory {
         Err(Error::foreign(&self.database, reason))
     }
 
-    /// Whose directory it is.
+    /// The directory's cluster and member ids.
     pub fn identity(&self) -> Identity {
         self.log.identity
     }
 
-    /// The bbolt file to begin with.
+    /// The bbolt file to start from.
     pub fn database(&self) -> &Path {
         &self.database
     }
 
-    /// The log's last write, if it was cut short.
-    pub fn cut(&self) -> Option<&Cut> {
-        self.log.cut.as_ref()
+    /// The log's last write, if it was torn.
+    pub fn torn_tail(&self) -> Option<&TornTail> {
+        self.log.torn_tail.as_ref()
     }
 
-    /// What there is besides the database.
+    /// Reads the state that is not in the database.
     pub fn state(&self, cluster: Cluster) -> Result<State, Error> {
         let id = self.log.identity.member_id;
         let begins = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.at.index);
@@ -126,27 +125,28 @@ impl Directory {
             Some(snapshot) => snapshot.members()?,
             None => Members::default(),
         };
-        // What the database has was agreed, whether or not the log got to say so.
-        let agreed = self.log.commit.max(self.applied);
+        // Applied entries are committed, even if the log does not record that.
+        let committed = self.log.commit.max(self.applied);
         let after = |index: u64| (std::ops::Bound::Excluded(index), std::ops::Bound::Unbounded);
-        for (_, change) in self.log.changes.range(after(begins)).take_while(|(index, _)| **index <= agreed) {
+        for (_, change) in self.log.changes.range(after(begins)).take_while(|(index, _)| **index <= committed)
+        {
             members.apply(change);
         }
-        let mut last = agreed;
-        if members.is_only(id) {
-            // What is in its log is agreed as soon as it starts.
-            self.log.changes.range(after(agreed)).for_each(|(_, change)| members.apply(change));
+        let mut last = committed;
+        if members.is_only_voter(id) {
+            // The only voter commits its whole log as soon as it starts.
+            self.log.changes.range(after(committed)).for_each(|(_, change)| members.apply(change));
             last = self.log.last;
         }
-        let member = alone(id, &members, cluster)?;
+        let member = as_single_member(id, &members, cluster)?;
         let requests = self.log.requests(self.applied, last)?.collect::<Result<_, _>>()?;
         Ok(State { member, requests })
     }
 }
 
-/// The member `id` as it goes on alone, from the members that a database has and the `raftpb.ConfChange`s that the log at
-/// `log` has after that.
-pub fn sole_member<'l>(
+/// The record of member `id` as a single-member cluster. Starts from a database's members, and applies the later
+/// `raftpb.ConfChange`s from the log at `log`.
+pub fn single_member<'l>(
     id: u64,
     stored: impl Iterator<Item = Member>,
     changes: impl Iterator<Item = &'l Bytes>,
@@ -156,17 +156,17 @@ pub fn sole_member<'l>(
     let mut members = Members::default();
     members.known.extend(stored.map(|member| (member.id, member)));
     for change in changes {
-        let strange = |reason| Error::foreign(log, format!("a change of the members {reason}"));
-        if let Asked::Members(change) = asked(MEMBERSHIP, change).map_err(strange)? {
+        let invalid = |reason| Error::foreign(log, format!("a change of the members {reason}"));
+        if let Effect::Members(change) = effect_of(MEMBERSHIP, change).map_err(invalid)? {
             members.apply(&change);
         }
     }
-    alone(id, &members, cluster)
+    as_single_member(id, &members, cluster)
 }
 
-fn alone(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> {
+fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> {
     let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
-    if cluster == Cluster::AsIs && !members.is_only(id) {
+    if cluster == Cluster::AsIs && !members.is_only_voter(id) {
         let others = members.known.values().filter(|other| other.id != id);
         let names = others.map(|other| match other.name.as_str() {
             "" => format!("{:x}", other.id),
@@ -177,7 +177,7 @@ fn alone(id: u64, members: &Members, cluster: Cluster) -> Result<Member, Error> 
     Ok(Member { is_learner: false, ..member.clone() })
 }
 
-/// bbolt locks the file for as long as a member has it open.
+/// bbolt locks the file while a member has it open.
 fn lock(database: &Path) -> Result<File, Error> {
     let file = File::open(database).map_err(Error::io("open", database))?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {
@@ -187,7 +187,7 @@ fn lock(database: &Path) -> Result<File, Error> {
     }
 }
 
-/// The last entry whose effects a database has.
+/// The index of the last entry applied to a database.
 fn consistent_index(path: &Path) -> Result<u64, Error> {
     let failed = |source| Error::Database { path: path.to_owned(), source };
     let reader = Reader::open(File::open(path).map_err(Error::io("open", path))?).map_err(failed)?;

@@ -1,62 +1,62 @@
-//! Why a directory can't be read or written.
+//! Errors of reading and writing a data directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A directory of etcd's that can't be read or written.
+/// An etcd data directory can't be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The operating system refused.
+    /// A file operation failed.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What came back.
+        /// The OS error.
         source: io::Error,
     },
-    /// An etcd runs on it, or one of its tools.
+    /// etcd or one of its tools has locked the directory.
     #[error("{0} is locked: stop the etcd that runs on it first")]
     InUse(PathBuf),
-    /// It is not what etcd leaves behind.
+    /// It is not a valid etcd data directory.
     #[error("{path}: {reason}")]
     Foreign {
         /// The directory or a file in it.
         path: PathBuf,
-        /// What is missing or strange.
+        /// The missing or unexpected item.
         reason: String,
     },
-    /// A file is not as etcd has written it.
+    /// A file is corrupt.
     #[error("{path} is damaged at byte {offset}: {reason}")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where the damage begins.
+        /// The offset of the corruption.
         offset: u64,
         /// What was expected and what was found.
         reason: String,
     },
-    /// The database's file.
+    /// The database can't be read.
     #[error("{path}: {source}")]
     Database {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reader's error.
         source: bolt::Error,
     },
-    /// An entry of the log asks for something that has no meaning outside of etcd.
+    /// A log entry contains a request that only etcd can apply.
     #[error("entry {index} of the log {reason}")]
     Entry {
         /// Its index.
         index: u64,
-        /// What it asks for.
+        /// A description of the request.
         reason: String,
     },
-    /// The member is not alone in its cluster.
+    /// The cluster has other members.
     #[error("the cluster has other members: {0}")]
     Others(String),
-    /// The cluster knows the member no more.
+    /// The member was removed from its cluster.
     #[error("member {0:x} was removed from its cluster")]
     Removed(u64),
 }

@@ -1,19 +1,19 @@
-//! etcd's data directory as files: what a member needs to know that goes on with one, and how one is made on which etcd
-//! goes on.
+//! Reads an etcd data directory for migration to Graven, and writes one on which etcd can start.
 //!
 //! ```text
 //! member/snap/db                      the keys and their history, in bbolt's format (see `bolt`)
-//! member/snap/<term>-<index>.snap     who belonged to the cluster at that place of the log: `snapshot.rs`
-//! member/snap/<index>.snap.db         another member's database, on its way to become this one's
+//! member/snap/<term>-<index>.snap     the membership at that index: `snapshot.rs`
+//! member/snap/<index>.snap.db         a database received from the leader, not yet installed
 //! member/wal/<sequence>-<index>.wal   the log: `record.rs`, `log.rs`
 //! ```
 //!
-//! A directory is read under etcd's own lock, and never written to. Of the log, a last write that a crash has cut short is
-//! left out as etcd does it; whatever else is strange is an error that names file, offset and reason.
+//! A directory is read under etcd's own lock, and never changed. A torn last write of the log is discarded, as in etcd.
+//! Any other inconsistency is an error that names the file, the offset and the reason.
 
 mod directory;
+#[rustfmt::skip]
+mod deprecated;
 mod error;
-mod files;
 mod log;
 mod members;
 mod record;
@@ -23,11 +23,12 @@ mod v2_store;
 mod wire;
 mod write;
 
-pub use directory::{Cluster, Directory, State, sole_member};
+pub use deprecated::*;
+pub use directory::{Cluster, Directory, State, single_member};
 pub use error::Error;
-pub use log::{Cut, Identity};
+pub use log::{Identity, TornTail};
 pub use members::Member;
 pub use request::portable;
 pub use snapshot::Position;
-pub use v2_store::{membership_in, store_of};
-pub use write::{Beginning, NewLog};
+pub use v2_store::{decode_v2_store, encode_v2_store};
+pub use write::{LogStart, LogWriter};

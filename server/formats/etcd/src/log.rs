@@ -1,7 +1,7 @@
 //! The log: files `<sequence>-<index>.wal`, numbers in 16 hexadecimal digits.
 //!
-//! etcd removes old files from the front, and never writes over anything: an entry that a new leader has replaced stands
-//! before the one that counts. So all of it is read once, and of what is needed later only the places are kept.
+//! etcd removes old files from the front and never overwrites: an entry that a new leader replaced precedes its
+//! replacement. So the whole log is read once, and only the locations of the needed requests are kept.
 
 use std::collections::{BTreeMap, btree_map};
 use std::fs::{self, File};
@@ -12,25 +12,25 @@ use bytes::Bytes;
 
 use crate::Error;
 use crate::members::Change;
-use crate::record::{self, Next, Place, Records};
-use crate::request::{Asked, asked};
+use crate::record::{self, Location, Next, Records};
+use crate::request::{Effect, effect_of};
 use crate::wire::{Entry, HardState, Metadata, SnapshotRecord};
 
-/// Whose files these are.
+/// The ids in a log's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's id.
     pub cluster_id: u64,
-    /// The member's.
+    /// The member's id.
     pub member_id: u64,
 }
 
-/// A write that a crash has cut short; nobody was told that it was done.
+/// An incomplete last write, which was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The log's last file.
     pub path: PathBuf,
-    /// What follows is left out.
+    /// Data from this offset on is discarded.
     pub offset: u64,
 }
 
@@ -39,32 +39,32 @@ pub struct Cut {
 pub(crate) struct Log {
     pub(crate) identity: Identity,
     pub(crate) commit: u64,
-    /// The entry before the first one there is.
+    /// The index before the first entry.
     pub(crate) before: u64,
     pub(crate) last: u64,
-    /// Places that have a snapshot, with their terms.
+    /// The indexes of snapshots, with their terms.
     pub(crate) snapshots: BTreeMap<u64, u64>,
-    /// By the index of their entries.
+    /// Membership changes by index.
     pub(crate) changes: BTreeMap<u64, Change>,
-    /// What asks for a change of the state, after the index that was given.
+    /// The locations of requests that change the state, after the applied index.
     requests: BTreeMap<u64, Request>,
-    /// Entries that can't be understood. It matters only if they count.
-    strange: BTreeMap<u64, String>,
+    /// Entries that can't be interpreted. They are an error only if they must be applied.
+    invalid: BTreeMap<u64, String>,
     has_entries: bool,
-    pub(crate) cut: Option<Cut>,
+    pub(crate) torn_tail: Option<TornTail>,
     files: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
     file: usize,
-    place: Place,
+    location: Location,
 }
 
 impl Log {
-    /// Reads it. What entries up to `applied` ask for was done already, unless it is about members.
+    /// Reads the log. Of the entries up to `applied`, only membership changes are kept.
     pub(crate) fn read(dir: &Path, applied: u64) -> Result<Log, Error> {
-        let mut log = Log { files: files(dir)?, ..Log::default() };
+        let mut log = Log { files: list_files(dir)?, ..Log::default() };
         let (mut crc, mut has_metadata) = (None, false);
         for (number, path) in log.files.clone().iter().enumerate() {
             let mut records = Records::open(path, crc)?;
@@ -73,14 +73,14 @@ impl Log {
                 match records.next()? {
                     Next::End => break,
                     Next::Torn { offset } if number + 1 == log.files.len() => {
-                        log.cut = Some(Cut { path: path.clone(), offset });
+                        log.torn_tail = Some(TornTail { path: path.clone(), offset });
                         break;
                     }
                     Next::Torn { .. } => {
-                        return Err(records.damaged("the record was never written as a whole"));
+                        return Err(records.corrupt("the record is incomplete"));
                     }
-                    Next::Record { kind, data, place } => {
-                        let taken = log.take(kind, data, Request { file: number, place }, applied);
+                    Next::Record { kind, data, location } => {
+                        let taken = log.add_record(kind, data, Request { file: number, location }, applied);
                         has_metadata |= taken.map_err(|reason| Error::Damaged {
                             path: path.clone(),
                             offset: start,
@@ -92,26 +92,27 @@ impl Log {
             crc = Some(records.crc());
         }
         if !has_metadata {
-            return Err(Error::foreign(dir, "its log does not say whose it is"));
+            return Err(Error::foreign(dir, "its log has no metadata record"));
         }
         if log.commit > log.last {
-            let reason = format!("the log ends with entry {}, but entry {} was agreed", log.last, log.commit);
+            let reason =
+                format!("the log ends with entry {}, but entry {} was committed", log.last, log.commit);
             return Err(Error::foreign(dir, reason));
         }
         Ok(log)
     }
 
-    /// What the requests after `after` up to `last` hold, in their order.
+    /// The requests after index `after` up to `last`, in order.
     pub(crate) fn requests(&self, after: u64, last: u64) -> Result<Requests<'_>, Error> {
         let range = (Bound::Excluded(after), Bound::Included(last.max(after)));
-        if let Some((index, reason)) = self.strange.range(range).next() {
+        if let Some((index, reason)) = self.invalid.range(range).next() {
             return Err(Error::Entry { index: *index, reason: reason.clone() });
         }
         Ok(Requests { files: &self.files, left: self.requests.range(range), open: None })
     }
 
-    /// Returns whether it was the log's metadata.
-    fn take(&mut self, kind: i64, data: Bytes, at: Request, applied: u64) -> Result<bool, String> {
+    /// Adds a record, and returns whether it was the log's metadata.
+    fn add_record(&mut self, kind: i64, data: Bytes, at: Request, applied: u64) -> Result<bool, String> {
         match kind {
             record::METADATA => {
                 let Metadata { node_id, cluster_id } = decode(data)?;
@@ -120,12 +121,12 @@ impl Log {
                     member_id: node_id.unwrap_or_default(),
                 };
                 if self.identity != Identity::default() && self.identity != identity {
-                    return Err("it is another member's".into());
+                    return Err("it belongs to another member".into());
                 }
                 self.identity = identity;
                 return Ok(true);
             }
-            record::ENTRY => self.take_entry(decode(data)?, at, applied)?,
+            record::ENTRY => self.add_entry(decode(data)?, at, applied)?,
             record::STATE => {
                 let HardState { commit, .. } = decode(data)?;
                 self.commit = self.commit.max(commit.unwrap_or_default());
@@ -134,7 +135,7 @@ impl Log {
                 let SnapshotRecord { index, term, .. } = decode(data)?;
                 let index = index.unwrap_or_default();
                 self.snapshots.insert(index, term.unwrap_or_default());
-                // Another member's state took the place of entries that never came.
+                // A snapshot from the leader replaced entries that this member never received.
                 if index > self.last {
                     (self.before, self.last) = (index, index);
                 }
@@ -144,7 +145,7 @@ impl Log {
         Ok(false)
     }
 
-    fn take_entry(&mut self, entry: Entry, at: Request, applied: u64) -> Result<(), String> {
+    fn add_entry(&mut self, entry: Entry, at: Request, applied: u64) -> Result<(), String> {
         let index = entry.index.unwrap_or_default();
         if index == 0 || self.has_entries && index > self.last + 1 {
             return Err(format!("entry {index} follows entry {}", self.last));
@@ -153,17 +154,17 @@ impl Log {
             // Files before this one may have been removed.
             (self.before, self.has_entries) = (index - 1, true);
         }
-        // Whatever stood there had not been agreed.
+        // Existing entries from this index on were uncommitted, and are replaced.
         self.requests.split_off(&index);
         self.changes.split_off(&index);
-        self.strange.split_off(&index);
+        self.invalid.split_off(&index);
         self.last = index;
-        match asked(entry.kind.unwrap_or_default(), &entry.data.unwrap_or_default()) {
-            Ok(Asked::Members(change)) => _ = self.changes.insert(index, change),
+        match effect_of(entry.kind.unwrap_or_default(), &entry.data.unwrap_or_default()) {
+            Ok(Effect::Members(change)) => _ = self.changes.insert(index, change),
             _ if index <= applied => {}
-            Ok(Asked::State) => _ = self.requests.insert(index, at),
-            Ok(Asked::Nothing) => {}
-            Err(reason) => _ = self.strange.insert(index, reason),
+            Ok(Effect::State) => _ = self.requests.insert(index, at),
+            Ok(Effect::Nothing) => {}
+            Err(reason) => _ = self.invalid.insert(index, reason),
         }
         Ok(())
     }
@@ -180,19 +181,19 @@ impl Iterator for Requests<'_> {
     type Item = Result<Bytes, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (_, Request { file, place }) = self.left.next()?;
-        Some(self.read(*file, *place))
+        let (_, Request { file, location }) = self.left.next()?;
+        Some(self.read(*file, *location))
     }
 }
 
 impl Requests<'_> {
-    fn read(&mut self, number: usize, place: Place) -> Result<Bytes, Error> {
+    fn read(&mut self, number: usize, location: Location) -> Result<Bytes, Error> {
         let path = &self.files[number];
         let file = match self.open.take() {
             Some((open, file)) if open == number => file,
             _ => File::open(path).map_err(Error::io("open", path))?,
         };
-        let data = record::data_at(&file, path, place)?;
+        let data = record::data_at(&file, path, location)?;
         self.open = Some((number, file));
         let entry: Entry = decode(data).map_err(|reason| Error::foreign(path, reason))?;
         Ok(entry.data.unwrap_or_default())
@@ -203,8 +204,8 @@ fn decode<M: prost::Message + Default>(data: Bytes) -> Result<M, String> {
     M::decode(data).map_err(|error| format!("the record is garbled: {error}"))
 }
 
-/// The log's files in their order. Others that lie beside them are not looked at, as etcd does it.
-fn files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+/// The log's files in order. Other files are ignored, as in etcd.
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
         let path = entry.map_err(Error::io("list", dir))?.path();

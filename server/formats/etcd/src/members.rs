@@ -1,7 +1,7 @@
-//! Who belongs to the cluster.
+//! The cluster's membership.
 //!
-//! The database says so too, but old versions of etcd have left it behind now and then. What the snapshot and the log say
-//! is what each member went by.
+//! The database records it too, but in old versions of etcd that copy can be stale. The snapshot and the log are
+//! authoritative.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,36 +15,36 @@ use crate::wire::ConfChange;
 pub struct Member {
     /// Its id.
     pub id: u64,
-    /// Where other members reach it.
+    /// Its peer URLs.
     #[serde(rename = "peerURLs", deserialize_with = "maybe_null")]
     pub peer_urls: Vec<String>,
-    /// It has no vote.
+    /// Whether it is a learner.
     #[serde(rename = "isLearner", skip_serializing_if = "std::ops::Not::not")]
     pub is_learner: bool,
     /// Empty before it has started for the first time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Where clients reach it.
+    /// Its client URLs.
     #[serde(rename = "clientURLs", skip_serializing_if = "Vec::is_empty", deserialize_with = "maybe_null")]
     pub client_urls: Vec<String>,
 }
 
-/// The members at one place of the log.
+/// The membership at one index of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     pub(crate) known: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
 }
 
-/// An entry's change of them.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Someone new, or the promotion of a learner.
+    /// A new member, or the promotion of a learner.
     Add(Member),
     Remove(u64),
-    /// Other peer URLs.
+    /// New peer URLs.
     Update(Member),
-    /// What a member says of itself.
+    /// The attributes that a member publishes.
     Attributes {
         id: u64,
         name: String,
@@ -61,7 +61,7 @@ impl Change {
         }
         let context = change.context.as_deref().unwrap_or_default();
         let member: Member = serde_json::from_slice(context)
-            .map_err(|error| format!("describes member {id:x} in no known way: {error}"))?;
+            .map_err(|error| format!("describes member {id:x} in an unknown format: {error}"))?;
         match kind {
             0 | 3 => Ok(Change::Add(Member { id, is_learner: kind == 3, ..member })),
             2 => Ok(Change::Update(Member { id, ..member })),
@@ -71,7 +71,7 @@ impl Change {
 }
 
 impl Members {
-    /// What etcd would refuse changes nothing here either.
+    /// Ignores changes that etcd would reject.
     pub(crate) fn apply(&mut self, change: &Change) {
         match change {
             Change::Add(member) if self.removed.contains(&member.id) => {}
@@ -97,19 +97,19 @@ impl Members {
         }
     }
 
-    /// Whether nobody else is needed to agree on something.
-    pub(crate) fn is_only(&self, id: u64) -> bool {
+    /// Whether `id` is the only member, and a voter.
+    pub(crate) fn is_only_voter(&self, id: u64) -> bool {
         self.known.len() == 1 && self.known.get(&id).is_some_and(|member| !member.is_learner)
     }
 }
 
-/// Go writes an empty list so where it was never made.
+/// Go encodes a nil slice as `null`.
 fn maybe_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// Name and client URLs as etcd has them in JSON.
-pub(crate) fn attributes_in(json: &str) -> Option<(String, Vec<String>)> {
+/// Decodes the name and client URLs from etcd's JSON.
+pub(crate) fn decode_attributes(json: &str) -> Option<(String, Vec<String>)> {
     let Member { name, client_urls, .. } = serde_json::from_str(json).ok()?;
     Some((name, client_urls))
 }
@@ -124,12 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn members_come_and_go() {
+    fn applies_membership_changes() {
         let mut members = Members::default();
         members.apply(&change(0, 1, r#"{"id":1,"peerURLs":["http://a:1"],"name":"a"}"#));
-        assert!(members.is_only(1));
+        assert!(members.is_only_voter(1));
         members.apply(&change(3, 2, r#"{"id":2,"peerURLs":["http://b:1"],"isLearner":true}"#));
-        assert!(members.known[&2].is_learner && !members.is_only(1));
+        assert!(members.known[&2].is_learner && !members.is_only_voter(1));
         members.apply(&change(0, 2, r#"{"id":2,"peerURLs":null,"isPromote":true}"#));
         assert!(!members.known[&2].is_learner);
         assert_eq!(members.known[&2].peer_urls, ["http://b:1"]);
@@ -137,6 +137,6 @@ mod tests {
         assert_eq!(members.known[&2].peer_urls, ["http://c:1"]);
         members.apply(&change(1, 2, ""));
         members.apply(&change(0, 2, r#"{"id":2,"peerURLs":["http://b:1"]}"#));
-        assert!(members.is_only(1), "who was removed does not come back");
+        assert!(members.is_only_voter(1), "a removed member cannot be added again");
     }
 }

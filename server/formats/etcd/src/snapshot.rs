@@ -1,10 +1,11 @@
-//! Snapshots: files `<term>-<index>.snap`, numbers in 16 hexadecimal digits. They hold who belonged to the cluster at that
-//! place of the log; the keys are in the database.
+//! Snapshots: files `<term>-<index>.snap`, numbers in 16 hexadecimal digits. They contain the membership at that index;
+//! the keys are in the database.
 //!
 //! A file is a `snappb.Snapshot { crc, data }`: a `raftpb.Snapshot` with its CRC-32C.
 
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -12,11 +13,11 @@ use prost::Message as _;
 
 use crate::Error;
 use crate::members::{Member, Members};
-use crate::record::LONGEST;
-use crate::v2_store::{members_in, store_of};
+use crate::record::MAX_RECORD_BYTES;
+use crate::v2_store::{decode_members, encode_v2_store};
 use crate::wire::{ConfState, Snapshot, SnapshotFile, SnapshotMetadata};
 
-/// A place of the log.
+/// A log entry's index and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// Index of the entry.
@@ -25,16 +26,16 @@ pub struct Position {
     pub term: u64,
 }
 
-/// A snapshot that was read.
-pub(crate) struct Found {
+/// A decoded snapshot file.
+pub(crate) struct LoadedSnapshot {
     pub(crate) path: PathBuf,
     pub(crate) at: Position,
     data: Bytes,
     conf_state: ConfState,
 }
 
-/// All sound ones, the newest first. etcd puts one that isn't aside and takes the one before it.
-pub(crate) fn snapshots(dir: &Path) -> Result<Vec<Found>, Error> {
+/// All valid snapshots, newest first. Like etcd, this skips a corrupt one.
+pub(crate) fn snapshots(dir: &Path) -> Result<Vec<LoadedSnapshot>, Error> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir).map_err(Error::io("list", dir))? {
         let path = entry.map_err(Error::io("list", dir))?.path();
@@ -50,30 +51,35 @@ pub(crate) fn snapshots(dir: &Path) -> Result<Vec<Found>, Error> {
     Ok(found)
 }
 
-fn read(path: PathBuf) -> Result<Option<Found>, Error> {
+fn read(path: PathBuf) -> Result<Option<LoadedSnapshot>, Error> {
     let file = File::open(&path).map_err(Error::io("open", &path))?;
     let mut bytes = Vec::new();
-    file.take(LONGEST + 1).read_to_end(&mut bytes).map_err(Error::io("read", &path))?;
-    if bytes.len() as u64 > LONGEST {
-        return Err(Error::foreign(&path, format!("it has more than {LONGEST} bytes")));
+    file.take(MAX_RECORD_BYTES + 1).read_to_end(&mut bytes).map_err(Error::io("read", &path))?;
+    if bytes.len() as u64 > MAX_RECORD_BYTES {
+        return Err(Error::foreign(&path, format!("it has more than {MAX_RECORD_BYTES} bytes")));
     }
     let decoded = SnapshotFile::decode(Bytes::from(bytes)).ok().and_then(|file| {
         let data = file.data?;
-        let sound = !data.is_empty() && file.crc == Some(crc32c::crc32c(&data));
-        sound.then(|| Snapshot::decode(data).ok())?
+        let valid = !data.is_empty() && file.crc == Some(crc32c::crc32c(&data));
+        valid.then(|| Snapshot::decode(data).ok())?
     });
     Ok(decoded.map(|Snapshot { data, metadata }| {
         let SnapshotMetadata { conf_state, index, term } = metadata.unwrap_or_default();
         let at = Position { index: index.unwrap_or_default(), term: term.unwrap_or_default() };
-        Found { path, at, data: data.unwrap_or_default(), conf_state: conf_state.unwrap_or_default() }
+        LoadedSnapshot {
+            path,
+            at,
+            data: data.unwrap_or_default(),
+            conf_state: conf_state.unwrap_or_default(),
+        }
     }))
 }
 
-impl Found {
-    /// Who belonged to the cluster.
+impl LoadedSnapshot {
+    /// The membership at the snapshot's index.
     pub(crate) fn members(&self) -> Result<Members, Error> {
-        let mut members = members_in(&self.data).map_err(|reason| Error::foreign(&self.path, reason))?;
-        // Who votes is raft's to say: promotions have passed by old versions of the store.
+        let mut members = decode_members(&self.data).map_err(|reason| Error::foreign(&self.path, reason))?;
+        // Raft's `ConfState` decides who votes, because old versions did not record promotions in the v2 store.
         for member in members.known.values_mut() {
             member.is_learner = self.conf_state.learners.contains(&member.id);
         }
@@ -81,7 +87,7 @@ impl Found {
     }
 }
 
-/// As [`write`] needs it, and the log's record of it.
+/// The `ConfState` for the snapshot file and for its record in the log.
 pub(crate) fn conf_state_of(members: &[Member]) -> ConfState {
     let ids = |learners: bool| {
         members.iter().filter(|member| member.is_learner == learners).map(|member| member.id).collect()
@@ -96,9 +102,19 @@ pub(crate) fn write(dir: &Path, at: Position, members: &[Member], version: &str)
         index: Some(at.index),
         term: Some(at.term),
     };
-    let snapshot = Snapshot { data: Some(store_of(members, &[], version).into()), metadata: Some(metadata) };
+    let snapshot =
+        Snapshot { data: Some(encode_v2_store(members, &[], version).into()), metadata: Some(metadata) };
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
-    crate::files::write_new(&path, &file.encode_to_vec())
+    create_new(&path)?;
+    files::write_synced(&path, MODE, &file.encode_to_vec()).map_err(Error::io("write", &path))
+}
+
+/// Only the owner can access the files.
+const MODE: u32 = 0o600;
+
+/// Fails if the file exists.
+pub(crate) fn create_new(path: &Path) -> Result<File, Error> {
+    File::options().write(true).create_new(true).mode(MODE).open(path).map_err(Error::io("create", path))
 }

@@ -1,5 +1,5 @@
-//! The store of the v2 API, which snapshots hold as JSON. Of its own keys nothing is left in any cluster of today; up to
-//! version 3.6 a member finds there who belongs to the cluster.
+//! The v2 store, which snapshots contain as JSON. Current clusters have no v2 keys, but up to version 3.6 a member
+//! reads the membership from it.
 //!
 //! ```text
 //! /0/members/<id>/raftAttributes   {"peerURLs":["http://localhost:2380"]}
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::members::{Member, Members, attributes_in};
+use crate::members::{Member, Members, decode_attributes};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -41,8 +41,8 @@ impl Node {
     }
 }
 
-/// The members that a snapshot's store knows. The error says what is strange about it.
-pub(crate) fn members_in(json: &[u8]) -> Result<Members, String> {
+/// The membership in a snapshot's v2 store. The error describes an invalid store.
+pub(crate) fn decode_members(json: &[u8]) -> Result<Members, String> {
     let Store { root } = serde_json::from_slice(json)
         .map_err(|error| format!("its data is no store of the v2 API: {error}"))?;
     if root.child("1").and_then(|keys| keys.children.as_ref()).is_some_and(|keys| !keys.is_empty()) {
@@ -56,7 +56,7 @@ pub(crate) fn members_in(json: &[u8]) -> Result<Members, String> {
         let raft = value("raftAttributes").unwrap_or_default();
         let member: Member =
             serde_json::from_str(raft).map_err(|error| format!("its member {id:x} is garbled: {error}"))?;
-        let attributes = value("attributes").and_then(attributes_in).unwrap_or_default();
+        let attributes = value("attributes").and_then(decode_attributes).unwrap_or_default();
         let (name, client_urls) = attributes;
         members.known.insert(id, Member { id, name, client_urls, ..member });
     }
@@ -66,14 +66,14 @@ pub(crate) fn members_in(json: &[u8]) -> Result<Members, String> {
     Ok(members)
 }
 
-/// The members in a store of the v2 API, and the ids of removed ones. `None` if it is none that is understood.
-pub fn membership_in(json: &[u8]) -> Option<(Vec<Member>, Vec<u64>)> {
-    let Members { known, removed } = members_in(json).ok()?;
+/// The members in a v2 store, and the ids of removed ones. `None` if the store is invalid.
+pub fn decode_v2_store(json: &[u8]) -> Option<(Vec<Member>, Vec<u64>)> {
+    let Members { known, removed } = decode_members(json).ok()?;
     Some((known.into_values().collect(), removed.into_iter().collect()))
 }
 
-/// A store of the v2 API with this membership and nothing else, as etcd writes it. The version may be empty.
-pub fn store_of(members: &[Member], removed: &[u64], version: &str) -> Vec<u8> {
+/// Encodes a v2 store with only this membership, as etcd does. The version may be empty.
+pub fn encode_v2_store(members: &[Member], removed: &[u64], version: &str) -> Vec<u8> {
     let member = |member: &Member| {
         let path = format!("/0/members/{:x}", member.id);
         let raft = match member.is_learner {
@@ -98,7 +98,7 @@ pub fn store_of(members: &[Member], removed: &[u64], version: &str) -> Vec<u8> {
         own["removed_members"] = directory("/0/removed_members", files.collect());
     }
     let root = json!({ "0": directory("/0", own), "1": directory("/1", json!({})) });
-    // etcd writes into the list of events without looking how long it is.
+    // etcd indexes the event list without checking its length.
     let events =
         json!({ "Events": vec![Value::Null; EVENTS], "Size": 0, "Front": 0, "Back": 0, "Capacity": EVENTS });
     let store = json!({
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_come_back() {
+    fn membership_round_trips() {
         let learner = Member {
             id: 0x8e9e,
             peer_urls: vec!["http://a:1".into()],
@@ -152,14 +152,14 @@ mod tests {
             client_urls: Vec::new(),
             ..learner.clone()
         };
-        let store = store_of(&[learner.clone(), voter.clone()], &[0xab], "3.5.0");
-        let members = members_in(&store).expect("it was just written");
+        let store = encode_v2_store(&[learner.clone(), voter.clone()], &[0xab], "3.5.0");
+        let members = decode_members(&store).expect("it was just written");
         assert_eq!(members.known.into_values().collect::<Vec<_>>(), [voter, learner]);
         assert_eq!(members.removed, [0xab].into());
         let text = String::from_utf8(store).expect("JSON");
         let with_key = text.replace(r#""1":{"Children":{}"#, r#""1":{"Children":{"k":{}}"#);
         assert_ne!(with_key, text);
-        assert!(members_in(with_key.as_bytes()).unwrap_err().contains("keys of the v2 API"));
-        assert!(members_in(b"{}").is_err());
+        assert!(decode_members(with_key.as_bytes()).unwrap_err().contains("keys of the v2 API"));
+        assert!(decode_members(b"{}").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Messages of the log and of snapshots. etcd writes their numbers also where they are 0.
+//! The messages in the log and in snapshots. etcd encodes their numbers even if they are 0.
 
 use bytes::Bytes;
 use prost::Message;
@@ -69,7 +69,7 @@ pub(crate) struct SnapshotRecord {
     pub(crate) conf_state: Option<ConfState>,
 }
 
-/// `snappb.Snapshot`: what a file has.
+/// `snappb.Snapshot`: the contents of a snapshot file.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotFile {
     #[prost(uint32, optional, tag = "1")]

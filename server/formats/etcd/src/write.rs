@@ -1,4 +1,4 @@
-//! A log and a snapshot on which etcd goes on.
+//! Writes a log and a snapshot on which etcd can start.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::Error;
-use crate::files;
 use crate::log::Identity;
 use crate::members::Member;
 use crate::record::{self, append};
@@ -15,43 +14,43 @@ use crate::request::NORMAL;
 use crate::snapshot::{self, Position, conf_state_of};
 use crate::wire::{Entry, HardState, Metadata, SnapshotRecord};
 
-/// Bytes that are gathered before they are written.
-const PIECE_BYTES: usize = 1 << 20;
+/// The size of the write buffer.
+const BUFFER_BYTES: usize = 1 << 20;
 
-/// Where a log begins.
+/// The state at which a new log starts.
 #[derive(Clone, Debug)]
-pub struct Beginning {
-    /// Whose it is.
+pub struct LogStart {
+    /// The cluster and member ids.
     pub identity: Identity,
     /// The cluster's members.
     pub members: Vec<Member>,
     /// The cluster's version.
     pub version: String,
-    /// The last entry whose effects the database has.
+    /// The last entry applied to the database.
     pub at: Position,
 }
 
-/// A log in the making. etcd starts on it once [`NewLog::finish`] has returned.
+/// Writes a new log. etcd can start on it once [`LogWriter::finish`] has returned.
 #[derive(Debug)]
-pub struct NewLog {
+pub struct LogWriter {
     path: PathBuf,
     file: File,
-    waiting: Vec<u8>,
+    buffer: Vec<u8>,
     crc: u32,
     last: Position,
     vote: u64,
 }
 
-impl NewLog {
-    /// Writes the snapshot and the log's first records into two directories that are there and have neither.
-    pub fn begin(snap_dir: &Path, wal_dir: &Path, beginning: &Beginning) -> Result<NewLog, Error> {
-        let Beginning { identity, members, version, at } = beginning;
+impl LogWriter {
+    /// Writes the snapshot and the log's first records. Both directories must exist and contain neither.
+    pub fn begin(snap_dir: &Path, wal_dir: &Path, start: &LogStart) -> Result<LogWriter, Error> {
+        let LogStart { identity, members, version, at } = start;
         snapshot::write(snap_dir, *at, members, version)?;
         let path = wal_dir.join(format!("{:016x}-{:016x}.wal", 0, 0));
-        let file = files::create(&path)?;
+        let file = snapshot::create_new(&path)?;
         let vote = identity.member_id;
-        let mut log = NewLog { path, file, waiting: Vec::new(), crc: 0, last: *at, vote };
-        append(&mut log.waiting, record::CHECKSUM, 0, None);
+        let mut log = LogWriter { path, file, buffer: Vec::new(), crc: 0, last: *at, vote };
+        append(&mut log.buffer, record::CHECKSUM, 0, None);
         log.add(record::METADATA, &Metadata { node_id: Some(vote), cluster_id: Some(identity.cluster_id) })?;
         log.add(record::SNAPSHOT, &SnapshotRecord { index: Some(0), term: Some(0), conf_state: None })?;
         log.add_state()?;
@@ -64,8 +63,8 @@ impl NewLog {
         Ok(log)
     }
 
-    /// Adds an entry that was agreed: an `InternalRaftRequest`, or nothing. At the place of another it takes the place of that
-    /// one and of all after it.
+    /// Appends a committed entry: an `InternalRaftRequest`, or empty. At an existing index it replaces that entry and
+    /// all later ones.
     pub fn add_entry(&mut self, at: Position, data: Bytes) -> Result<(), Error> {
         self.last = at;
         let data = (!data.is_empty()).then_some(data);
@@ -73,7 +72,7 @@ impl NewLog {
         self.add(record::ENTRY, &entry)
     }
 
-    /// Makes all of it durable.
+    /// Writes the hard state and syncs the log.
     pub fn finish(mut self) -> Result<(), Error> {
         self.add_state()?;
         self.write()?;
@@ -87,13 +86,13 @@ impl NewLog {
     }
 
     fn add(&mut self, kind: i64, message: &impl prost::Message) -> Result<(), Error> {
-        self.crc = append(&mut self.waiting, kind, self.crc, Some(message.encode_to_vec().into()));
-        if self.waiting.len() >= PIECE_BYTES { self.write() } else { Ok(()) }
+        self.crc = append(&mut self.buffer, kind, self.crc, Some(message.encode_to_vec().into()));
+        if self.buffer.len() >= BUFFER_BYTES { self.write() } else { Ok(()) }
     }
 
     fn write(&mut self) -> Result<(), Error> {
-        self.file.write_all(&self.waiting).map_err(Error::io("write", &self.path))?;
-        self.waiting.clear();
+        self.file.write_all(&self.buffer).map_err(Error::io("write", &self.path))?;
+        self.buffer.clear();
         Ok(())
     }
 }

@@ -28,6 +28,12 @@ pub fn write_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
+/// Like [`write_synced`], but fails if the file exists.
+pub fn create_synced(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    write_synced(path, mode, contents)
+}
+
 /// Replaces a file: a crash leaves either the old or the new contents. The temporary file has the extension `new`.
 pub fn write_atomic(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");

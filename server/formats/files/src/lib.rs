@@ -1,38 +1,39 @@
-//! What lies where in a data directory, and the file that marks one as Graven's: for the member that runs on it, and for
-//! programs that look at it while none does.
+//! The layout of a data directory, and the marker file that identifies it as Graven's. Both the member and the offline
+//! tools use it.
 
 mod durable;
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-pub use durable::{rename_synced, sync_dir, sync_parent, write_atomic, write_synced};
+pub use durable::{create_synced, rename_synced, sync_dir, sync_parent, write_atomic, write_synced};
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";
-/// The newest format of the directory that can be read, and the one that is written.
+/// The directory format that this release writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
-/// In a log directory of its own, which the marker's lock does not cover: the file that is locked there.
+/// The lock file in a separate log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
-/// In the log's directory of a member that was restored or imported: up to which revision its database has what is in no
-/// log. Without that database, what the log would make of an empty one is not the member.
+/// A file in the log directory of a restored or imported member. It records the revision up to which the database has
+/// data that is in no log. Replaying the log into an empty database would not rebuild that member.
 pub const RESTORED: &str = "RESTORED";
 
 const FIRST_LINE: &str = "graven data directory";
-const LONGEST_MARKER: u64 = 4096;
+const MAX_MARKER_BYTES: u64 = 4096;
 
-/// Where the marker has its format: one byte, so that a crash while it is raised leaves the old number or the new one.
+/// The offset of the format number in the marker. It is one byte, so that a crash during an upgrade leaves the old or
+/// the new number.
 pub const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
 
-const _: () = assert!(FORMAT < 10, "one byte holds it");
+const _: () = assert!(FORMAT < 10, "the format is one digit");
 
 /// The engine's file.
 pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join("member/db")
 }
 
-/// What a member knows of its cluster until its database does.
+/// The member's initial peers, used until its database has the membership.
 pub fn first_peers(data_dir: &Path) -> PathBuf {
     data_dir.join("member/first-peers")
 }
@@ -42,32 +43,32 @@ pub fn wal(data_dir: &Path) -> PathBuf {
     data_dir.join("member/wal")
 }
 
-/// What [`RESTORED`] says; `None` where the log has all from its beginning.
+/// The revision in [`RESTORED`], or `None` if the log has the whole history.
 ///
 /// # Errors
-/// It can't be read, or does not say a revision.
+/// If the file can't be read or contains no revision.
 pub fn restored(wal_dir: &Path) -> io::Result<Option<i64>> {
     match std::fs::read_to_string(wal_dir.join(RESTORED)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         text => match text?.trim().parse() {
             Ok(revision) => Ok(Some(revision)),
-            Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not say a revision")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "it contains no revision")),
         },
     }
 }
 
-/// What stands in the marker of a new directory.
+/// The contents of a new directory's marker.
 pub fn new_marker() -> String {
     format!("{FIRST_LINE}\nformat {FORMAT}\n")
 }
 
-/// Why a directory can't be used by what its marker says.
+/// Why a directory's marker is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum MarkerError {
-    /// The operating system refused to read it.
+    /// Reading it failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Nobody wrote it so.
+    /// It is corrupt.
     #[error("{0}")]
     Damaged(&'static str),
     /// A newer Graven wrote it.
@@ -75,13 +76,13 @@ pub enum MarkerError {
     Newer(u32),
 }
 
-/// Reads a marker from its beginning and makes sure that this release understands the directory.
+/// Reads a marker, and checks that this release supports the directory's format.
 ///
 /// # Errors
-/// [`MarkerError`] says why it does not.
+/// If the marker is unreadable, corrupt or too new.
 pub fn check_marker(marker: impl Read) -> Result<(), MarkerError> {
     let mut text = Vec::new();
-    marker.take(LONGEST_MARKER).read_to_end(&mut text)?;
+    marker.take(MAX_MARKER_BYTES).read_to_end(&mut text)?;
     let text = String::from_utf8(text).map_err(|_| MarkerError::Damaged("not text"))?;
     let mut lines = text.lines();
     if lines.next() != Some(FIRST_LINE) {
@@ -100,18 +101,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_marker_is_understood_and_others_are_told_apart() {
+    fn accepts_a_new_marker_and_reports_invalid_ones() {
         assert!(check_marker(new_marker().as_bytes()).is_ok());
         assert!(check_marker(&b"graven data directory\r\nformat 1\r\n"[..]).is_ok(), "an editor saved it");
-        for (text, says) in [
+        for (text, expected) in [
             (&b"\xff\xfe"[..], "not text"),
             (b"", "the first line"),
             (b"graven data directory\n", "the second line"),
             (b"graven data directory\nformat 0\n", "the second line"),
             (b"graven data directory\nformat 3\n", "has format 3"),
         ] {
-            let said = check_marker(text).unwrap_err().to_string();
-            assert!(said.contains(says), "{said}");
+            let message = check_marker(text).unwrap_err().to_string();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

@@ -1,24 +1,24 @@
-//! Why a snapshot can't be made or taken.
+//! Errors of saving and restoring.
 
-/// A snapshot that can't be made or taken.
+/// A snapshot can't be saved or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store's file or memory.
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] engine::Error),
-    /// The snapshot's file.
+    /// The snapshot file can't be read or written.
     #[error(transparent)]
     File(#[from] bolt::Error),
-    /// Whoever takes the snapshot has refused to.
+    /// A write to the sink or the spool file failed.
     #[error(transparent)]
     Write(#[from] std::io::Error),
-    /// The log of a new member.
+    /// Creating the new member's log failed.
     #[error(transparent)]
     Log(#[from] replication::Error),
-    /// Where a new member was going to be.
+    /// The target directory or revision is unusable.
     #[error("{0}")]
     Target(String),
-    /// A sound file, but not what etcd has.
+    /// A valid bbolt file, but not an etcd snapshot.
     #[error("not a snapshot of etcd's: {0}")]
     Foreign(String),
 }

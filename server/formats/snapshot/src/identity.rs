@@ -1,4 +1,4 @@
-//! Ids as etcd derives them, so that a member keeps its id whichever of the two programs starts it.
+//! Derives ids as etcd does, so that a member has the same id under etcd and Graven.
 
 use sha1::{Digest, Sha1};
 

@@ -1,26 +1,26 @@
-//! The time that leases have left means something in their own cluster only. Elsewhere their owners have had no chance to
-//! keep them alive, and an etcd without lease checkpoints would cut them down to it after every election.
+//! A lease's remaining TTL is meaningful only in its own cluster. In another cluster its client has had no chance to
+//! renew it, and an etcd without lease checkpoints would reset the lease to that TTL after every election.
 
 use api::leasepb::Lease;
 use engine::{Store, SystemBucket};
 use prost::Message as _;
 
-/// How much time the leases in a snapshot have.
+/// Which TTL the leases in a snapshot have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseTimes {
-    /// What their last checkpoint says: for a member of the same cluster.
+    /// The TTL of their last checkpoint, for a member of the same cluster.
     Remaining,
-    /// All that they were granted.
+    /// The full granted TTL.
     Whole,
 }
 
-/// A stored lease with all of its time, unless it has that.
+/// A stored lease with its full TTL, or `None` if it already has that.
 pub(crate) fn renewed(stored: &[u8]) -> Option<Vec<u8>> {
     let lease = Lease::decode(stored).ok().filter(|lease| lease.remaining_ttl != 0)?;
     Some(Lease { remaining_ttl: 0, ..lease }.encode_to_vec())
 }
 
-/// Gives each lease of a store all of its time, durably.
+/// Durably resets every lease in a store to its full TTL.
 pub(crate) fn renew_all(store: &mut Store) -> Result<(), engine::Error> {
     store.reader().view().system_entries(SystemBucket::Lease, |id, stored| {
         renewed(stored).map_or(Ok(()), |lease| store.system_put(SystemBucket::Lease, id, &lease))

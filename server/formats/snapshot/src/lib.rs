@@ -1,20 +1,22 @@
-//! A member's state as a snapshot in etcd's format, and a state from such a snapshot, whichever of the two programs has
-//! made it. The format is a database of bbolt's with ten buckets:
+//! Saves a member's state as a snapshot in etcd's format, and restores a state from a snapshot by etcd or Graven. The
+//! format is a bbolt database with ten buckets:
 //!
-//! | bucket | has |
+//! | bucket | contents |
 //! |---|---|
-//! | `key` | each record of history under its revision: `main _ sub`, and `t` behind that of a deletion |
-//! | `meta` | how far the log was applied, who votes, up to where history was compacted, the format's version |
+//! | `key` | each record of history under its revision: `main _ sub`, followed by `t` for a tombstone |
+//! | `meta` | the consistent index, the voters, the compact revision, the storage version |
 //! | `cluster` | the cluster's version |
 //! | `members`, `members_removed` | by id in hexadecimal: the member as JSON; `removed` |
 //! | `lease`, `alarm` | granted leases, raised alarms |
-//! | `auth`, `authUsers`, `authRoles` | whether users must say who they are, users and roles |
+//! | `auth`, `authUsers`, `authRoles` | whether authentication is enabled, users and roles |
 //!
-//! All but the members and `meta` is in the store as it is here, byte for byte. Ids and the members' JSON are here too,
-//! because they are what a snapshot's next cluster is made of.
+//! Except for the members and `meta`, the store has the same bytes as the snapshot. This crate also derives ids and
+//! encodes members as JSON, because a restore creates a new cluster from them.
 
-mod arriving;
-mod claims;
+mod meta;
+mod stream;
+#[rustfmt::skip]
+mod deprecated;
 mod error;
 mod identity;
 mod leases;
@@ -22,25 +24,26 @@ mod member;
 mod membership;
 mod name_key;
 mod new_member;
+mod restore;
 mod save;
 mod spill;
-mod take;
 
-pub use arriving::take_arriving;
-pub use claims::Claims;
+pub use deprecated::*;
 pub use error::Error;
 pub use identity::{cluster_id, member_id};
 pub use leases::LeaseTimes;
-pub use member::{context_of, member_in};
+pub use member::{decode_member, encode_member};
 pub use membership::Membership;
+pub use meta::SnapshotMeta;
 pub use name_key::name_key;
-pub use new_member::{Beginning, NewMember};
-pub use save::Saving;
-pub use spill::keep_if_many;
-pub use take::{Compacted, compact, take};
+pub use new_member::{InitialLog, NewMember};
+pub use restore::{Compacted, compact, restore};
+pub use save::SnapshotWriter;
+pub use spill::checkpoint_if_needed;
+pub use stream::restore_stream;
 
-/// The cluster's version in the bucket `cluster`, here and in the store.
+/// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.
 pub const VERSION_KEY: &[u8] = b"clusterVersion";
 
-/// Whether a downgrade is under way, as JSON in the same bucket.
+/// The key of the downgrade status, as JSON, in the same bucket.
 pub const DOWNGRADE_KEY: &[u8] = b"downgrade";

@@ -1,4 +1,4 @@
-//! What a snapshot says of its cluster. It is taken along by a member of that cluster, and by nobody who restores it.
+//! The membership in a snapshot. A member of the same cluster keeps it; a restore discards it.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,15 @@ use bolt::{Reader, Source};
 use engine::{Store, SystemBucket};
 use prost::Message as _;
 
-use crate::take::{each_record, garbled};
-use crate::{DOWNGRADE_KEY, Error, VERSION_KEY, member_in};
+use crate::restore::{each_record, invalid_record};
+use crate::{DOWNGRADE_KEY, Error, VERSION_KEY, decode_member};
 
 /// The buckets `members`, `members_removed` and `cluster`.
 #[derive(Debug, Default)]
 pub struct Membership {
-    /// The last entry of the log whose effects the file says it has.
+    /// The snapshot's consistent index.
     pub index: u64,
-    /// Old versions of etcd have left some here that are gone, and not noted promotions.
+    /// With old versions of etcd, this may include removed members and miss promotions.
     pub members: Vec<MemberRecord>,
     /// Ids that are never used again.
     pub removed: BTreeSet<u64>,
@@ -23,22 +23,22 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Reads them from a snapshot.
+    /// Reads the buckets from a snapshot.
     pub fn read<S: Source>(snapshot: &Reader<S>) -> Result<Membership, Error> {
         let mut found = Membership::default();
         each_record(snapshot, "meta", |key, value| {
             if key == b"consistent_index" {
-                found.index = u64::from_be_bytes(value.try_into().map_err(|_| garbled("meta", key))?);
+                found.index = u64::from_be_bytes(value.try_into().map_err(|_| invalid_record("meta", key))?);
             }
             Ok(())
         })?;
         each_record(snapshot, "members", |key, json| {
-            found.members.push(member_in(json).ok_or_else(|| garbled("members", key))?);
+            found.members.push(decode_member(json).ok_or_else(|| invalid_record("members", key))?);
             Ok(())
         })?;
         each_record(snapshot, "members_removed", |key, _| {
             let id = u64::from_str_radix(&String::from_utf8_lossy(key), 16);
-            found.removed.insert(id.map_err(|_| garbled("members_removed", key))?);
+            found.removed.insert(id.map_err(|_| invalid_record("members_removed", key))?);
             Ok(())
         })?;
         each_record(snapshot, "cluster", |key, value| {
@@ -50,7 +50,7 @@ impl Membership {
         Ok(found)
     }
 
-    /// Puts them into a store that has none.
+    /// Writes them to a store that has no membership.
     pub fn put_into(&self, store: &mut Store) -> Result<(), engine::Error> {
         for member in &self.members {
             store.system_put(SystemBucket::Members, &member.id.to_be_bytes(), &member.encode_to_vec())?;

@@ -1,4 +1,4 @@
-//! A view as a file.
+//! Writes a view as a snapshot file.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,56 +10,57 @@ use engine::{Applied, Revision, SystemBucket, View};
 use prost::Message as _;
 
 use crate::leases::{LeaseTimes, renewed};
-use crate::{Claims, DOWNGRADE_KEY, Error, VERSION_KEY, context_of};
+use crate::{DOWNGRADE_KEY, Error, SnapshotMeta, VERSION_KEY, encode_member};
 
 /// The bucket that follows `key`.
 const AFTER_HISTORY: &str = "lease";
 
-/// A view that is going to be a snapshot. Keeps the pages it can see from being used again until it is dropped.
-pub struct Saving {
+/// A view prepared for saving. It prevents the reuse of the view's pages until it is dropped.
+pub struct SnapshotWriter {
     view: View,
     layout: Layout,
     history: Range<u64>,
-    claims: Claims,
+    meta: SnapshotMeta,
 }
 
-impl Saving {
-    /// Goes through everything once, to learn how long the snapshot will be.
+impl SnapshotWriter {
+    /// Makes the first pass over the view, to compute the snapshot's length.
     pub fn begin(view: View) -> Result<Self, Error> {
-        let claims = Claims::of(&view)?;
-        Self::claiming(view, claims)
+        let meta = SnapshotMeta::of(&view)?;
+        Self::with_meta(view, meta)
     }
 
-    /// The same for a backup, whose leases begin anew. Fails like a write to a broken pipe as soon as it is not wanted any more.
+    /// Like [`SnapshotWriter::begin`], for a backup, whose leases get their full TTL. Fails with a broken pipe error
+    /// once `is_wanted` returns false.
     pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
-        let claims = Claims { leases: LeaseTimes::Whole, ..Claims::of(&view)? };
-        Self::measure(view, claims, is_wanted)
+        let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
+        Self::measure(view, meta, is_wanted)
     }
 
-    /// As [`Saving::begin`], for a snapshot that says something else of itself than the view.
-    pub fn claiming(view: View, claims: Claims) -> Result<Self, Error> {
-        Self::measure(view, claims, || true)
+    /// Like [`SnapshotWriter::begin`], with other metadata than the view's.
+    pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
+        Self::measure(view, meta, || true)
     }
 
-    fn measure(view: View, claims: Claims, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
+    fn measure(view: View, meta: SnapshotMeta, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
         let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
-        bring(&view, &claims, &mut pass)?;
-        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, claims })
+        emit_buckets(&view, &meta, &mut pass)?;
+        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta })
     }
 
-    /// Length of the snapshot, without a checksum behind it.
+    /// The snapshot's length, without a trailing checksum.
     pub fn file_bytes(&self) -> u64 {
         self.layout.file_bytes()
     }
 
-    /// Where in it the history is, for [`take_arriving`](crate::take_arriving).
+    /// The byte range of the history, for [`restore_stream`](crate::restore_stream).
     pub fn history_bytes(&self) -> Range<u64> {
         self.history.clone()
     }
 
-    /// The version of etcd's storage that it has; empty while the cluster has none.
+    /// The snapshot's etcd storage version; empty if the cluster version is not yet set.
     pub fn version(&self) -> &str {
-        &self.claims.version
+        &self.meta.version
     }
 
     /// The newest revision in it.
@@ -67,10 +68,10 @@ impl Saving {
         self.view.revision()
     }
 
-    /// Goes through everything again, and writes it.
+    /// Makes the second pass, which writes the snapshot.
     pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
         let mut writer = Writer::begin(sink, self.layout)?;
-        bring(&self.view, &self.claims, &mut writer)?;
+        emit_buckets(&self.view, &self.meta, &mut writer)?;
         Ok(writer.finish()?)
     }
 }
@@ -114,45 +115,45 @@ impl<W: Write> Pass for Writer<W> {
     }
 }
 
-/// Brings all buckets, in the order of their names.
-fn bring(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error> {
+/// Passes all buckets to `pass`, ordered by name.
+fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
     pass.bucket("alarm")?;
-    bring_as_stored(view, SystemBucket::Alarm, pass)?;
+    emit_as_stored(view, SystemBucket::Alarm, pass)?;
     pass.bucket("auth")?;
-    bring_as_stored(view, SystemBucket::Auth, pass)?;
+    emit_as_stored(view, SystemBucket::Auth, pass)?;
     pass.bucket("authRoles")?;
-    bring_by_name(view, SystemBucket::AuthRoles, pass, |role| Some(authpb::Role::decode(role).ok()?.name))?;
+    emit_by_name(view, SystemBucket::AuthRoles, pass, |role| Some(authpb::Role::decode(role).ok()?.name))?;
     pass.bucket("authUsers")?;
-    bring_by_name(view, SystemBucket::AuthUsers, pass, |user| Some(authpb::User::decode(user).ok()?.name))?;
+    emit_by_name(view, SystemBucket::AuthUsers, pass, |user| Some(authpb::User::decode(user).ok()?.name))?;
     pass.bucket("cluster")?;
-    if !claims.version.is_empty() {
-        pass.record(VERSION_KEY, claims.version.as_bytes())?;
+    if !meta.version.is_empty() {
+        pass.record(VERSION_KEY, meta.version.as_bytes())?;
     }
     if let Some(downgrade) = view.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)? {
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket("key")?;
-    bring_history(view, pass)?;
+    emit_history(view, pass)?;
     pass.bucket(AFTER_HISTORY)?;
     view.system_entries::<Error>(SystemBucket::Lease, |id, stored| {
-        let renewed = renewed(stored).filter(|_| claims.leases == LeaseTimes::Whole);
+        let renewed = renewed(stored).filter(|_| meta.leases == LeaseTimes::Whole);
         Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
     })?;
     pass.bucket("members")?;
-    // By their ids in hexadecimal, whose order is not that of the numbers.
-    let members = claims.members.iter().map(|member| (format!("{:x}", member.id), member));
+    // The keys are hexadecimal ids, which sort differently from the numbers.
+    let members = meta.members.iter().map(|member| (format!("{:x}", member.id), member));
     for (id, member) in members.collect::<BTreeMap<_, _>>() {
-        pass.record(id.as_bytes(), &context_of(member))?;
+        pass.record(id.as_bytes(), &encode_member(member))?;
     }
     pass.bucket("members_removed")?;
     for id in removed(view)? {
         pass.record(id.as_bytes(), b"removed")?;
     }
     pass.bucket("meta")?;
-    bring_meta(view, claims, pass)
+    emit_meta(view, meta, pass)
 }
 
-fn bring_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
+fn emit_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
     let mut records = view.etcd_records()?;
     while let Some(record) = records.try_next()? {
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
@@ -161,12 +162,12 @@ fn bring_history(view: &View, pass: &mut impl Pass) -> Result<(), Error> {
     Ok(())
 }
 
-fn bring_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {
+fn emit_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Result<(), Error> {
     view.system_entries(bucket, |key, value| Ok(pass.record(key, value)?))
 }
 
-/// The store has a shorter key for a very long name, which stands in the record.
-fn bring_by_name(
+/// Keys each record by the name inside it, because the store shortens very long names.
+fn emit_by_name(
     view: &View,
     bucket: SystemBucket,
     pass: &mut impl Pass,
@@ -191,19 +192,19 @@ fn removed(view: &View) -> Result<Vec<String>, Error> {
     Ok(removed)
 }
 
-fn bring_meta(view: &View, claims: &Claims, pass: &mut impl Pass) -> Result<(), Error> {
-    let Applied { index, term } = claims.applied;
-    pass.record(b"confState", &claims.conf_state())?;
+fn emit_meta(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
+    let Applied { index, term } = meta.applied;
+    pass.record(b"confState", &meta.conf_state())?;
     pass.record(b"consistent_index", &index.to_be_bytes())?;
     if view.compact_revision() >= 0 {
         let (revision, length) = Revision::new(view.compact_revision(), 0).to_etcd_key(false);
-        // Without it, whoever starts on this file goes on with the compaction.
+        // Without this key, a member that starts on the snapshot resumes the compaction.
         if view.is_compacted() {
             pass.record(b"finishedCompactRev", &revision[..length])?;
         }
         pass.record(b"scheduledCompactRev", &revision[..length])?;
     }
-    if let Some(version) = claims.storage_version() {
+    if let Some(version) = meta.storage_version() {
         pass.record(b"storageVersion", version.as_bytes())?;
     }
     Ok(pass.record(b"term", &term.to_be_bytes())?)

@@ -1,7 +1,7 @@
-//! Brings a store to disk while it is being filled, so that its memory does not grow with the snapshot.
+//! Writes a store to disk during a restore, so that its memory does not grow with the snapshot.
 //!
-//! History never changes: a thread writes one batch of it while the next is put together. The index of keys changes all over,
-//! and stays in memory for as long as that is reasonable.
+//! History is immutable, so a thread writes one batch while the next is built. The key index changes everywhere, and
+//! stays in memory up to a limit.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,12 +10,12 @@ use engine::{Store, Writer, Writing, Written};
 
 use crate::Error;
 
-/// History that is written at once. After each batch the pages of the index are copied anew as they change.
+/// The size of a history batch. After each batch, index pages are copied again when they change.
 const BATCH_BYTES: usize = 16 << 20;
-/// Everything is written whenever so many bytes of changes are in memory.
-const MOST_DIRTY_BYTES: usize = 256 << 20;
+/// A full checkpoint is written at this many dirty bytes.
+const MAX_DIRTY_BYTES: usize = 256 << 20;
 
-/// Dropped, it waits for what is being written.
+/// Dropping it waits for the write in progress.
 pub(crate) struct Spill(Writer);
 
 impl Spill {
@@ -24,14 +24,14 @@ impl Spill {
         Ok(Spill(Writer::start("graven-restore", unpaced, || (), |_| ())?))
     }
 
-    /// To be called after each change.
-    pub(crate) fn keep_up(&mut self, store: &mut Store) -> Result<(), Error> {
+    /// Call this after each change.
+    pub(crate) fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
         let due = store.checkpoint_due();
-        if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < MOST_DIRTY_BYTES {
+        if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < MAX_DIRTY_BYTES {
             return Ok(());
         }
         self.wait(store)?;
-        keep_if_many(store)?;
+        checkpoint_if_needed(store)?;
         store.publish();
         if let Some(extents) = store.begin_extents(due.whole_bytes) {
             self.0.begin(Writing::Extents(extents.hurried()));
@@ -39,22 +39,22 @@ impl Spill {
         Ok(())
     }
 
-    /// Until nothing is being written: only then can a checkpoint begin.
+    /// Waits for the write in progress. A checkpoint can begin only after that.
     pub(crate) fn wait(&mut self, store: &mut Store) -> Result<(), Error> {
         match self.0.wait().transpose()? {
             None => {}
             Some(Written::Extents(done)) => store.end_extents(done)?,
             Some(Written::Checkpoint(done)) => store.end_checkpoint(*done)?,
-            // A checkpoint does with less room, or says how much is missing.
+            // A checkpoint needs less space, or reports how much is missing.
             Some(Written::NoRoom) => store.store_all()?,
         }
         Ok(())
     }
 }
 
-/// Writes everything if much has gathered.
-pub fn keep_if_many(store: &mut Store) -> Result<(), Error> {
-    if store.checkpoint_due().dirty_bytes >= MOST_DIRTY_BYTES {
+/// Writes a checkpoint if the store has too many dirty bytes.
+pub fn checkpoint_if_needed(store: &mut Store) -> Result<(), Error> {
+    if store.checkpoint_due().dirty_bytes >= MAX_DIRTY_BYTES {
         store.store_all()?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Damage to files at rest: flipped bits, runs of zeros, blocks swapped, stale or from a log of the same shape, files cut or
-//! lengthened. It is refused with an error that says where, or harmless.
+//! Corrupts closed logs: flipped bits, zeroed runs, blocks that are swapped, stale or from a log of the same shape, and
+//! truncated or extended files. Each corruption must be rejected or harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::support::{Model, dir};
 
 const BLOCK: usize = 4096;
 
-/// A closed log, and all that was ever written into its blocks.
+/// A closed log, and every version of each of its blocks.
 struct Log {
     image: Image,
     options: Options,
     expected: Expected,
-    /// What it held at earlier moments.
+    /// The log's earlier contents.
     earlier: Vec<Model>,
     versions: BTreeMap<(usize, usize), Vec<Vec<u8>>>,
-    /// Newest segment's file, and its last block in use.
+    /// The newest segment's file, and its last used block.
     last: (usize, usize),
-    /// Where each frame lies: file, first byte, and the byte after it.
+    /// Each frame's file, start offset and end offset.
     frames: Vec<(usize, usize, usize)>,
 }
 
@@ -54,7 +54,7 @@ impl Log {
                 let file = image.names[segment.file.file_name().unwrap().to_str().unwrap()];
                 last = Some((file, (*end as usize - 1) / BLOCK * BLOCK));
                 all_frames.extend(frames.iter().map(|frame| {
-                    // Sectors hold 504 bytes of frames each.
+                    // Each sector contains 504 bytes of frames.
                     let position = frame.offset / 512 * 504 + frame.offset % 512 + frame.bytes;
                     (file, frame.offset as usize, (position / 504 * 512 + position % 504) as usize)
                 }));
@@ -73,20 +73,21 @@ impl Log {
     }
 }
 
-/// How a damage went.
+/// The result of opening a corrupt log.
 enum Verdict {
-    Refused,
+    Rejected,
     Harmless,
-    /// It passes for an older state of the log, said to be cut short or not: only the loss of whole sectors at the end may.
+    /// It opens as an earlier state, with or without a reported torn tail. Only the loss of whole sectors at the end
+    /// may cause this.
     Older {
         reported: bool,
     },
 }
 
-/// What all damages came to.
+/// The number of each verdict.
 #[derive(Default)]
 struct Count {
-    refused: u64,
+    rejected: u64,
     harmless: u64,
     older: u64,
 }
@@ -95,17 +96,17 @@ struct Count {
 enum Class {
     /// Bytes within sectors.
     Bytes,
-    /// Whole blocks, of another place or time.
+    /// Whole blocks from another offset, time or log.
     Blocks,
     /// The file's length.
     Length,
 }
 
 impl Log {
-    fn judge(&self, image: Image) -> Result<Verdict, String> {
+    fn verdict(&self, image: Image) -> Result<Verdict, String> {
         match open(&Disk::new(image), &self.options) {
             Err(Error::Io { source, .. }) => Err(format!("an I/O error: {source}")),
-            Err(_) => Ok(Verdict::Refused),
+            Err(_) => Ok(Verdict::Rejected),
             Ok((_, recovered)) => {
                 let lost = match self.expected.check(&recovered) {
                     Ok(_) => return Ok(Verdict::Harmless),
@@ -115,12 +116,12 @@ impl Log {
                 if self.earlier.iter().any(as_before) {
                     return Ok(Verdict::Older { reported: recovered.torn_tail.is_some() });
                 }
-                Err(format!("something that never was: {lost}"))
+                Err(format!("contents that never existed: {lost}"))
             }
         }
     }
 
-    /// Damages, and judges. `touches` are the blocks that were changed.
+    /// Applies a corruption and checks the verdict. `touches` lists the changed blocks.
     fn corruption(
         &self,
         class: Class,
@@ -134,8 +135,8 @@ impl Log {
         if touches.iter().all(|&(file, _)| image.files[file] == self.image.files[file]) {
             return Ok(());
         }
-        match self.judge(image) {
-            Ok(Verdict::Refused) => count.refused += 1,
+        match self.verdict(image) {
+            Ok(Verdict::Rejected) => count.rejected += 1,
             Ok(Verdict::Harmless) => count.harmless += 1,
             Ok(Verdict::Older { reported }) => {
                 let at_end =
@@ -146,7 +147,7 @@ impl Log {
                     Class::Length => reported,
                 };
                 if !permitted {
-                    return Err(format!("{}: passes for an older log, reported {reported}", what()));
+                    return Err(format!("{}: opens as an older log, reported {reported}", what()));
                 }
                 count.older += 1;
             }
@@ -177,7 +178,7 @@ fn run(seed: u64) -> Result<[u64; 3], String> {
             image.write(file, from, &twin.image.files[file][from..to]);
         })?;
     }
-    Ok([count.refused, count.harmless, count.older])
+    Ok([count.rejected, count.harmless, count.older])
 }
 
 fn bytes(log: &Log, name: &str, file: usize, rng: &mut ChaCha8Rng, count: &mut Count) -> Result<(), String> {
@@ -214,7 +215,7 @@ fn lengths(
         })?;
         let mut garbage = vec![0; rng.random_range(1..5000)];
         rng.fill_bytes(&mut garbage);
-        let what = || format!("{} bytes behind {name}", garbage.len());
+        let what = || format!("{} bytes after {name}", garbage.len());
         log.corruption(Class::Length, &[(file, length)], count, what, |image| {
             image.file_mut(file).extend_from_slice(&garbage);
         })?;
@@ -256,14 +257,14 @@ fn blocks(
 }
 
 #[test]
-fn everything_is_refused_or_harmless() {
+fn every_corruption_is_rejected_or_harmless() {
     let logs = scaled(12);
-    let [refused, harmless, older] = each_seed(logs, run);
-    let all = refused + harmless + older;
+    let [rejected, harmless, older] = each_seed(logs, run);
+    let all = rejected + harmless + older;
     println!(
-        "{logs} logs: {all} damages, {refused} refused, {harmless} harmless, {older} pass for an older log"
+        "{logs} logs: {all} corruptions, {rejected} rejected, {harmless} harmless, {older} open as an older log"
     );
-    assert!(all >= scaled(150_000) && refused * 3 > all && older * 100 < all);
+    assert!(all >= scaled(150_000) && rejected * 3 > all && older * 100 < all);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Generated lives of a log, and what it promised at each moment.
+//! Generates workloads, and tracks the contents that recovery must find.
 
 use std::sync::Arc;
 
@@ -12,21 +12,21 @@ use wal::{
 
 use crate::support::{Model, dir, metadata};
 
-/// In one append.
-const MOST_ENTRIES: u64 = 3;
+/// The most entries in one append.
+const MAX_ENTRIES: u64 = 3;
 
-/// What must come back.
+/// The contents that recovery may find.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Expected {
     pub(crate) created: bool,
     pub(crate) acknowledged: Model,
-    /// With the batch that is under way, and with each that found no room since the last one that did.
+    /// The contents with the batch in flight, and with each batch that failed for lack of space since the last success.
     pub(crate) in_flight: Vec<Model>,
     pub(crate) released_before: u64,
 }
 
 impl Expected {
-    /// Which of them a log holds.
+    /// Returns the model that matches the recovered log.
     pub(crate) fn check(&self, recovered: &Recovered) -> Result<&Model, String> {
         match self.in_flight.iter().find(|model| model.matches(recovered, self.released_before)) {
             Some(model) => Ok(model),
@@ -34,7 +34,7 @@ impl Expected {
         }
     }
 
-    /// From now on the log is known to hold exactly this.
+    /// Records that the log contains exactly `model`.
     pub(crate) fn confirm(&mut self, model: Model) {
         self.created = true;
         self.acknowledged = model;
@@ -42,10 +42,10 @@ impl Expected {
     }
 }
 
-/// Of the lives whose appends are long: several blocks each, of which the last one is filled up.
+/// The segment size of workloads with large, padded appends of several blocks.
 const LONG_SEGMENT: u64 = 128 << 10;
 
-/// Small segments, everything in a fixed order; what varies follows from the seed.
+/// Small segments and inline maintenance. The other options depend on the seed.
 pub(crate) fn options(seed: u64) -> Options {
     let segment_bytes = match seed % 24 {
         7 => LONG_SEGMENT,
@@ -62,45 +62,47 @@ pub(crate) fn options(seed: u64) -> Options {
     }
 }
 
-/// Every other life is opened by somebody who follows.
+/// Every second workload opens its log with streaming.
 pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
     let io = Arc::new(disk.clone());
     if options.method == Method::Fdatasync {
         return Wal::open(dir(), io, options.clone());
     }
-    let mut shown: Vec<Entry> = Vec::new();
+    let mut streamed: Vec<Entry> = Vec::new();
     let mut on_batch = |batch: RecoveredBatch| {
         if let Some(first) = batch.entries.first() {
-            shown.retain(|entry| entry.index < first.index);
-            shown.extend(batch.entries);
+            streamed.retain(|entry| entry.index < first.index);
+            streamed.extend(batch.entries);
         }
     };
     let (wal, recovered) = Wal::open_streaming(dir(), io, options.clone(), 0, &mut on_batch)?;
-    // Other faults are to be found by their consequences.
+    // Other planted faults must be found by their effect on recovery.
     if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::StreamsLastFrame))) {
-        check_shown(&shown, &recovered);
+        check_streamed(&streamed, &recovered);
     }
     Ok((wal, recovered))
 }
 
-/// What was shown is what came back, but for the last append, and for the one before where the last one found no room at first.
-fn check_shown(shown: &[Entry], recovered: &Recovered) {
-    let shown = &shown[shown.partition_point(|entry| entry.index <= recovered.start.index)..];
-    let same = shown.iter().zip(&recovered.entries).take_while(|(shown, found)| shown == found).count();
+/// The streamed entries equal the recovered ones, apart from the last append, and the one before it if the last was
+/// retried for lack of space.
+fn check_streamed(streamed: &[Entry], recovered: &Recovered) {
+    let streamed = &streamed[streamed.partition_point(|entry| entry.index <= recovered.start.index)..];
+    let same =
+        streamed.iter().zip(&recovered.entries).take_while(|(streamed, found)| streamed == found).count();
     let last = &recovered.entries[same..];
     let terms = last.chunk_by(|one, next| one.term == next.term).count();
     assert!(
-        last.len() as u64 <= 2 * MOST_ENTRIES && terms <= 2,
-        "{} shown, {same} of them came back",
-        shown.len()
+        last.len() as u64 <= 2 * MAX_ENTRIES && terms <= 2,
+        "{} streamed, {same} of them recovered",
+        streamed.len()
     );
-    assert!(shown.len() == same || !last.is_empty(), "{} shown, {same} came back", shown.len());
+    assert!(streamed.len() == same || !last.is_empty(), "{} streamed, {same} recovered", streamed.len());
 }
 
 fn entry(rng: &mut ChaCha8Rng, index: u64, term: u64, twin: bool, long: bool) -> Entry {
-    let most = if long { [300, 9000, 24_000] } else { [30, 300, 1500] }[rng.random_range(0..3)];
-    let mut data = vec![0; rng.random_range(0..most)];
-    // Zeros too, as whole sectors: they must not pass for sectors that were never written.
+    let max_bytes = if long { [300, 9000, 24_000] } else { [30, 300, 1500] }[rng.random_range(0..3)];
+    let mut data = vec![0; rng.random_range(0..max_bytes)];
+    // Some entries are zeros, whose sectors must not be mistaken for unwritten ones.
     if rng.random_bool(0.7) {
         rng.fill_bytes(&mut data);
     }
@@ -110,18 +112,18 @@ fn entry(rng: &mut ChaCha8Rng, index: u64, term: u64, twin: bool, long: bool) ->
     Entry { index, term, kind: rng.random_range(0..3), data: data.into() }
 }
 
-/// At once, or begun and finished: by its own call, or by the next one that is not for it.
+/// Appends synchronously, or asynchronously. Then `finish` or an unrelated call completes the write.
 fn write(wal: &mut Wal, batch: &Batch<'_>, how: u64) -> Result<(), Error> {
     if how == 0 {
         return wal.append(batch);
     }
     let before = (wal.last_index(), wal.hard_state());
     wal.begin(batch)?;
-    assert_eq!((wal.last_index(), wal.hard_state()), before, "what is not durable is not there");
+    assert_eq!((wal.last_index(), wal.hard_state()), before, "an unfinished append is not visible");
     if how == 1 { wal.release_before(0) } else { wal.finish() }
 }
 
-/// One log, from its creation on.
+/// Random operations on one log.
 pub(crate) struct Workload {
     pub(crate) disk: Disk,
     pub(crate) options: Options,
@@ -130,11 +132,11 @@ pub(crate) struct Workload {
     pub(crate) history: Vec<Expected>,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) term: u64,
-    /// The same life with other data.
+    /// Runs the same operations with other data.
     pub(crate) twin: bool,
-    /// Some logs are closed while an append is under way.
+    /// Sometimes closes the log with an append in flight.
     pub(crate) closes_in_flight: bool,
-    /// What is refused is not tried again: something else comes next.
+    /// Does not retry a rejected append, so that a different batch follows.
     pub(crate) skips_rejected: bool,
 }
 
@@ -143,7 +145,7 @@ impl Workload {
         Self { term: 1, ..Self::again(disk, options(seed), Expected::default(), seed) }
     }
 
-    /// A process that finds the disk and knows what was promised.
+    /// A workload that resumes on an existing disk.
     pub(crate) fn again(disk: Disk, options: Options, expected: Expected, seed: u64) -> Self {
         Self {
             disk,
@@ -172,18 +174,18 @@ impl Workload {
             wal = self.step(wal)?;
         }
         let closed = wal.close();
-        self.pass(closed)
+        self.ignore_rejection(closed)
     }
 
-    /// A refusal, where it is left at that.
-    fn pass(&self, result: Result<(), Error>) -> Result<(), Error> {
+    /// Ignores a rejection if `skips_rejected` is set.
+    fn ignore_rejection(&self, result: Result<(), Error>) -> Result<(), Error> {
         match result {
             Err(Error::NoSegment { .. }) if self.skips_rejected => Ok(()),
             result => result,
         }
     }
 
-    /// Opens what is there, and goes on a little.
+    /// Opens and checks the log, and then runs `steps` steps.
     pub(crate) fn resume(&mut self, steps: u64) -> Result<(), String> {
         let (mut wal, recovered) = open(&self.disk, &self.options).map_err(|error| error.to_string())?;
         let model = self.expected.check(&recovered)?.clone();
@@ -204,12 +206,12 @@ impl Workload {
                 self.record_expected();
                 wal.release_before(self.expected.released_before)?;
             }
-            17..19 => self.pass(wal.seal())?,
+            17..19 => self.ignore_rejection(wal.seal())?,
             _ => {
                 if self.closes_in_flight && self.rng.random_bool(0.5) {
                     self.begin(&mut wal)?;
                 }
-                // Waits for what is under way.
+                // Waits for the write in flight.
                 drop(wal);
                 let recovered;
                 (wal, recovered) = open(&self.disk, &self.options)?;
@@ -227,7 +229,7 @@ impl Workload {
         entry(&mut self.rng, index, self.term, self.twin, long)
     }
 
-    /// An append that nobody finishes.
+    /// Starts an append and does not finish it.
     fn begin(&mut self, wal: &mut Wal) -> Result<(), Error> {
         let next = [self.entry(wal.last_index() + 1)];
         let mut with = self.expected.acknowledged.clone();
@@ -249,7 +251,7 @@ impl Workload {
                 self.term += 1;
             }
         }
-        let count = self.rng.random_range(0..=MOST_ENTRIES);
+        let count = self.rng.random_range(0..=MAX_ENTRIES);
         let entries: Vec<Entry> = (first..first + count).map(|index| self.entry(index)).collect();
         let state = HardState { term: self.term, vote: self.rng.random_range(0..4), commit: first };
         let hard_state = self.rng.random_bool(0.3).then_some(state);
@@ -261,20 +263,20 @@ impl Workload {
         let how = wal.last_index() % 4;
         let mut result = write(wal, &batch, how);
         if self.skips_rejected && matches!(result, Err(Error::NoSegment { .. })) {
-            return self.pass(result);
+            return self.ignore_rejection(result);
         }
         if let Err(Error::NoSegment { .. }) = result {
-            // Nothing was written; what could not be had is tried again.
+            // The append was rejected, so it is retried.
 
             result = write(wal, &batch, how);
         }
         if let Err(error) = result {
             if error.is_fatal() && wal.append(&batch).is_ok_and(|()| !entries.is_empty()) {
-                panic!("a log that failed takes more: {error}");
+                panic!("a poisoned log accepts appends: {error}");
             }
             return Err(error);
         }
-        // Where nothing was written, what was refused before may still be there.
+        // An empty batch writes nothing, so an earlier rejected batch may still be recovered.
         if !entries.is_empty() || hard_state.is_some() {
             self.expected.confirm(with);
             self.record_expected();

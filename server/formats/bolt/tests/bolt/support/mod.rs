@@ -1,4 +1,4 @@
-//! Files to test with.
+//! Builds test files.
 
 pub(crate) mod listing;
 
@@ -8,11 +8,11 @@ use bolt::{Error, Sizes, Writer};
 use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
 
-/// Buckets of a file that is written, by name.
+/// The records of each bucket, by name.
 pub(crate) type Buckets = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// Both passes.
-pub(crate) fn written(buckets: &Buckets) -> Result<Vec<u8>, Error> {
+/// Runs both passes.
+pub(crate) fn write_file(buckets: &Buckets) -> Result<Vec<u8>, Error> {
     let mut sizes = Sizes::new();
     for (name, records) in buckets {
         sizes.bucket(name.len())?;
@@ -29,23 +29,23 @@ pub(crate) fn written(buckets: &Buckets) -> Result<Vec<u8>, Error> {
     Ok(file)
 }
 
-/// A few buckets; empty ones, small ones, some of many pages, long keys and long values among them.
+/// A few random buckets: empty, small or of many pages, some with large keys and values.
 pub(crate) fn random_buckets(random: &mut ChaCha8Rng) -> Buckets {
     let names = if random.random_ratio(1, 20) { 400 } else { random.random_range(0..12) };
     (0..names).map(|_| (bytes(random, 1, 40), random_records(random, names))).collect()
 }
 
 fn random_records(random: &mut ChaCha8Rng, names: usize) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let most = *[0, 3, 30, 3000].get(random.random_range(0..4)).expect("one of four");
-    let records = if names > 20 { 3 } else { random.random_range(0..=most) };
-    let (longest_key, longest_value) = *[(20, 50), (20, 3000), (2000, 10), (32_768, 20_000)]
+    let max = *[0, 3, 30, 3000].get(random.random_range(0..4)).expect("one of four");
+    let records = if names > 20 { 3 } else { random.random_range(0..=max) };
+    let (max_key, max_value) = *[(20, 50), (20, 3000), (2000, 10), (32_768, 20_000)]
         .get(if records > 40 { random.random_range(0..3) } else { random.random_range(0..4) })
         .expect("one of four");
-    (0..records).map(|_| (bytes(random, 1, longest_key), bytes(random, 0, longest_value))).collect()
+    (0..records).map(|_| (bytes(random, 1, max_key), bytes(random, 0, max_value))).collect()
 }
 
-fn bytes(random: &mut ChaCha8Rng, least: usize, most: usize) -> Vec<u8> {
-    let mut bytes = vec![0; random.random_range(least..=most)];
+fn bytes(random: &mut ChaCha8Rng, min: usize, max: usize) -> Vec<u8> {
+    let mut bytes = vec![0; random.random_range(min..=max)];
     random.fill_bytes(&mut bytes);
     bytes
 }

@@ -32,12 +32,12 @@ fn list<S: Source>(reader: &Reader<S>, bucket: Bucket, text: &mut String) -> Res
 }
 
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
-    writeln!(text, "{line}").expect("text takes text");
+    writeln!(text, "{line}").expect("writing to a String succeeds");
 }
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("text takes text");
+        write!(text, "{byte:02x}").expect("writing to a String succeeds");
         text
     })
 }

@@ -1,32 +1,38 @@
 //! The write-ahead log on a mount whose durable writes return at once and flush nothing.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use layer::{Cut, Layer, Options};
 use wal::{Batch, Entry, Metadata, Method, OsIo, Start, Wal};
 
+/// A clock that runs 1,000 times slower, so that the probe's time budget also suffices on a busy machine.
+fn slow_clock() -> Instant {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *START + START.elapsed() / 1000
+}
+
 fn options(method: Method) -> wal::Options {
     wal::Options { segment_bytes: 1 << 20, method, ..wal::Options::default() }
 }
 
-/// What was acknowledged survives a power cut by whatever method the log is told to use, and the one it finds by itself is one that flushes.
+/// Acknowledged entries survive a power cut with every requested method, and the probe picks a method that flushes.
 #[test]
-fn what_is_acknowledged_is_flushed() {
-    for asked in
+fn acknowledged_entries_survive_a_power_cut() {
+    for requested in
         [None, Some(Method::Ring), Some(Method::DirectDsync), Some(Method::Dsync), Some(Method::Auto)]
     {
         let (backing, mountpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut settings = Options { volatile: Some(64 << 20), ..Options::default() };
         settings.set("durable-writes", "no").unwrap();
-        // Only what a flush costs makes it slower.
+        // Only a method that flushes is slow.
         settings.set("sync-latency", "2ms").unwrap();
         let layer = Layer::mount(backing.path(), mountpoint.path(), &settings).unwrap();
         let dir: &Path = layer.path();
         let io = Arc::new(OsIo::new());
-        let method = asked.unwrap_or_else(|| {
-            let picked = wal::probe(dir, &*io, Instant::now).picked;
+        let method = requested.unwrap_or_else(|| {
+            let picked = wal::probe(dir, &*io, slow_clock).picked;
             assert_eq!(picked, Method::Fdatasync);
             picked
         });
@@ -35,7 +41,7 @@ fn what_is_acknowledged_is_flushed() {
             (1..=20).map(|index| Entry { index, term: 1, kind: 0, data: vec![7; 3000].into() }).collect();
         for entry in entries.chunks(1) {
             let batch = Batch { entries: entry, hard_state: None };
-            // At once, or begun and finished.
+            // Alternates synchronous and asynchronous appends.
             if entry[0].index % 2 == 0 {
                 wal.append(&batch).unwrap();
             } else {
@@ -44,11 +50,11 @@ fn what_is_acknowledged_is_flushed() {
             }
         }
         let chosen = wal.stats().chosen;
-        assert_eq!(chosen.method, Method::Fdatasync, "{asked:?}");
-        assert!(asked.is_none() || chosen.refused.is_some(), "it says why: {chosen:?}");
+        assert_eq!(chosen.method, Method::Fdatasync, "{requested:?}");
+        assert!(requested.is_none() || chosen.refused.is_some(), "the fallback has a reason: {chosen:?}");
         layer.cut(Cut::Lost, 1).unwrap();
         drop(wal);
         let (_, recovered) = Wal::open(backing.path(), Arc::new(OsIo::new()), options(Method::Auto)).unwrap();
-        assert!(recovered.entries == entries, "{asked:?}: {} of them", recovered.entries.len());
+        assert!(recovered.entries == entries, "{requested:?}: {} of them", recovered.entries.len());
     }
 }

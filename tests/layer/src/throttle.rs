@@ -1,4 +1,5 @@
-//! What an operation costs: given when it came, when it may finish. Knows no clock, so that tests need none.
+//! The device's timing model: computes when an operation finishes. It takes the time as an argument, so tests need no
+//! clock.
 
 use std::time::Duration;
 
@@ -7,43 +8,43 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::faults::Faults;
 
-/// What reaches the device.
+/// An operation that reaches the device.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Operation {
     Read,
-    /// A write past the page cache, of so many bytes.
+    /// A direct write of this many bytes.
     Write(u64),
-    /// A durable write, or a sync of so many bytes written before.
+    /// A durable write, or a sync, of this many bytes.
     Sync(u64),
 }
 
 /// The device's queue.
 #[derive(Debug)]
-pub(crate) struct Brake {
+pub(crate) struct Throttle {
     faults: Faults,
-    /// When these settings began.
+    /// When these settings took effect.
     since: f64,
     syncs: Bucket,
     bytes: Bucket,
     neighbor: Queue,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
-impl Brake {
-    /// Times are since any fixed moment.
-    pub(crate) fn new(faults: Faults, now: Duration) -> Brake {
+impl Throttle {
+    /// Times count from any fixed instant.
+    pub(crate) fn new(faults: Faults, now: Duration) -> Throttle {
         let now = now.as_secs_f64();
-        Brake {
+        Throttle {
             since: now,
             syncs: Bucket::full(faults.sync_rate, faults.sync_peak, faults.burst, now),
             bytes: Bucket::full(faults.byte_rate, faults.byte_peak, faults.burst, now),
             neighbor: Queue { generated: now, free: now },
-            dice: ChaCha8Rng::seed_from_u64(faults.seed),
+            rng: ChaCha8Rng::seed_from_u64(faults.seed),
             faults,
         }
     }
 
-    /// When an operation that comes now is done.
+    /// The completion time of an operation that arrives at `now`.
     pub(crate) fn finish(&mut self, now: Duration, operation: Operation) -> Duration {
         let mut at = now.as_secs_f64();
         let mut latency = self.faults.latency;
@@ -62,17 +63,17 @@ impl Brake {
             }
         }
         if !self.faults.jitter.is_zero() {
-            latency += self.faults.jitter.mul_f64(unit(&mut self.dice));
+            latency += self.faults.jitter.mul_f64(unit(&mut self.rng));
         }
-        // A stall that begins before the answer holds it back as well.
+        // A stall that begins before the completion delays it too.
         let done = self.after_stall(at + latency.as_secs_f64());
         Duration::from_secs_f64(if operation == Operation::Read { at + latency.as_secs_f64() } else { done })
     }
 
-    /// Whether this sync is one of the dropped.
+    /// Decides whether to drop a sync.
     pub(crate) fn drops(&mut self) -> bool {
         let share = self.faults.drop_syncs;
-        share > 0.0 && (share >= 1.0 || unit(&mut self.dice) < share)
+        share > 0.0 && (share >= 1.0 || unit(&mut self.rng) < share)
     }
 
     fn after_stall(&self, at: f64) -> f64 {
@@ -86,12 +87,12 @@ impl Brake {
     fn behind_neighbor(&mut self, at: f64) -> f64 {
         let Some(neighbor) = self.faults.neighbor else { return at };
         let service = neighbor.service.as_secs_f64();
-        // The queue forgets what was longer ago than any backlog it could have.
+        // No backlog lasts longer than this, so older arrivals need not be generated.
         self.neighbor.generated = self.neighbor.generated.max(at - 10.0);
         loop {
-            let gap = -(1.0 - unit(&mut self.dice)).ln() / neighbor.rate;
+            let gap = -(1.0 - unit(&mut self.rng)).ln() / neighbor.rate;
             if self.neighbor.generated + gap > at {
-                // Arrivals have no memory: the next one is drawn anew from here.
+                // Arrivals are memoryless, so the next one is drawn again from here.
                 self.neighbor.generated = at;
                 break;
             }
@@ -102,73 +103,73 @@ impl Brake {
     }
 }
 
-/// When the device is free of the neighbor's syncs, as far as those have been drawn.
+/// The neighbor's syncs: up to when they are generated, and when the device has finished them.
 #[derive(Debug)]
 struct Queue {
     generated: f64,
     free: f64,
 }
 
-/// A token bucket, by the time at which it would be empty of debts.
+/// A token bucket, stored as the time at which its debt is paid.
 #[derive(Debug)]
 struct Bucket {
     rate: Option<f64>,
     peak: Option<f64>,
-    /// Seconds of the rate that can be saved up.
+    /// The burst credit, in seconds at the rate.
     credit: f64,
-    settled: f64,
-    peak_settled: f64,
+    paid_until: f64,
+    peak_paid_until: f64,
 }
 
 impl Bucket {
     fn full(rate: Option<f64>, peak: Option<f64>, burst: Duration, now: f64) -> Bucket {
         let burst = burst.as_secs_f64();
         let credit = match (rate, peak) {
-            // Credit drains at the difference, and is counted in seconds of the rate.
+            // Credit drains at the difference between the peak and the rate.
             (Some(rate), Some(peak)) if peak > rate => burst * (peak - rate) / rate,
             _ => burst,
         };
-        Bucket { rate, peak, credit, settled: now - credit, peak_settled: now }
+        Bucket { rate, peak, credit, paid_until: now - credit, peak_paid_until: now }
     }
 
-    /// When so many tokens, asked for now, have been handed out.
+    /// The time at which `tokens`, requested at `now`, are granted.
     fn take(&mut self, now: f64, tokens: f64) -> f64 {
         let mut at = now;
         if let Some(rate) = self.rate {
-            self.settled = self.settled.max(now - self.credit) + tokens / rate;
-            at = at.max(self.settled);
+            self.paid_until = self.paid_until.max(now - self.credit) + tokens / rate;
+            at = at.max(self.paid_until);
         }
         if let Some(peak) = self.peak {
-            self.peak_settled = self.peak_settled.max(now) + tokens / peak;
-            at = at.max(self.peak_settled);
+            self.peak_paid_until = self.peak_paid_until.max(now) + tokens / peak;
+            at = at.max(self.peak_paid_until);
         }
         at
     }
 }
 
-/// From 0 to below 1.
-fn unit(dice: &mut ChaCha8Rng) -> f64 {
-    (dice.next_u64() >> 11) as f64 / (1u64 << 53) as f64
+/// Uniform in [0, 1).
+fn unit(rng: &mut ChaCha8Rng) -> f64 {
+    (rng.next_u64() >> 11) as f64 / (1u64 << 53) as f64
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn brake(settings: &[(&str, &str)]) -> Brake {
+    fn throttle(settings: &[(&str, &str)]) -> Throttle {
         let mut faults = Faults::default();
         for (name, value) in settings {
             faults.set(name, value).unwrap();
         }
-        Brake::new(faults, Duration::ZERO)
+        Throttle::new(faults, Duration::ZERO)
     }
 
-    /// One operation after the other for so long: how many were done in each second.
-    fn closed_loop(brake: &mut Brake, operation: Operation, seconds: usize) -> Vec<usize> {
+    /// Runs operations back to back, and returns the count for each second.
+    fn closed_loop(throttle: &mut Throttle, operation: Operation, seconds: usize) -> Vec<usize> {
         let mut done = vec![0; seconds];
         let mut now = Duration::ZERO;
         loop {
-            now = brake.finish(now, operation) + Duration::from_micros(10);
+            now = throttle.finish(now, operation) + Duration::from_micros(10);
             match done.get_mut(now.as_secs() as usize) {
                 Some(count) => *count += 1,
                 None => return done,
@@ -178,18 +179,18 @@ mod tests {
 
     #[test]
     fn latency_is_added_once_and_more_to_syncs() {
-        let mut brake = brake(&[("latency", "2ms"), ("sync-latency", "3ms"), ("read-latency", "1ms")]);
+        let mut throttle = throttle(&[("latency", "2ms"), ("sync-latency", "3ms"), ("read-latency", "1ms")]);
         let now = Duration::from_secs(5);
-        let cost = |brake: &mut Brake, operation| (brake.finish(now, operation) - now).as_micros();
-        assert_eq!(cost(&mut brake, Operation::Write(1 << 20)), 2000);
-        assert_eq!(cost(&mut brake, Operation::Sync(4096)), 5000);
-        assert_eq!(cost(&mut brake, Operation::Read), 1000);
+        let cost = |throttle: &mut Throttle, operation| (throttle.finish(now, operation) - now).as_micros();
+        assert_eq!(cost(&mut throttle, Operation::Write(1 << 20)), 2000);
+        assert_eq!(cost(&mut throttle, Operation::Sync(4096)), 5000);
+        assert_eq!(cost(&mut throttle, Operation::Read), 1000);
     }
 
     #[test]
-    fn a_rate_is_kept_to_after_the_credit() {
-        let mut brake = brake(&[("sync-rate", "100/s"), ("sync-peak", "500/s"), ("burst", "3s")]);
-        let done = closed_loop(&mut brake, Operation::Sync(0), 8);
+    fn enforces_the_rate_after_the_burst() {
+        let mut throttle = throttle(&[("sync-rate", "100/s"), ("sync-peak", "500/s"), ("burst", "3s")]);
+        let done = closed_loop(&mut throttle, Operation::Sync(0), 8);
         for (second, count) in done.iter().enumerate() {
             let expected = if second < 3 { 500 } else { 100 };
             assert!(count.abs_diff(expected) <= 12, "{done:?}");
@@ -199,32 +200,34 @@ mod tests {
     #[test]
     fn bytes_are_counted_whether_synced_or_direct() {
         for operation in [Operation::Write(10_000), Operation::Sync(10_000)] {
-            let mut brake = brake(&[("byte-rate", "1000000/s")]);
-            let done = closed_loop(&mut brake, operation, 4);
+            let mut throttle = throttle(&[("byte-rate", "1000000/s")]);
+            let done = closed_loop(&mut throttle, operation, 4);
             assert!(done.iter().all(|count| count.abs_diff(100) <= 2), "{done:?}");
         }
     }
 
     #[test]
-    fn nothing_moves_in_a_stall() {
-        let mut brake = brake(&[("latency", "1ms"), ("stall", "1s/5s")]);
-        let done = closed_loop(&mut brake, Operation::Sync(0), 10);
-        // One answer at the stall's very end belongs to the second after it.
+    fn nothing_completes_during_a_stall() {
+        let mut throttle = throttle(&[("latency", "1ms"), ("stall", "1s/5s")]);
+        let done = closed_loop(&mut throttle, Operation::Sync(0), 10);
+        // A completion at the very end of the stall counts for the next second.
         assert_eq!((done[4], done[9]), (0, 0), "{done:?}");
         assert!(done[3] > 900 && done[5] > 900, "{done:?}");
-        assert!(brake.finish(Duration::from_millis(14_500), Operation::Read) < Duration::from_millis(14_501));
+        assert!(
+            throttle.finish(Duration::from_millis(14_500), Operation::Read) < Duration::from_millis(14_501)
+        );
     }
 
     #[test]
-    fn a_neighbor_delays_as_queueing_theory_says() {
-        let mut brake = brake(&[("neighbor", "100/s:5ms")]);
+    fn neighbor_delays_match_queueing_theory() {
+        let mut throttle = throttle(&[("neighbor", "100/s:5ms")]);
         let waits: Vec<_> = (0..20_000)
             .map(|i| {
                 let now = Duration::from_millis(7 * i);
-                (brake.finish(now, Operation::Sync(0)) - now).as_secs_f64()
+                (throttle.finish(now, Operation::Sync(0)) - now).as_secs_f64()
             })
             .collect();
-        // M/D/1 at half load: the mean wait is half a service, and half of the arrivals find it idle.
+        // M/D/1 at half load: the mean wait is half a service time, and half of the arrivals find the device idle.
         let mean = waits.iter().sum::<f64>() / waits.len() as f64;
         assert!((0.0022..0.0028).contains(&mean), "mean wait {mean}");
         let idle = waits.iter().filter(|wait| **wait == 0.0).count();
@@ -232,10 +235,10 @@ mod tests {
     }
 
     #[test]
-    fn the_share_of_dropped_syncs_is_kept_to() {
+    fn drops_the_configured_fraction_of_syncs() {
         let count = |share| {
-            let mut brake = brake(&[("drop-syncs", share)]);
-            (0..10_000).filter(|_| brake.drops()).count()
+            let mut throttle = throttle(&[("drop-syncs", share)]);
+            (0..10_000).filter(|_| throttle.drops()).count()
         };
         assert_eq!((count("0"), count("1")), (0, 10_000));
         assert!((80..120).contains(&count("0.01")));

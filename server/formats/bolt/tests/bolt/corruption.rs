@@ -1,24 +1,22 @@
-//! Damaged files are refused with page and reason, and none makes the reader panic or go on without an end.
-
-mod support;
+//! The reader rejects corrupt files with the page and the reason, and never panics or loops.
 
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::path::Path;
 use std::{fs, io};
 
+use crate::support::listing::listing;
+use crate::support::{Buckets, random_buckets, write_file};
 use bolt::{Error, Reader, Source};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use support::listing::listing;
-use support::{Buckets, random_buckets, written};
 
 const PAGE: usize = 4096;
 
-/// Where bytes are replaced, and by what.
+/// An offset, and the bytes to put there.
 type Edit = (usize, &'static [u8]);
 
-/// Reads all there is.
+/// Checks and lists the whole file.
 fn read(file: &[u8]) -> Result<String, Error> {
     let reader = Reader::open(file)?;
     reader.check()?;
@@ -28,11 +26,11 @@ fn read(file: &[u8]) -> Result<String, Error> {
 /// Pages 3 to 5 are leaves of the bucket `b` with values of 3,000 bytes, 6 is the branch above them, and 7 the root.
 fn three_leaves() -> Vec<u8> {
     let records = ["k1", "k2", "k3"].map(|key| (key.into(), vec![1; 3000]));
-    written(&Buckets::from([(b"b".to_vec(), records.into())])).expect("it can be written")
+    write_file(&Buckets::from([(b"b".to_vec(), records.into())])).expect("it can be written")
 }
 
-/// Writes the meta pages' checksums anew, so that what is wrong with them is looked at.
-fn seal(file: &mut [u8]) {
+/// Recomputes the meta pages' checksums, so that the reader examines their fields.
+fn fix_checksums(file: &mut [u8]) {
     for meta in [16, PAGE + 16] {
         let sum = file[meta..meta + 56].iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
             (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -42,11 +40,11 @@ fn seal(file: &mut [u8]) {
 }
 
 #[test]
-fn damage_is_refused_with_page_and_reason() {
-    // Offsets within pages: number 0, kind 8, count 10, further pages 12; of a branch's elements: position 16, length 20,
-    // child 24. In a meta page: size 24, root 32, freelist 48, number of pages 56.
+fn rejects_corruption_with_page_and_reason() {
+    // Offsets within a page: number 0, kind 8, count 10, overflow 12. In a branch's first element: position 16, length
+    // 20, child 24. In a meta page: page size 24, root 32, freelist 48, page count 56.
     let cases: &[(&str, &[Edit], &str)] = &[
-        ("a leaf is another page", &[(3 * PAGE, &[9])], "page 3 is damaged: it says that it is page 9"),
+        ("a leaf is another page", &[(3 * PAGE, &[9])], "page 3 is damaged: its header has page number 9"),
         (
             "a leaf is of no kind",
             &[(3 * PAGE + 8, &[8])],
@@ -65,12 +63,12 @@ fn damage_is_refused_with_page_and_reason() {
         (
             "pages that no element needs",
             &[(3 * PAGE + 12, &[2])],
-            "page 3 is damaged: its elements take 3034 bytes, but 3 pages are theirs",
+            "page 3 is damaged: its elements take 3034 bytes, but 3 pages are allocated",
         ),
         (
             "a value longer than its page",
             &[(3 * PAGE + 28, &[0xff, 0xff])],
-            "page 3 is damaged: element 0 lies outside of its place",
+            "page 3 is damaged: element 0 is out of bounds",
         ),
         ("an empty key", &[(3 * PAGE + 24, &[0])], "page 3 is damaged: element 0 has no key"),
         (
@@ -82,12 +80,12 @@ fn damage_is_refused_with_page_and_reason() {
         (
             "a child that is not there",
             &[(6 * PAGE + 24, &[99])],
-            "page 99 is damaged: it is referred to, but is none of 2 to 7",
+            "page 99 is damaged: it is referenced, but outside the range 2 to 7",
         ),
         (
             "keys of another leaf",
             &[(6 * PAGE + 24, &[4]), (6 * PAGE + 40, &[3])],
-            "page 4 is damaged: its keys are not those that the branch above has for it",
+            "page 4 is damaged: its keys are outside its parent's range",
         ),
         (
             "a free page that is used",
@@ -97,12 +95,12 @@ fn damage_is_refused_with_page_and_reason() {
         (
             "too many free pages",
             &[(2 * PAGE + 10, &[0xfe, 0xff])],
-            "page 2 is damaged: 65534 free pages do not fit into the list of them",
+            "page 2 is damaged: 65534 free pages do not fit into the freelist",
         ),
     ];
     for (name, edits, expected) in cases {
         let mut file = three_leaves();
-        read(&file).expect("it is whole");
+        read(&file).expect("the file is intact");
         for (at, bytes) in *edits {
             file[*at..at + bytes.len()].copy_from_slice(bytes);
         }
@@ -112,63 +110,63 @@ fn damage_is_refused_with_page_and_reason() {
 }
 
 #[test]
-fn damaged_meta_pages_are_told_apart() {
-    let whole = three_leaves();
-    let listed = read(&whole).expect("it is whole");
-    let with = |at: usize, bytes: &[u8], sealed: bool| {
-        let mut file = whole.clone();
+fn reports_why_meta_pages_are_invalid() {
+    let intact = three_leaves();
+    let listed = read(&intact).expect("the file is intact");
+    let with = |at: usize, bytes: &[u8], fix: bool| {
+        let mut file = intact.clone();
         for at in [at, PAGE + at] {
             file[at..at + bytes.len()].copy_from_slice(bytes);
         }
-        if sealed {
-            seal(&mut file);
+        if fix {
+            fix_checksums(&mut file);
         }
-        read(&file).expect_err("it is damaged").to_string()
+        read(&file).expect_err("the file is corrupt").to_string()
     };
     assert_eq!(
         with(16, b"SQL", false),
-        "not a bbolt database: of its first page, it has no mark of bbolt; and there is no valid second one"
+        "not a bbolt database: of its first page, it has no bbolt magic number; and there is no valid second one"
     );
     assert_eq!(
         with(32, &[4], false),
-        "not a bbolt database: of its first page, its checksum does not hold; and there is no valid second one"
+        "not a bbolt database: of its first page, its checksum does not match; and there is no valid second one"
     );
-    assert_eq!(with(24, &[1, 0], true), "not a bbolt database: its pages are said to have 1 bytes");
+    assert_eq!(with(24, &[1, 0], true), "not a bbolt database: its meta page declares pages of 1 bytes");
     assert_eq!(
         with(56, &[0xff; 8], true),
         "page 8 is damaged: the file ends after 32768 bytes, before the last of 18446744073709551615 pages"
     );
-    assert_eq!(with(32, &[0], true), "page 0 is damaged: it is referred to, but is none of 2 to 7");
-    // Either of them is enough.
+    assert_eq!(with(32, &[0], true), "page 0 is damaged: it is referenced, but outside the range 2 to 7");
+    // One valid meta page is enough.
     for at in [40, PAGE + 40] {
-        let mut file = whole.clone();
+        let mut file = intact.clone();
         file[at] ^= 1;
-        assert_eq!(read(&file).expect("the other one holds"), listed);
+        assert_eq!(read(&file).expect("the other meta page is valid"), listed);
     }
-    for length in [0, 1, 79, 80, PAGE, 3 * PAGE, whole.len() - 1] {
-        read(&whole[..length]).expect_err("it is cut off");
+    for length in [0, 1, 79, 80, PAGE, 3 * PAGE, intact.len() - 1] {
+        read(&intact[..length]).expect_err("the file is truncated");
     }
 }
 
-/// Bytes and numbers anywhere are changed; what passes the check can be read without an end to it.
+/// Changes random bytes and numbers. Reading a file that passes the check must terminate.
 #[test]
-fn no_bytes_make_the_reader_panic() {
+fn random_corruption_never_panics() {
     let fixtures = ["1-1024", "2-4096", "5-8192"].map(|name| {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name).with_extension("db");
         fs::read(path).expect("a fixture")
     });
-    let mut refused = 0;
+    let mut rejected = 0;
     for seed in 0..600 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut file = match random.random_range(0..5) {
-            0 if seed % 10 == 0 => written(&random_buckets(random)).expect("it can be written"),
+            0 if seed % 10 == 0 => write_file(&random_buckets(random)).expect("it can be written"),
             0 | 1 => three_leaves(),
             fixture => fixtures[fixture - 2].clone(),
         };
         let page_bytes = u32::from_le_bytes(*file[24..].first_chunk().expect("a meta page")) as usize;
         for _ in 0..random.random_range(1..6) {
-            // Heads and elements at the start of pages matter most.
+            // The headers and elements at the start of a page matter most.
             let page = random.random_range(0..file.len() / page_bytes) * page_bytes;
             let at = (page + random.random_range(0..100)).min(file.len() - 9);
             match random.random_range(0..4) {
@@ -179,18 +177,18 @@ fn no_bytes_make_the_reader_panic() {
             }
         }
         if page_bytes == PAGE {
-            seal(&mut file);
+            fix_checksums(&mut file);
         }
         let outcome = std::panic::catch_unwind(|| read(&file).is_err());
-        refused += u32::from(outcome.unwrap_or_else(|_| panic!("seed {seed} made the reader panic")));
+        rejected += u32::from(outcome.unwrap_or_else(|_| panic!("seed {seed} made the reader panic")));
     }
-    assert!(refused > 200, "only {refused} of 600 damaged files were refused");
+    assert!(rejected > 200, "only {rejected} of 600 corrupt files were rejected");
 }
 
-/// A file of 1 TiB that has zeros behind its first bytes, and notes the longest read.
+/// A file of 1 TiB with zeros after its first bytes. Records the largest read.
 struct Sparse<'t> {
     start: &'t [u8],
-    longest: &'t Cell<usize>,
+    largest_read: &'t Cell<usize>,
 }
 
 impl Source for Sparse<'_> {
@@ -199,7 +197,7 @@ impl Source for Sparse<'_> {
     }
 
     fn read(&self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>> {
-        self.longest.set(self.longest.get().max(length));
+        self.largest_read.set(self.largest_read.get().max(length));
         let rest = self.start.get(offset as usize..).unwrap_or_default();
         let mut bytes = rest[..length.min(rest.len())].to_vec();
         bytes.resize(length, 0);
@@ -208,43 +206,46 @@ impl Source for Sparse<'_> {
 }
 
 #[test]
-fn s27_absurd_sizes_are_refused_before_memory_is_taken() {
-    // Places: further pages 12; length of a leaf's first key 24, of its value 28; of a branch's third key 52.
-    for (page, place, bytes, expected) in [
+fn s27_rejects_absurd_sizes_before_allocating() {
+    // Offsets: overflow 12; a leaf's first key length 24 and value length 28; a branch's third key length 52.
+    for (page, location, bytes, expected) in [
         (3, 28, 1000_u32 << 20, "page 3 is damaged: element 0 has 1048576000 bytes"),
         (3, 28, 4000 << 20, "page 3 is damaged: it has 4194308096 bytes"),
         (3, 24, 1000 << 20, "page 3 is damaged: its keys take"),
         (6, 52, 60 << 20, "page 6 is damaged: its keys take"),
         (7, 28, 60 << 20, "page 7 is damaged: the entry of a bucket has 62914560 bytes"),
-        (2, 28, 4000 << 20, "page 2 is damaged: no list of free pages needs"),
+        (2, 28, 4000 << 20, "page 2 is damaged: no freelist needs"),
     ] {
         let mut file = three_leaves();
-        let (more, length) = (page * PAGE + 12, page * PAGE + place);
-        for (at, number) in [(56, 1 << 28), (PAGE + 56, 1 << 28), (more, bytes >> 12), (length, bytes)] {
+        let (overflow, length) = (page * PAGE + 12, page * PAGE + location);
+        for (at, number) in [(56, 1 << 28), (PAGE + 56, 1 << 28), (overflow, bytes >> 12), (length, bytes)] {
             file[at..at + 4].copy_from_slice(&u32::to_le_bytes(number));
         }
-        seal(&mut file);
-        let longest = Cell::new(0);
-        let reader = Reader::open(Sparse { start: &file, longest: &longest }).expect("its meta pages hold");
+        fix_checksums(&mut file);
+        let largest_read = Cell::new(0);
+        let reader = Reader::open(Sparse { start: &file, largest_read: &largest_read })
+            .expect("the meta pages are valid");
         let error = reader.check().expect_err("it is forged").to_string();
         assert!(error.starts_with(expected), "{error}");
-        assert_eq!(longest.get(), PAGE, "{error}");
+        assert_eq!(largest_read.get(), PAGE, "{error}");
     }
 }
 
 #[test]
 fn long_values_are_read_one_at_a_time() {
     let records = [1, 2, 3].map(|key| (vec![key], vec![key; 300_000]));
-    let file = written(&Buckets::from([(b"b".to_vec(), records.clone().into())])).expect("it can be written");
-    let longest = Cell::new(0);
-    let reader = Reader::open(Sparse { start: &file, longest: &longest }).expect("it is whole");
-    let bucket = reader.bucket(b"b").expect("it is whole").expect("it was written");
-    let mut cursor = reader.cursor(bucket).expect("it is whole");
+    let file =
+        write_file(&Buckets::from([(b"b".to_vec(), records.clone().into())])).expect("it can be written");
+    let largest_read = Cell::new(0);
+    let reader =
+        Reader::open(Sparse { start: &file, largest_read: &largest_read }).expect("the file is intact");
+    let bucket = reader.bucket(b"b").expect("the file is intact").expect("it was written");
+    let mut cursor = reader.cursor(bucket).expect("the file is intact");
     for written in records {
-        let entry = cursor.next().expect("it is whole");
+        let entry = cursor.next().expect("the file is intact");
         assert!(
             matches!(entry, Some(bolt::Entry::Record { key, value }) if key == written.0 && value == written.1)
         );
     }
-    assert_eq!(longest.get(), 300_000);
+    assert_eq!(largest_read.get(), 300_000);
 }

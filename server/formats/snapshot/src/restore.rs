@@ -1,4 +1,4 @@
-//! A store from a file.
+//! Restores a store from a snapshot file.
 
 use api::etcdserverpb::AlarmMember;
 use api::{authpb, leasepb};
@@ -6,38 +6,42 @@ use bolt::{Entry, Reader, Source};
 use engine::{EtcdRecord, Revision, Store, SystemBucket};
 use prost::Message as _;
 
-use crate::spill::{Spill, keep_if_many};
+use crate::spill::{Spill, checkpoint_if_needed};
 use crate::{Error, name_key};
 
-/// The newest minor version of etcd whose storage is understood.
-const NEWEST_MINOR: u64 = 7;
-/// Bytes of a revision as a key; one more behind a deletion.
+/// The newest minor version of etcd whose storage is supported.
+const MAX_MINOR_VERSION: u64 = 7;
+/// The length of a revision key. A tombstone's key has one more byte.
 const REVISION_BYTES: usize = 17;
-/// Records that compaction looks at between two looks at how much is in memory.
+/// Records that compaction scans between checks of the dirty bytes.
 const SLICE_RECORDS: usize = 4096;
 
-/// From which revision on the store can be read.
+/// The oldest revision that can be read after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compacted {
     /// As in the snapshot.
     AsSaved,
-    /// From the newest one on only, which is raised by so many before: whoever has seen revisions of the cluster from after
-    /// the snapshot finds none of them again.
+    /// Bump the revision by this amount and compact to it, so that no revision that clients saw after the snapshot is
+    /// reused.
     AfterRaisingBy(i64),
 }
 
-/// Takes keys, their history, leases, alarms, users and roles of a snapshot into a store that has nothing yet, and makes
-/// them durable. Who belonged to the cluster stays behind. After an error the store is of no use.
-pub fn take<S: Source>(snapshot: &Reader<S>, store: &mut Store, compacted: Compacted) -> Result<(), Error> {
-    let compact_revision = refuse_unknown(snapshot)?;
-    if !take_history(store, |each| each_record(snapshot, "key", each))? {
+/// Durably restores a snapshot's keys, history, leases, alarms, users and roles into an empty store, but not its
+/// membership. After an error the store is unusable.
+pub fn restore<S: Source>(
+    snapshot: &Reader<S>,
+    store: &mut Store,
+    compacted: Compacted,
+) -> Result<(), Error> {
+    let compact_revision = check_meta(snapshot)?;
+    if !restore_history(store, |each| each_record(snapshot, "key", each))? {
         return Err(Error::Foreign("it has no bucket \"key\"".into()));
     }
-    take_rest(snapshot, store, compact_revision, compacted)
+    restore_rest(snapshot, store, compact_revision, compacted)
 }
 
-/// All that follows the history.
-pub(crate) fn take_rest<S: Source>(
+/// Restores everything but the history.
+pub(crate) fn restore_rest<S: Source>(
     snapshot: &Reader<S>,
     store: &mut Store,
     compact_revision: i64,
@@ -54,13 +58,13 @@ pub(crate) fn take_rest<S: Source>(
             authpb::Role::decode(role).is_ok_and(|role| role.name == name)
         }),
     ] {
-        take_bucket(snapshot, store, name, bucket, check)?;
+        restore_bucket(snapshot, store, name, bucket, check)?;
     }
     compact(store, compact_revision, compacted)?;
     Ok(store.store_all()?)
 }
 
-/// Compacts a store that is being restored, to the end: at `compact_revision`, unless it is that far or `compacted` says otherwise.
+/// Fully compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies.
 pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
     let compact_revision = match compacted {
         Compacted::AsSaved => compact_revision,
@@ -74,33 +78,34 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
         }
     };
     if compact_revision > store.compact_revision() {
-        // Compaction may have dropped all that was written last.
+        // Compaction may have removed the records of the last revisions.
         store.raise_revision(compact_revision);
         store.compact(compact_revision).expect("it is neither compacted nor in the future");
         while store.compaction_pending() {
             store.compact_slice(SLICE_RECORDS)?;
-            keep_if_many(store)?;
+            checkpoint_if_needed(store)?;
         }
     }
     Ok(())
 }
 
-/// Returns up to where history was compacted, or was going to be; -1 for nowhere.
-pub(crate) fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
+/// Rejects an unsupported storage version. Returns the finished or scheduled compact revision, or -1.
+pub(crate) fn check_meta<S: Source>(snapshot: &Reader<S>) -> Result<i64, Error> {
     let mut compact_revision = -1;
     each_record(snapshot, "meta", |key, value| {
         match key {
             b"scheduledCompactRev" | b"finishedCompactRev" => {
-                let (revision, _) = revision_of(value).ok_or_else(|| garbled("meta", key))?;
+                let (revision, _) = revision_of(value).ok_or_else(|| invalid_record("meta", key))?;
                 compact_revision = compact_revision.max(revision.main);
             }
             b"storageVersion" => {
                 let text = String::from_utf8_lossy(value);
                 let mut parts = text.split('.').map(str::parse::<u64>);
-                let known = matches!((parts.next(), parts.next()), (Some(Ok(3)), Some(Ok(..=NEWEST_MINOR))));
+                let known =
+                    matches!((parts.next(), parts.next()), (Some(Ok(3)), Some(Ok(..=MAX_MINOR_VERSION))));
                 if !known {
                     return Err(Error::Foreign(format!(
-                        "its storage has version {text}; up to 3.{NEWEST_MINOR} is understood"
+                        "its storage has version {text}; up to 3.{MAX_MINOR_VERSION} is understood"
                     )));
                 }
             }
@@ -111,11 +116,11 @@ pub(crate) fn refuse_unknown<S: Source>(snapshot: &Reader<S>) -> Result<i64, Err
     Ok(compact_revision)
 }
 
-/// Takes a key and its value.
+/// Receives a key and its value.
 type Each<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> Result<(), Error>;
 
-/// `records` goes through the bucket `key`.
-pub(crate) fn take_history<T>(
+/// `records` iterates over the bucket `key`.
+pub(crate) fn restore_history<T>(
     store: &mut Store,
     records: impl FnOnce(Each<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
@@ -123,34 +128,34 @@ pub(crate) fn take_history<T>(
     let found = records(&mut |key, stored| {
         let (revision, tombstone) = revision_of(key)
             .filter(|(revision, _)| Some(*revision) > before)
-            .ok_or_else(|| garbled("key", key))?;
+            .ok_or_else(|| invalid_record("key", key))?;
         before = Some(revision);
         store.take_record(EtcdRecord { revision, tombstone, stored })?;
-        spill.keep_up(store)
+        spill.after_change(store)
     });
-    // A failed write first: it is why the store has refused whatever came after.
+    // Reports a failed write first, because it is the cause of the store's later errors.
     spill.wait(store)?;
     found
 }
 
-fn take_bucket<S: Source>(
+fn restore_bucket<S: Source>(
     snapshot: &Reader<S>,
     store: &mut Store,
     name: &str,
     bucket: SystemBucket,
-    is_sound: impl Fn(&[u8], &[u8]) -> bool,
+    is_valid: impl Fn(&[u8], &[u8]) -> bool,
 ) -> Result<(), Error> {
-    each_record(snapshot, name, |key, value| match is_sound(key, value) {
+    each_record(snapshot, name, |key, value| match is_valid(key, value) {
         true => {
             store.system_put(bucket, &name_key(key), value)?;
-            keep_if_many(store)
+            checkpoint_if_needed(store)
         }
-        false => Err(garbled(name, key)),
+        false => Err(invalid_record(name, key)),
     })
     .map(drop)
 }
 
-/// Returns whether there is such a bucket.
+/// Returns whether the bucket exists.
 pub(crate) fn each_record<S: Source>(
     snapshot: &Reader<S>,
     name: &str,
@@ -161,26 +166,26 @@ pub(crate) fn each_record<S: Source>(
     while let Some(entry) = cursor.next()? {
         match entry {
             Entry::Record { key, value } => each(key, value)?,
-            Entry::Bucket { name: within, .. } => return Err(garbled(name, within)),
+            Entry::Bucket { name: within, .. } => return Err(invalid_record(name, within)),
         }
     }
     Ok(true)
 }
 
-/// The revision that a key says, and whether it is of a deletion.
+/// Decodes a key into its revision and whether it is a tombstone.
 fn revision_of(key: &[u8]) -> Option<(Revision, bool)> {
     let (revision, mark) = key.split_at_checked(REVISION_BYTES)?;
     let main = i64::from_be_bytes(*revision.first_chunk()?);
     let sub = i64::from_be_bytes(*revision.last_chunk()?);
-    let sound = revision[8] == b'_' && main >= 0 && sub >= 0 && matches!(mark, b"" | b"t");
-    sound.then_some((Revision::new(main, sub), mark == b"t"))
+    let valid = revision[8] == b'_' && main >= 0 && sub >= 0 && matches!(mark, b"" | b"t");
+    valid.then_some((Revision::new(main, sub), mark == b"t"))
 }
 
 fn is_lease(id: &[u8], lease: &[u8]) -> bool {
     leasepb::Lease::decode(lease).is_ok_and(|lease| lease.id.to_be_bytes() == id)
 }
 
-pub(crate) fn garbled(bucket: &str, key: &[u8]) -> Error {
+pub(crate) fn invalid_record(bucket: &str, key: &[u8]) -> Error {
     let shown = key[..key.len().min(64)].escape_ascii();
-    Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which makes no sense there"))
+    Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
 }

@@ -1,4 +1,4 @@
-//! A history becomes a snapshot, and the snapshot a store with the same history.
+//! Saves a store as a snapshot, restores it, and compares the histories.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,30 +13,30 @@ use engine::{KeyRange, Options, OsFile, Store, SystemBucket, View};
 use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use snapshot::{Compacted, Error, Saving, name_key, take};
+use snapshot::{Compacted, Error, SnapshotWriter, name_key, restore};
 
 const SEEDS: u64 = 5;
 const WRITES: usize = 120;
 const LEASES: i64 = 4;
 
-struct Place {
-    folder: tempfile::TempDir,
-    made: usize,
+struct Stores {
+    dir: tempfile::TempDir,
+    created: usize,
 }
 
-impl Place {
-    fn new() -> Place {
-        Place { folder: tempfile::tempdir().unwrap(), made: 0 }
+impl Stores {
+    fn new() -> Stores {
+        Stores { dir: tempfile::tempdir().unwrap(), created: 0 }
     }
 
     fn store(&mut self) -> Store {
-        self.made += 1;
-        let file = OsFile::open(&self.folder.path().join(self.made.to_string())).unwrap();
+        self.created += 1;
+        let file = OsFile::open(&self.dir.path().join(self.created.to_string())).unwrap();
         Store::open(Arc::new(file), Options::default()).unwrap()
     }
 }
 
-/// Puts, deletions and compactions, of which the last may have dropped only some of its records.
+/// Writes puts, deletions and compactions. The last compaction may be unfinished.
 fn write_history(store: &mut Store, random: &mut ChaCha8Rng) {
     let keys: Vec<Vec<u8>> = (0..20_u8)
         .map(|key| match key % 5 {
@@ -96,14 +96,14 @@ fn write_the_rest(store: &mut Store) {
 }
 
 fn save(view: View) -> Vec<u8> {
-    let saving = Saving::begin(view).unwrap();
-    let file = saving.write(Vec::new()).unwrap();
-    assert_eq!(file.len() as u64, saving.file_bytes(), "as announced");
+    let writer = SnapshotWriter::begin(view).unwrap();
+    let file = writer.write(Vec::new()).unwrap();
+    assert_eq!(file.len() as u64, writer.file_bytes(), "as announced");
     Reader::open(file.as_slice()).unwrap().check().unwrap();
     file
 }
 
-/// Keys with all that belongs to them at one revision.
+/// The full records of all keys at one revision.
 fn keys_at(view: &View, at: i64) -> Vec<Vec<u8>> {
     let mut range = view.range(&KeyRange::all(), at);
     let mut keys = Vec::new();
@@ -134,31 +134,31 @@ fn assert_same(before: &View, after: &View) {
         assert_eq!(after.system_range(bucket).unwrap(), before.system_range(bucket).unwrap(), "{bucket:?}");
     }
     for bucket in [SystemBucket::Members, SystemBucket::MembersRemoved, SystemBucket::Cluster] {
-        assert!(after.system_range(bucket).unwrap().is_empty(), "whose cluster it is comes from elsewhere");
+        assert!(after.system_range(bucket).unwrap().is_empty(), "the membership is not restored");
     }
 }
 
 #[test]
-fn a_store_of_a_snapshot_has_all_that_the_first_had() {
+fn a_restored_store_equals_the_original() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (mut place, mut restored) = (Place::new(), Vec::new());
-        let mut store = place.store();
+        let (mut stores, mut restored) = (Stores::new(), Vec::new());
+        let mut store = stores.store();
         write_history(&mut store, &mut random);
         write_the_rest(&mut store);
         store.publish();
         let before = store.reader().view();
         let file = save(before.clone());
-        // What happens later is not in it.
+        // A later write is not in the snapshot.
         store.begin().put(b"later", b"", 0).unwrap();
         for _ in 0..2 {
-            let mut store = place.store();
-            take(&Reader::open(file.as_slice()).unwrap(), &mut store, Compacted::AsSaved).unwrap();
+            let mut store = stores.store();
+            restore(&Reader::open(file.as_slice()).unwrap(), &mut store, Compacted::AsSaved).unwrap();
             assert_same(&before, &store.reader().view());
             restored.push(store);
         }
-        // A restored store is one like any other: it takes what comes next, and gives the same snapshot.
+        // Restored stores accept further writes, and then give equal snapshots.
         let files = restored.iter_mut().map(|store| {
             write_history(store, &mut ChaCha8Rng::seed_from_u64(seed));
             store.publish();
@@ -170,62 +170,62 @@ fn a_store_of_a_snapshot_has_all_that_the_first_had() {
 }
 
 #[test]
-fn a_raised_revision_leaves_only_the_newest_keys() {
-    let mut place = Place::new();
-    let mut store = place.store();
+fn a_bumped_revision_leaves_only_the_newest_keys() {
+    let mut stores = Stores::new();
+    let mut store = stores.store();
     write_history(&mut store, &mut ChaCha8Rng::seed_from_u64(1));
     store.publish();
     let before = store.reader().view();
     let file = save(before.clone());
-    let mut raised = place.store();
-    take(&Reader::open(file.as_slice()).unwrap(), &mut raised, Compacted::AfterRaisingBy(1000)).unwrap();
+    let mut raised = stores.store();
+    restore(&Reader::open(file.as_slice()).unwrap(), &mut raised, Compacted::AfterRaisingBy(1000)).unwrap();
     let after = raised.reader().view();
     assert_eq!(after.revision(), before.revision() + 1000);
     assert_eq!(after.compact_revision(), after.revision());
     assert_eq!(keys_at(&after, 0), keys_at(&before, 0));
-    // Which goes into a snapshot too.
-    let mut again = place.store();
+    // The bumped revision survives another snapshot.
+    let mut again = stores.store();
     let file = save(after.clone());
-    take(&Reader::open(file.as_slice()).unwrap(), &mut again, Compacted::AsSaved).unwrap();
+    restore(&Reader::open(file.as_slice()).unwrap(), &mut again, Compacted::AsSaved).unwrap();
     assert_same(&after, &again.reader().view());
-    let mut refused = place.store();
+    let mut rejected = stores.store();
     let result =
-        take(&Reader::open(file.as_slice()).unwrap(), &mut refused, Compacted::AfterRaisingBy(i64::MAX));
+        restore(&Reader::open(file.as_slice()).unwrap(), &mut rejected, Compacted::AfterRaisingBy(i64::MAX));
     assert!(matches!(result, Err(Error::Target(_))));
 }
 
-/// bbolt has no checksums over its pages, so that some of these become stores with other values; none is a panic.
+/// bbolt has no page checksums, so some corrupt files restore with other values. None may cause a panic.
 #[test]
-fn damaged_snapshots_are_refused_or_taken_and_never_more() {
-    let mut place = Place::new();
-    let mut store = place.store();
+fn corrupt_snapshots_are_rejected_or_restore_consistently() {
+    let mut stores = Stores::new();
+    let mut store = stores.store();
     let mut random = ChaCha8Rng::seed_from_u64(7);
     write_history(&mut store, &mut random);
     write_the_rest(&mut store);
     store.publish();
-    let sound = save(store.reader().view());
-    let mut refused = 0;
+    let valid = save(store.reader().view());
+    let mut rejected = 0;
     for round in 0..100 {
-        let mut file = sound.clone();
+        let mut file = valid.clone();
         for _ in 0..random.random_range(1..4) {
-            // Pages 0 and 1 are covered by a checksum each.
+            // Pages 0 and 1 have checksums.
             let at = random.random_range(2 * 4096..file.len());
             file[at] = random.random();
         }
-        let mut store = place.store();
-        let taken = Reader::open(file.as_slice()).map_err(Error::from).and_then(|reader| {
+        let mut store = stores.store();
+        let restored_result = Reader::open(file.as_slice()).map_err(Error::from).and_then(|reader| {
             reader.check()?;
-            take(&reader, &mut store, Compacted::AsSaved)
+            restore(&reader, &mut store, Compacted::AsSaved)
         });
-        match taken {
-            Err(_) => refused += 1,
+        match restored_result {
+            Err(_) => rejected += 1,
             Ok(()) => assert_eq!(store.contents().audit().unwrap(), Vec::<String>::new(), "round {round}"),
         }
     }
-    assert!(refused > 5, "only {refused} were refused");
+    assert!(rejected > 5, "only {rejected} were rejected");
 }
 
-/// Writes so many keys of 1 MiB anew, forgets what they had, and brings that to disk.
+/// Overwrites `keys` keys with values of 1 MiB, compacts, and checkpoints.
 fn rewrite(store: &mut Store, keys: u8, byte: u8) {
     for key in 0..keys {
         let mut write = store.begin();
@@ -237,14 +237,14 @@ fn rewrite(store: &mut Store, keys: u8, byte: u8) {
     store.store_all().unwrap();
 }
 
-/// A snapshot that notes how far reading it was ahead of the store's file.
-struct Watched<'t> {
+/// A snapshot source that records how far reads get ahead of the store's file.
+struct TrackedSource<'t> {
     snapshot: &'t [u8],
     store: std::path::PathBuf,
     ahead: &'t Cell<u64>,
 }
 
-impl bolt::Source for Watched<'_> {
+impl bolt::Source for TrackedSource<'_> {
     fn length(&self) -> std::io::Result<u64> {
         self.snapshot.length()
     }
@@ -259,24 +259,24 @@ impl bolt::Source for Watched<'_> {
 
 #[test]
 fn s27_history_goes_to_disk_while_it_is_read() {
-    let mut place = Place::new();
-    let (mut store, mut restored) = (place.store(), place.store());
+    let mut stores = Stores::new();
+    let (mut store, mut restored) = (stores.store(), stores.store());
     rewrite(&mut store, 70, 0);
     let (file, ahead) = (save(store.reader().view()), Cell::new(0));
-    let watched = Watched { snapshot: &file, store: place.folder.path().join("2"), ahead: &ahead };
-    take(&Reader::open(watched).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
+    let tracked = TrackedSource { snapshot: &file, store: stores.dir.path().join("2"), ahead: &ahead };
+    restore(&Reader::open(tracked).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
     assert!((1..40 << 20).contains(&ahead.get()), "{} bytes were in memory only", ahead.get());
     drop(restored);
-    place.made -= 1;
-    assert!(save(place.store().reader().view()) == file, "opened again, it is another store");
+    stores.created -= 1;
+    assert!(save(stores.store().reader().view()) == file, "the store differs after reopening");
 }
 
 #[test]
-fn s28_a_slow_reader_holds_one_state_and_not_what_comes_after() {
-    let mut store = Place::new().store();
+fn s28_a_slow_reader_pins_only_its_own_view() {
+    let mut store = Stores::new().store();
     (0..4).for_each(|round| rewrite(&mut store, 8, round));
     let (before, expected) = (store.sizes().file_bytes, save(store.reader().view()));
-    let slow = Saving::begin(store.reader().view()).unwrap();
+    let slow = SnapshotWriter::begin(store.reader().view()).unwrap();
     (4..16).for_each(|round| rewrite(&mut store, 8, round));
     let after = store.sizes().file_bytes;
     assert!(after <= 2 * before, "the file has grown from {before} to {after} bytes");
@@ -286,35 +286,38 @@ fn s28_a_slow_reader_holds_one_state_and_not_what_comes_after() {
 
 #[test]
 fn s28_the_first_pass_ends_when_the_reader_has_left() {
-    let mut store = Place::new().store();
+    let mut store = Stores::new().store();
     write_history(&mut store, &mut ChaCha8Rng::seed_from_u64(1));
     store.publish();
-    let asked = Cell::new(0);
-    assert!(Saving::for_client(store.reader().view(), || asked.replace(asked.get() + 1) < 3).is_err());
-    assert_eq!(asked.get(), 4);
+    let polls = Cell::new(0);
+    assert!(
+        SnapshotWriter::for_client(store.reader().view(), || polls.replace(polls.get() + 1) < 3).is_err()
+    );
+    assert_eq!(polls.get(), 4);
 }
 
 #[test]
-fn leases_begin_anew_in_a_backup_and_in_a_new_member() {
+fn leases_get_their_full_ttl_in_a_backup_and_in_a_new_member() {
     let remaining = |store: &Store| {
         let stored = store.system_get(SystemBucket::Lease, &LEASES.to_be_bytes()).unwrap().unwrap();
         leasepb::Lease::decode(stored).unwrap().remaining_ttl
     };
-    let mut place = Place::new();
-    let (mut store, mut restored) = (place.store(), place.store());
+    let mut stores = Stores::new();
+    let (mut store, mut restored) = (stores.store(), stores.store());
     write_the_rest(&mut store);
     store.publish();
-    let backup = Saving::for_client(store.reader().view(), || true).unwrap().write(Vec::new()).unwrap();
-    take(&Reader::open(backup.as_slice()).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
+    let backup =
+        SnapshotWriter::for_client(store.reader().view(), || true).unwrap().write(Vec::new()).unwrap();
+    restore(&Reader::open(backup.as_slice()).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
     assert_eq!(remaining(&restored), 0);
 
-    let (data_dir, file) = (place.folder.path().join("new"), save(store.reader().view()));
+    let (data_dir, file) = (stores.dir.path().join("new"), save(store.reader().view()));
     let mut new = snapshot::NewMember::begin(&data_dir, None).unwrap();
-    take(&Reader::open(file.as_slice()).unwrap(), new.store(), Compacted::AsSaved).unwrap();
+    restore(&Reader::open(file.as_slice()).unwrap(), new.store(), Compacted::AsSaved).unwrap();
     assert_eq!(remaining(new.store()), LEASES);
     let identity = replication::Identity { cluster_id: 1, member_id: 1 };
     let members = vec![replication::InitialMember { id: 1, context: "{}".into() }];
-    new.complete(snapshot::Beginning { identity, members, requests: Vec::new() }).unwrap();
+    new.complete(snapshot::InitialLog { identity, members, requests: Vec::new() }).unwrap();
     let file = OsFile::open(&files::database(&data_dir)).unwrap();
     assert_eq!(remaining(&Store::open(Arc::new(file), Options::default()).unwrap()), 0);
 }

@@ -1,16 +1,16 @@
-//! A data directory as etcd leaves it, small enough to be spoilt in every way.
+//! Builds an etcd data directory that is small enough for exhaustive corruption.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use etcd::{Beginning, Identity, Member, NewLog, Position};
+use etcd::{Identity, LogStart, LogWriter, Member, Position};
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xcdf8, member_id: 0x8e9e };
-/// The last entry that the database has.
+/// The last entry applied to the database.
 pub(crate) const APPLIED: u64 = 20;
 
-pub(crate) struct Made {
+pub(crate) struct TestDir {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) log: PathBuf,
 }
@@ -25,7 +25,7 @@ pub(crate) fn member(id: u64) -> Member {
     }
 }
 
-/// A put of a value with so many bytes.
+/// A put of a value with `bytes` bytes.
 pub(crate) fn put(number: u8, bytes: usize) -> Bytes {
     let value = vec![number; bytes];
     let mut request = vec![0x12];
@@ -46,23 +46,23 @@ pub(crate) fn varint(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// With these entries after the database's last.
-pub(crate) fn make(members: Vec<Member>, entries: &[Bytes]) -> Made {
-    let dir = tempfile::tempdir().expect("a folder");
+/// Builds a directory whose log has these entries after the applied index.
+pub(crate) fn make(members: Vec<Member>, entries: &[Bytes]) -> TestDir {
+    let dir = tempfile::tempdir().expect("a directory");
     let (snap, wal) = (dir.path().join("member/snap"), dir.path().join("member/wal"));
-    [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a folder"));
+    [&snap, &wal].into_iter().for_each(|dir| fs::create_dir_all(dir).expect("a directory"));
     database(&snap.join("db"), APPLIED);
     let at = Position { index: APPLIED, term: 3 };
-    let beginning = Beginning { identity: IDENTITY, members, version: "3.5.0".into(), at };
-    let mut log = NewLog::begin(&snap, &wal, &beginning).expect("nothing is there");
+    let start = LogStart { identity: IDENTITY, members, version: "3.5.0".into(), at };
+    let mut log = LogWriter::begin(&snap, &wal, &start).expect("nothing is there");
     for (index, entry) in (APPLIED + 1..).zip(entries) {
-        log.add_entry(Position { index, term: 3 }, entry.clone()).expect("the disk takes it");
+        log.add_entry(Position { index, term: 3 }, entry.clone()).expect("the write succeeds");
     }
-    log.finish().expect("the disk takes it");
-    Made { log: wal.join("0000000000000000-0000000000000000.wal"), dir }
+    log.finish().expect("the write succeeds");
+    TestDir { log: wal.join("0000000000000000-0000000000000000.wal"), dir }
 }
 
-/// With nothing but its place in the log.
+/// Writes a database with only a consistent index.
 pub(crate) fn database(path: &Path, applied: u64) {
     let record = (b"consistent_index", applied.to_be_bytes());
     let mut sizes = bolt::Sizes::new();
@@ -72,7 +72,7 @@ pub(crate) fn database(path: &Path, applied: u64) {
     fs::write(path, writer.finish().expect("memory")).expect("written");
 }
 
-/// Where the records of a log's file begin, and where the last one ends.
+/// The offsets of a log file's records, and the end of the last one.
 pub(crate) fn records(file: &[u8]) -> Vec<usize> {
     let mut starts = vec![0];
     loop {

@@ -1,22 +1,23 @@
-//! A store from a snapshot that comes as a stream.
+//! Restores a store from a streamed snapshot.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 
-use bolt::{Arriving, Reader};
+use bolt::{BucketStream, Reader};
 use engine::Store;
 
-use crate::take::{refuse_unknown, take_history, take_rest};
-use crate::{Compacted, Error, Membership, take};
+use crate::restore::{check_meta, restore_history, restore_rest};
+use crate::{Compacted, Error, Membership, restore};
 
 const WRITE_BYTES: usize = 1 << 20;
 
-/// As [`take()`], for a member of the snapshot's cluster.
+/// Like [`restore()`], for a member of the snapshot's cluster.
 ///
-/// A bbolt file has its pages in no order, so it waits in `spool` until it is whole. But where the sender has told
-/// [`Saving::history_bytes`](crate::Saving::history_bytes), these go straight into the store; else `history` is empty.
-pub fn take_arriving(
+/// A bbolt file's pages can be in any order, so the stream is first written to `spool`. If the sender provides
+/// [`SnapshotWriter::history_bytes`](crate::SnapshotWriter::history_bytes), that range goes directly into the store.
+/// Otherwise `history` is empty.
+pub fn restore_stream(
     mut stream: impl Read,
     history: Range<u64>,
     mut spool: File,
@@ -25,19 +26,19 @@ pub fn take_arriving(
     if history.is_empty() {
         append(stream, &spool)?;
         let file = Reader::open(spool)?;
-        take(&file, store, Compacted::AsSaved)?;
+        restore(&file, store, Compacted::AsSaved)?;
         return Membership::read(&file);
     }
     append(stream.by_ref().take(history.start), &spool)?;
-    let arriving = Arriving::new(&mut stream, history.clone())?;
-    let arrived = take_history(store, |each| arriving.records(each))?;
+    let bucket_stream = BucketStream::new(&mut stream, history.clone())?;
+    let streamed = restore_history(store, |each| bucket_stream.records(each))?;
     spool.seek(SeekFrom::Start(history.end))?;
     append(stream, &spool)?;
     let file = Reader::open(spool)?;
-    if !file.bucket(b"key")?.is_some_and(|bucket| arrived.is(&bucket)) {
+    if !file.bucket(b"key")?.is_some_and(|bucket| streamed.is(&bucket)) {
         return Err(Error::Foreign(format!("its history is not at bytes {history:?}")));
     }
-    take_rest(&file, store, refuse_unknown(&file)?, Compacted::AsSaved)?;
+    restore_rest(&file, store, check_meta(&file)?, Compacted::AsSaved)?;
     Membership::read(&file)
 }
 

@@ -1,4 +1,4 @@
-//! What a snapshot says of itself, besides the data.
+//! A snapshot's metadata.
 
 use api::graven::MemberRecord;
 use engine::{Applied, SystemBucket, View};
@@ -7,20 +7,20 @@ use serde::Serialize;
 
 use crate::{Error, LeaseTimes, VERSION_KEY};
 
-/// Where a snapshot comes from.
+/// The applied index, version and membership that a snapshot records.
 #[derive(Debug, Clone)]
-pub struct Claims {
-    /// The last entry of the log whose effects it has.
+pub struct SnapshotMeta {
+    /// The last log entry applied to it.
     pub applied: Applied,
-    /// The cluster's version; empty while it has none.
+    /// The cluster version; empty if it is not yet set.
     pub version: String,
-    /// Who belongs to the cluster.
+    /// The cluster's members.
     pub members: Vec<MemberRecord>,
-    /// How long its leases last.
+    /// Which TTL its leases have.
     pub leases: LeaseTimes,
 }
 
-/// Who votes, as etcd has it.
+/// etcd's JSON form of the voters and learners.
 #[derive(Serialize)]
 struct ConfState {
     voters: Vec<u64>,
@@ -29,9 +29,9 @@ struct ConfState {
     auto_leave: bool,
 }
 
-impl Claims {
-    /// What is true of a view.
-    pub fn of(view: &View) -> Result<Claims, Error> {
+impl SnapshotMeta {
+    /// Reads the metadata from a view.
+    pub fn of(view: &View) -> Result<SnapshotMeta, Error> {
         let version = view.system_get(SystemBucket::Cluster, VERSION_KEY)?.unwrap_or_default();
         let version = String::from_utf8_lossy(version).into_owned();
         let mut members = Vec::new();
@@ -39,10 +39,10 @@ impl Claims {
             members.extend(MemberRecord::decode(record).ok());
             Ok(())
         })?;
-        Ok(Claims { applied: view.applied(), version, members, leases: LeaseTimes::Remaining })
+        Ok(SnapshotMeta { applied: view.applied(), version, members, leases: LeaseTimes::Remaining })
     }
 
-    /// etcd's storage has a version of its own since 3.6.
+    /// etcd has a separate storage version since 3.6.
     pub(crate) fn storage_version(&self) -> Option<&str> {
         let minor: u32 = self.version.split('.').nth(1)?.parse().ok()?;
         (minor >= 6).then_some(&self.version)

@@ -1,17 +1,15 @@
-//! What is written reads back, and so does what bbolt itself has written.
-
-mod support;
+//! Reads files that this crate and bbolt wrote.
 
 use std::fs::{self, File};
 use std::path::Path;
 
+use crate::support::listing::listing;
+use crate::support::{Buckets, random_buckets, write_file};
 use bolt::{Contents, Entry, Error, Reader, Sizes, Source, Writer};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use support::listing::listing;
-use support::{Buckets, random_buckets, written};
 
-/// All records of all buckets of the root.
+/// All records of all top-level buckets.
 fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
     let mut buckets = Buckets::new();
     let mut names = reader.cursor(reader.root())?;
@@ -28,10 +26,10 @@ fn read<S: Source>(reader: &Reader<S>) -> Result<Buckets, Error> {
 }
 
 #[test]
-fn what_is_written_reads_back() {
+fn reads_back_written_files() {
     for seed in 0..60 {
         let buckets = random_buckets(&mut ChaCha8Rng::seed_from_u64(seed));
-        let file = written(&buckets).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        let file = write_file(&buckets).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let reader = Reader::open(file.as_slice()).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let contents = reader.check().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let records: usize = buckets.values().map(|records| records.len()).sum();
@@ -41,9 +39,9 @@ fn what_is_written_reads_back() {
     }
 }
 
-/// Files that `tests/compat/go/bolt` made, and what it lists of them. Their pages have 1, 4 and 8 KiB.
+/// `tests/compat/go/bolt` wrote these files and their listings. Their pages have 1, 4 and 8 KiB.
 #[test]
-fn files_of_bbolt_read_back() {
+fn reads_files_written_by_bbolt() {
     for name in ["1-1024", "2-4096", "5-8192"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
         let expected = fs::read_to_string(path.with_extension("txt")).expect("a listing");
@@ -58,8 +56,8 @@ fn files_of_bbolt_read_back() {
 }
 
 #[test]
-fn what_bbolt_would_refuse_is_not_written() {
-    let refused = |name: &[u8], records: &[(&[u8], &[u8])]| {
+fn rejects_records_that_bbolt_would_reject() {
+    let rejected = |name: &[u8], records: &[(&[u8], &[u8])]| {
         let buckets = [(name, records)];
         let mut sizes = Sizes::new();
         let layout = buckets.iter().try_for_each(|(name, records)| {
@@ -75,20 +73,20 @@ fn what_bbolt_would_refuse_is_not_written() {
             writer.bucket(name)?;
             records.iter().try_for_each(|(key, value)| writer.record(key, value))
         };
-        all().expect_err("it contradicts itself").to_string()
+        all().expect_err("the records are invalid").to_string()
     };
-    assert_eq!(refused(b"", &[]), "a key of 0 bytes; between 1 and 32768 are possible");
+    assert_eq!(rejected(b"", &[]), "a key of 0 bytes; between 1 and 32768 are possible");
     assert_eq!(
-        refused(b"b", &[(&[7; 32_769], b"")]),
+        rejected(b"b", &[(&[7; 32_769], b"")]),
         "a key of 32769 bytes; between 1 and 32768 are possible"
     );
     let order = "records to be written have keys that do not ascend";
-    assert_eq!(refused(b"b", &[(b"b", b""), (b"a", b"")]), order);
-    assert_eq!(refused(b"b", &[(b"a", b"1"), (b"a", b"2")]), order);
+    assert_eq!(rejected(b"b", &[(b"b", b""), (b"a", b"")]), order);
+    assert_eq!(rejected(b"b", &[(b"a", b"1"), (b"a", b"2")]), order);
 }
 
 #[test]
-fn passes_that_differ_are_noticed() {
+fn detects_passes_that_differ() {
     let mut sizes = Sizes::new();
     sizes.bucket(1).and_then(|()| sizes.record(1, 5000)).expect("lengths are right");
     let layout = sizes.finish().expect("lengths are right");

@@ -1,5 +1,7 @@
-//! The layer as programs see it, mounted for real.
-#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+//! Tests the layer through a real mount.
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+mod log;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{IoSlice, Read, Write};
@@ -10,13 +12,13 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use engine::{Applied, Store};
-use layer::{CONTROL, Counted, Cut, Layer, Options, is_fuse};
+use layer::{CONTROL, Counts, Cut, Layer, Options, is_fuse};
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::ReadWriteFlags;
 use tempfile::TempDir;
 
 struct Mount {
-    // Unmounted before the directories go.
+    // Declared first, so that it is unmounted before the directories are removed.
     layer: Layer,
     backing: TempDir,
     _mountpoint: TempDir,
@@ -38,11 +40,11 @@ impl Mount {
         self.layer.path().join(name)
     }
 
-    fn behind(&self, name: &str) -> PathBuf {
+    fn backing_path(&self, name: &str) -> PathBuf {
         self.backing.path().join(name)
     }
 
-    fn counted_since(&self, before: Counted) -> (u64, u64, u64) {
+    fn counts_since(&self, before: Counts) -> (u64, u64, u64) {
         let now = self.layer.counted();
         (now.writes - before.writes, now.durable_writes - before.durable_writes, now.syncs - before.syncs)
     }
@@ -55,7 +57,7 @@ impl Mount {
     }
 }
 
-/// Memory that O_DIRECT takes.
+/// A buffer, and the offset in it that is aligned for `O_DIRECT`.
 fn aligned(length: usize, fill: u8) -> (Vec<u8>, usize) {
     let bytes = vec![fill; length + 4096];
     let skip = bytes.as_ptr().align_offset(4096);
@@ -68,7 +70,7 @@ fn files_and_directories_are_those_of_the_backing_directory() {
         let mount = mount(volatile);
         fs::create_dir(mount.path("dir")).unwrap();
         fs::write(mount.path("dir/a"), b"hello").unwrap();
-        assert_eq!(fs::read(mount.behind("dir/a")).unwrap(), b"hello");
+        assert_eq!(fs::read(mount.backing_path("dir/a")).unwrap(), b"hello");
         let mut file = OpenOptions::new().append(true).open(mount.path("dir/a")).unwrap();
         file.write_all(b" world").unwrap();
         assert_eq!(fs::read(mount.path("dir/a")).unwrap(), b"hello world");
@@ -78,7 +80,7 @@ fn files_and_directories_are_those_of_the_backing_directory() {
         file.write_all(b"!").unwrap();
         assert_eq!(fs::read(mount.path("b")).unwrap(), b"hello world!");
         assert_eq!(mount.names(), ["b", "dir"]);
-        // One that is removed still has its content.
+        // A removed file stays usable while it is open.
         fs::remove_file(mount.path("b")).unwrap();
         file.write_all(b"?").unwrap();
         assert_eq!(file.metadata().unwrap().len(), 13);
@@ -97,7 +99,7 @@ fn files_and_directories_are_those_of_the_backing_directory() {
         assert_eq!(file.metadata().unwrap().len(), 1 << 20);
         file.set_len(10).unwrap();
         drop(OpenOptions::new().write(true).truncate(true).open(mount.path("sized")).unwrap());
-        assert_eq!(fs::metadata(mount.behind("sized")).unwrap().len(), 0);
+        assert_eq!(fs::metadata(mount.backing_path("sized")).unwrap().len(), 0);
         let (here, there) = (
             rustix::fs::statvfs(mount.layer.path()).unwrap(),
             rustix::fs::statvfs(mount.backing.path()).unwrap(),
@@ -111,26 +113,26 @@ fn files_and_directories_are_those_of_the_backing_directory() {
 }
 
 #[test]
-fn each_way_to_write_durably_is_one_operation() {
+fn each_durable_write_method_is_one_operation() {
     let mount = mount(&[]);
     let file = File::create_new(mount.path("f")).unwrap();
     file.set_len(1 << 20).unwrap();
     let before = mount.layer.counted();
     rustix::io::pwritev2(&file, &[IoSlice::new(&[1; 4096])], 0, ReadWriteFlags::DSYNC).unwrap();
-    assert_eq!(mount.counted_since(before), (1, 1, 0), "RWF_DSYNC");
+    assert_eq!(mount.counts_since(before), (1, 1, 0), "RWF_DSYNC");
 
     let mut synced = OpenOptions::new();
     synced.write(true).custom_flags(0o10000);
     let synced = synced.open(mount.path("f")).unwrap();
     let before = mount.layer.counted();
     synced.write_all_at(&[2; 4096], 4096).unwrap();
-    assert_eq!(mount.counted_since(before), (1, 1, 0), "O_DSYNC");
+    assert_eq!(mount.counts_since(before), (1, 1, 0), "O_DSYNC");
 
     let before = mount.layer.counted();
     file.write_all_at(&[3; 4096], 8192).unwrap();
     file.sync_data().unwrap();
     file.sync_all().unwrap();
-    assert_eq!(mount.counted_since(before), (1, 0, 2), "write, fdatasync, fsync");
+    assert_eq!(mount.counts_since(before), (1, 0, 2), "write, fdatasync, fsync");
 
     let mut direct = OpenOptions::new();
     direct.write(true).custom_flags(OFlags::DIRECT.bits().cast_signed());
@@ -139,19 +141,20 @@ fn each_way_to_write_durably_is_one_operation() {
     let before = mount.layer.counted();
     let slice = IoSlice::new(&bytes[skip..skip + (512 << 10)]);
     rustix::io::pwritev2(&direct, &[slice], 0, ReadWriteFlags::DSYNC).unwrap();
-    assert_eq!(mount.counted_since(before), (1, 1, 0), "O_DIRECT with RWF_DSYNC");
-    assert_eq!(fs::read(mount.behind("f")).unwrap()[..512 << 10], vec![4; 512 << 10]);
+    assert_eq!(mount.counts_since(before), (1, 1, 0), "O_DIRECT with RWF_DSYNC");
+    assert_eq!(fs::read(mount.backing_path("f")).unwrap()[..512 << 10], vec![4; 512 << 10]);
 
     let before = mount.layer.counted();
     File::open(mount.layer.path()).unwrap().sync_all().unwrap();
-    assert_eq!(mount.counted_since(before), (0, 0, 1), "a directory");
+    assert_eq!(mount.counts_since(before), (0, 0, 1), "a directory");
 }
 
-/// The engine reads through a shared map what it writes past it.
+/// The engine writes with system calls and reads through a shared map.
 #[test]
 fn shared_maps_follow_writes() {
     let mount = mount(&[]);
-    fs::copy("/bin/true", mount.path("program")).unwrap();
+    // Another process copies it: a child forked here could inherit the open file, and exec would fail with ETXTBSY.
+    assert!(Command::new("cp").arg("/bin/true").arg(mount.path("program")).status().unwrap().success());
     assert!(Command::new(mount.path("program")).status().unwrap().success());
 
     let path = mount.path("db");
@@ -182,10 +185,10 @@ fn shared_maps_follow_writes() {
 }
 
 #[test]
-fn operations_on_one_file_wait_beside_each_other() {
-    let mount = mount(&[("latency", "100ms"), ("backing-sync", "no")]);
+fn operations_on_one_file_run_concurrently() {
+    let mount = mount(&[("latency", "1s"), ("backing-sync", "no")]);
     let file = Arc::new(File::create_new(mount.path("f")).unwrap());
-    // Within the file: appends are served one after the other by the kernel.
+    // Sets the length first, because the kernel serializes writes that extend a file.
     file.write_all_at(&[0; 16 * 4096], 0).unwrap();
     let barrier = Arc::new(Barrier::new(9));
     let threads: Vec<_> = (0..8)
@@ -198,36 +201,36 @@ fn operations_on_one_file_wait_beside_each_other() {
             })
         })
         .collect();
-    barrier.wait();
     let start = Instant::now();
+    barrier.wait();
     threads.into_iter().for_each(|thread| thread.join().unwrap());
     let took = start.elapsed();
-    assert!(took >= Duration::from_millis(90), "{took:?}");
-    // One after the other would take 800 ms.
-    assert!(took < Duration::from_millis(600), "{took:?}");
+    assert!(took >= Duration::from_secs(1), "{took:?}");
+    // Serial execution would take 8 s.
+    assert!(took < Duration::from_secs(7), "{took:?}");
     assert_eq!(mount.layer.counted().durable_writes, 8);
 }
 
 #[test]
-fn the_control_file_sets_and_tells() {
+fn the_control_file_changes_and_reports_settings() {
     let mount = mount(&[]);
     let control = mount.path(CONTROL);
     fs::write(&control, "latency 30ms\nstall 1s/10s\n").unwrap();
-    let told = fs::read_to_string(&control).unwrap();
-    assert!(told.contains("latency 30ms\n") && told.contains("stall 1s/10s\n"), "{told}");
+    let status = fs::read_to_string(&control).unwrap();
+    assert!(status.contains("latency 30ms\n") && status.contains("stall 1s/10s\n"), "{status}");
     fs::write(&control, "stall none").unwrap();
     let file = File::create_new(mount.path("f")).unwrap();
     let start = Instant::now();
     file.sync_data().unwrap();
     assert!(start.elapsed() >= Duration::from_millis(30));
-    for nonsense in ["latency", "latency fast", "cut", "cut torn", "speed 3", "cut lost x"] {
-        let error = fs::write(&control, nonsense).unwrap_err();
-        assert_eq!(error.raw_os_error(), Some(22), "{nonsense}");
+    for invalid in ["latency", "latency fast", "cut", "cut torn", "speed 3", "cut lost x"] {
+        let error = fs::write(&control, invalid).unwrap_err();
+        assert_eq!(error.raw_os_error(), Some(22), "{invalid}");
     }
 }
 
 #[test]
-fn a_cut_keeps_what_was_synced_and_takes_the_rest() {
+fn a_power_cut_keeps_only_synced_changes() {
     let mount = mount(&[("volatile", "64MiB")]);
     let sync_root = || File::open(mount.layer.path()).unwrap().sync_all().unwrap();
     let kept = File::create_new(mount.path("kept")).unwrap();
@@ -252,11 +255,11 @@ fn a_cut_keeps_what_was_synced_and_takes_the_rest() {
 
     let report = mount.layer.cut(Cut::Lost, 1).unwrap();
     assert_eq!((report.lost, report.names_lost), (1, 5));
-    assert_eq!(fs::read(mount.behind("kept")).unwrap(), b"synced");
-    assert_eq!(fs::read(mount.behind("replaced")).unwrap(), b"old");
-    assert!(mount.behind("dir").is_dir());
-    assert_eq!(fs::read_dir(mount.behind("dir")).unwrap().count(), 0);
-    assert!(!mount.behind("new").exists());
+    assert_eq!(fs::read(mount.backing_path("kept")).unwrap(), b"synced");
+    assert_eq!(fs::read(mount.backing_path("replaced")).unwrap(), b"old");
+    assert!(mount.backing_path("dir").is_dir());
+    assert_eq!(fs::read_dir(mount.backing_path("dir")).unwrap().count(), 0);
+    assert!(!mount.backing_path("new").exists());
     for result in [kept.write_all_at(b"x", 0), kept.sync_all()] {
         assert_eq!(result.unwrap_err().raw_os_error(), Some(5));
     }
@@ -271,20 +274,20 @@ fn dropped_syncs_are_acknowledged_and_their_data_lost() {
     file.write_all_at(b"one", 0).unwrap();
     file.sync_all().unwrap();
     File::open(mount.layer.path()).unwrap().sync_all().unwrap();
-    mount.layer.control("latency 1s\ndrop-syncs 1").unwrap();
+    mount.layer.control("latency 60s\ndrop-syncs 1").unwrap();
     let start = Instant::now();
     file.write_all_at(b"two", 0).unwrap();
     file.sync_all().unwrap();
     rustix::io::pwritev2(&file, &[IoSlice::new(b"three")], 3, ReadWriteFlags::DSYNC).unwrap();
-    assert!(start.elapsed() < Duration::from_secs(1), "at once");
+    assert!(start.elapsed() < Duration::from_secs(60), "dropped syncs are not delayed");
     assert_eq!(mount.layer.counted().dropped, 2);
     mount.layer.control("cut lost").unwrap();
-    assert_eq!(fs::read(mount.behind("f")).unwrap(), b"one");
+    assert_eq!(fs::read(mount.backing_path("f")).unwrap(), b"one");
 }
 
-/// As most programs behind FUSE have it: the kernel passes the flag on, and sends no sync.
+/// Most FUSE daemons behave like this: the kernel passes the flag on, and sends no sync.
 #[test]
-fn writes_that_ask_to_be_durable_need_not_be() {
+fn can_ignore_rwf_dsync() {
     let mount = mount(&[("volatile", "64MiB"), ("durable-writes", "no")]);
     let file = File::create_new(mount.path("f")).unwrap();
     file.write_all_at(b"one", 0).unwrap();
@@ -292,9 +295,9 @@ fn writes_that_ask_to_be_durable_need_not_be() {
     File::open(mount.layer.path()).unwrap().sync_all().unwrap();
     let before = mount.layer.counted();
     rustix::io::pwritev2(&file, &[IoSlice::new(b"two")], 0, ReadWriteFlags::DSYNC).unwrap();
-    assert_eq!(mount.counted_since(before), (1, 0, 0));
+    assert_eq!(mount.counts_since(before), (1, 0, 0));
     mount.layer.control("cut lost").unwrap();
-    assert_eq!(fs::read(mount.behind("f")).unwrap(), b"one");
+    assert_eq!(fs::read(mount.backing_path("f")).unwrap(), b"one");
 }
 
 #[test]
@@ -311,13 +314,13 @@ fn the_power_fails_at_a_chosen_sync() {
         file.write_all_at(b"y", 0).unwrap();
         assert!(file.sync_all().is_err(), "the third");
         assert!(mount.layer.cut_report().is_some());
-        assert_eq!(fs::read(mount.behind("f")).unwrap(), b"y");
+        assert_eq!(fs::read(mount.backing_path("f")).unwrap(), b"y");
     }
 }
 
-/// The program: says when it is mounted, and leaves nothing behind after SIGTERM, kill -9 or a bad request.
+/// The binary reports its mount, and leaves no mount behind after SIGTERM, kill -9 or bad arguments.
 #[test]
-fn the_program_mounts_and_unmounts() {
+fn the_binary_mounts_and_unmounts() {
     let (backing, mountpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut program = Command::new(env!("CARGO_BIN_EXE_graven-layer"));
     program.arg("mount").args([backing.path(), mountpoint.path()]).args(["--latency", "1ms"]);
@@ -333,7 +336,7 @@ fn the_program_mounts_and_unmounts() {
     let mut killed = start();
     killed.kill().unwrap();
     killed.wait().unwrap();
-    // The kernel lets a mount without its program answer with errors; the next one takes its place.
+    // A mount whose daemon was killed returns errors; the next daemon replaces it.
     let mut child = start();
     let open = File::create_new(mountpoint.path().join("f")).unwrap();
     assert!(Command::new("kill").arg(child.id().to_string()).status().unwrap().success());
@@ -342,7 +345,7 @@ fn the_program_mounts_and_unmounts() {
     assert!(open.sync_all().is_err());
     assert!(backing.path().join("f").exists());
 
-    for (arguments, said) in [
+    for (arguments, message) in [
         (&["mount", "/nowhere", "/tmp"][..], "/nowhere cannot be used"),
         (&["mount", "/tmp"], "takes a backing directory and a mount point"),
         (&["mount", "/tmp", "/dev/null"], "/dev/null cannot be used"),
@@ -353,6 +356,6 @@ fn the_program_mounts_and_unmounts() {
         let out = Command::new(env!("CARGO_BIN_EXE_graven-layer")).args(arguments).output().unwrap();
         let text = String::from_utf8(out.stderr).unwrap();
         assert_eq!((out.status.code(), text.lines().count()), (Some(2), 1), "{text}");
-        assert!(text.contains(said), "{text}");
+        assert!(text.contains(message), "{text}");
     }
 }

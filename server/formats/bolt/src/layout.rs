@@ -1,0 +1,262 @@
+//! Assigns records to pages from their lengths alone, so that the counting pass and the writing pass agree.
+
+use std::ops::Range;
+
+use crate::Error;
+use crate::page::{BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, PAGE_BYTES, check_lengths};
+
+/// Pages 0 and 1 are meta pages, 2 is an empty freelist.
+pub(crate) const FREELIST_PAGE: u64 = 2;
+const FIRST_PAGE: u64 = 3;
+/// A bucket with one leaf up to this size is stored inline, as in bbolt.
+const MAX_INLINE_BYTES: usize = PAGE_BYTES / 4;
+/// bbolt panics when it deletes below a branch with a single child.
+const MIN_CHILDREN: usize = 2;
+
+/// The result of the first pass, which the second needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Layout {
+    pub(crate) pages: u64,
+    pub(crate) root: u64,
+}
+
+impl Layout {
+    /// Length of the file.
+    pub fn file_bytes(&self) -> u64 {
+        self.pages * PAGE_BYTES as u64
+    }
+}
+
+/// The first pass. It receives the lengths of everything that will be written, in the same order.
+#[derive(Debug, Default)]
+pub struct Sizes {
+    planner: Planner,
+}
+
+impl Sizes {
+    /// Starts with no buckets.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Begins the next bucket.
+    pub fn bucket(&mut self, name_bytes: usize) -> Result<(), Error> {
+        self.planner.bucket(name_bytes, &mut |_| Ok(()))
+    }
+
+    /// Adds a record to the current bucket.
+    pub fn record(&mut self, key_bytes: usize, value_bytes: usize) -> Result<(), Error> {
+        self.planner.record(key_bytes, value_bytes, &mut |_| Ok(()))
+    }
+
+    /// The byte range of the previous bucket, for [`BucketStream`](crate::BucketStream). It is empty for an inline
+    /// bucket.
+    pub fn previous_bucket(&self) -> Range<u64> {
+        let offset = |allocated| (FIRST_PAGE + allocated) * PAGE_BYTES as u64;
+        offset(self.planner.previous.start)..offset(self.planner.previous.end)
+    }
+
+    /// Ends the first pass.
+    pub fn finish(mut self) -> Result<Layout, Error> {
+        self.planner.finish(&mut |_| Ok(()))
+    }
+}
+
+/// An instruction to the writer. Steps come in file order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Step {
+    /// Write a page of the current bucket.
+    OfBucket(FullPage),
+    /// Write a page of the root bucket.
+    OfRoot(FullPage),
+    /// The bucket is complete: add its entry, with its root page or its inline leaf, to the root bucket.
+    BucketEnds { root: Option<u64> },
+}
+
+/// A completed page or run of pages.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FullPage {
+    /// 0 for leaves, 1 for their parents, and so on.
+    pub(crate) level: usize,
+    /// How many of this level's pending elements it contains.
+    pub(crate) elements: usize,
+    pub(crate) page: u64,
+    pub(crate) pages: u64,
+}
+
+type OnStep<'a> = &'a mut dyn FnMut(Step) -> Result<(), Error>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Planner {
+    /// Pages allocated, not counting those before [`FIRST_PAGE`].
+    allocated: u64,
+    /// `allocated` when the current bucket began.
+    allocated_before: u64,
+    /// The previous bucket's pages.
+    previous: Range<u64>,
+    /// The current bucket's name length and tree.
+    bucket: Option<(usize, Tree)>,
+    root: Tree,
+}
+
+impl Planner {
+    pub(crate) fn bucket(&mut self, name: usize, on_step: OnStep<'_>) -> Result<(), Error> {
+        self.end_bucket(on_step)?;
+        check_lengths(name, 0)?;
+        self.allocated_before = self.allocated;
+        self.bucket = Some((name, Tree::default()));
+        Ok(())
+    }
+
+    pub(crate) fn record(&mut self, key: usize, value: usize, on_step: OnStep<'_>) -> Result<(), Error> {
+        check_lengths(key, value)?;
+        let (_, tree) = self.bucket.as_mut().ok_or(Error::Records("come before the first bucket"))?;
+        tree.record(&mut self.allocated, key, value, &mut |full| on_step(Step::OfBucket(full)))
+    }
+
+    pub(crate) fn finish(&mut self, on_step: OnStep<'_>) -> Result<Layout, Error> {
+        self.end_bucket(on_step)?;
+        let root = self.root.finish(&mut self.allocated, &mut |full| on_step(Step::OfRoot(full)))?;
+        Ok(Layout { pages: FIRST_PAGE + self.allocated, root })
+    }
+
+    fn end_bucket(&mut self, on_step: OnStep<'_>) -> Result<(), Error> {
+        let Some((name, mut tree)) = self.bucket.take() else { return Ok(()) };
+        let (root, inline) = match tree.inline() {
+            Some(bytes) => (None, bytes),
+            None => (Some(tree.finish(&mut self.allocated, &mut |full| on_step(Step::OfBucket(full)))?), 0),
+        };
+        self.previous = self.allocated_before..self.allocated;
+        let entry = BUCKET_BYTES + inline;
+        self.root.record(&mut self.allocated, name, entry, &mut |full| on_step(Step::OfRoot(full)))?;
+        on_step(Step::BucketEnds { root })
+    }
+}
+
+type OnFullPage<'a> = &'a mut dyn FnMut(FullPage) -> Result<(), Error>;
+
+/// A tree that grows at its right edge, with one open page per level.
+#[derive(Debug, Default)]
+struct Tree {
+    /// Leaf first.
+    levels: Vec<OpenPage>,
+    /// The last completed page.
+    newest: u64,
+}
+
+/// A page that still accepts elements.
+#[derive(Debug, Default)]
+struct OpenPage {
+    elements: usize,
+    /// Bytes of elements, keys and values.
+    bytes: usize,
+    /// Lengths of the first and of the last key.
+    first: usize,
+    last: usize,
+}
+
+impl OpenPage {
+    /// Whether an element fits without another overflow page.
+    fn fits(&self, element: usize) -> bool {
+        let used = HEADER_BYTES + self.bytes;
+        used + element <= used.next_multiple_of(PAGE_BYTES)
+    }
+
+    fn add(&mut self, key: usize, element: usize) {
+        if self.elements == 0 {
+            self.first = key;
+        }
+        self.last = key;
+        self.elements += 1;
+        self.bytes += element;
+    }
+}
+
+impl Tree {
+    fn record(
+        &mut self,
+        allocated: &mut u64,
+        key: usize,
+        value: usize,
+        on_full: OnFullPage<'_>,
+    ) -> Result<(), Error> {
+        if self.levels.is_empty() {
+            self.levels.push(OpenPage::default());
+        }
+        let element = ELEMENT_BYTES + key + value;
+        if self.levels[0].elements > 0 && !self.levels[0].fits(element) {
+            let leaf = std::mem::take(&mut self.levels[0]);
+            self.complete_page(allocated, 0, &leaf, on_full)?;
+            self.child(allocated, 1, leaf.first, on_full)?;
+        }
+        self.levels[0].add(key, element);
+        Ok(())
+    }
+
+    /// Adds a completed page to its parent on `level`, and continues upward while parents fill up.
+    fn child(
+        &mut self,
+        allocated: &mut u64,
+        level: usize,
+        mut key: usize,
+        on_full: OnFullPage<'_>,
+    ) -> Result<(), Error> {
+        for level in level.. {
+            if level == self.levels.len() {
+                self.levels.push(OpenPage::default());
+            }
+            let element = ELEMENT_BYTES + key;
+            let open = &mut self.levels[level];
+            if open.elements <= MIN_CHILDREN || open.fits(element) {
+                open.add(key, element);
+                return Ok(());
+            }
+            // The last child moves to the next page, so that no branch has only one.
+            let mut next = OpenPage::default();
+            next.add(open.last, ELEMENT_BYTES + open.last);
+            next.add(key, element);
+            let mut full = std::mem::replace(open, next);
+            full.elements -= 1;
+            full.bytes -= ELEMENT_BYTES + full.last;
+            self.complete_page(allocated, level, &full, on_full)?;
+            key = full.first;
+        }
+        unreachable!("the loop ends at the root")
+    }
+
+    /// Completes all open pages. Returns the root page.
+    fn finish(&mut self, allocated: &mut u64, on_full: OnFullPage<'_>) -> Result<u64, Error> {
+        if self.levels.is_empty() {
+            self.levels.push(OpenPage::default());
+        }
+        let mut level = 0;
+        while level < self.levels.len() {
+            let full = std::mem::take(&mut self.levels[level]);
+            self.complete_page(allocated, level, &full, on_full)?;
+            level += 1;
+            if level < self.levels.len() {
+                self.child(allocated, level, full.first, on_full)?;
+            }
+        }
+        Ok(self.newest)
+    }
+
+    /// The size of the only leaf, if it is small enough to be inline.
+    fn inline(&self) -> Option<usize> {
+        let bytes = HEADER_BYTES + self.levels.first().map_or(0, |leaf| leaf.bytes);
+        (self.levels.len() <= 1 && bytes <= MAX_INLINE_BYTES).then_some(bytes)
+    }
+
+    fn complete_page(
+        &mut self,
+        allocated: &mut u64,
+        level: usize,
+        full: &OpenPage,
+        on_full: OnFullPage<'_>,
+    ) -> Result<(), Error> {
+        let pages = (HEADER_BYTES + full.bytes).div_ceil(PAGE_BYTES) as u64;
+        self.newest = FIRST_PAGE + *allocated;
+        *allocated += pages;
+        on_full(FullPage { level, elements: full.elements, page: self.newest, pages })
+    }
+}
