@@ -36,7 +36,7 @@ const SEAL: u8 = 2;
 ///
 /// Then the payload: the hard state if there is one (term, vote, commit), then each entry as length (4), kind (1),
 /// zeros (3), term (8), data; then zeros until 4 bytes before a multiple of 8 (a seal: 500 of them; a long frame: up to the end of a
-/// block, see [`padding`]). Then 4 bytes CRC-32 of the header (its own checksum left out) and the payload. Since the header holds the
+/// block, see [`padding`]). Then 4 bytes CRC-32 of the header (its own checksum left out) and the payload. Since the header contains the
 /// previous frame's checksum, the checksums chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {

@@ -1,7 +1,7 @@
 //! Creates a member's data directory atomically.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self as _};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
