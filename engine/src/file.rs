@@ -1,22 +1,21 @@
-//! The seam between the tree and the disk: everything the tree does to its file goes through [`File`].
+//! The interface between the tree and the disk: all file operations go through [`File`].
 //!
-//! # Direct writes beside a map
+//! # Direct writes and the memory map
 //!
-//! Checkpoints are written with O_DIRECT where the file system takes it: a checkpoint that goes through the page
-//! cache makes the device write tens of megabytes at its sync, and every durable write of the log waits for that
-//! (18 ms where direct writes in small pieces cost nothing to be seen). Readers look at the same file through a
-//! shared map. On Linux the two agree, because
+//! Checkpoints use O_DIRECT if the file system supports it. A buffered checkpoint makes the device write tens of
+//! megabytes at its sync, and every WAL sync waits for that (18 ms, while small direct writes have no visible cost).
+//! Readers access the same file through a shared map. On Linux the two are coherent, because
 //!
-//! - a direct write first writes back and drops what the page cache holds of its range; where that fails, the
-//!   kernel does the write through the page cache instead (a buffered write and the map are the same memory);
-//! - while it is under way a fault, or the read-ahead of a neighbor, may bring the old bytes back. Nobody uses them:
-//!   the pages being written are free, so no reference leads there, and references to what was written are handed
-//!   to readers after it was read back. When the write is done, the kernel drops the range once more, and unmaps it;
-//! - should *that* fail (it takes a dirty page in the range, and this program never writes through the map), the
-//!   kernel records an I/O error with the file: the sync before the meta page fails, and the tree is poisoned.
+//! - a direct write first writes back and invalidates its range in the page cache. If that fails, the kernel falls back
+//!   to a buffered write, which uses the same memory as the map;
+//! - during the write, a page fault or read-ahead may load the old bytes again, but no reader uses them. The pages
+//!   being written are free, and references to them are published only after the read-back. When the write completes,
+//!   the kernel invalidates and unmaps the range again;
+//! - if *that* fails, the kernel records an I/O error for the file, so the sync before the meta page fails and the tree
+//!   is poisoned. This needs a dirty page in the range, and the engine never writes through the map.
 //!
-//! A page that were stale for all that would carry the checksum of another state than its parent expects, which is
-//! compared on every visit (`btree::shared`): an error that stops the process, not a wrong answer.
+//! If a page were stale anyway, its checksum would differ from the one in its parent, which is compared on every visit
+//! (`btree::shared`). The result is a fatal error, never a wrong response.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -31,8 +30,8 @@ use rustix::io::Errno;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{Map, PageBuffer};
 
-/// A database file. Writes are explicit, reads go through the map. Called from one checkpoint at a time.
-#[expect(clippy::len_without_is_empty, reason = "a length that can fail is no collection's")]
+/// A database file. Writes are explicit, and reads go through the map. Only one checkpoint writes at a time.
+#[expect(clippy::len_without_is_empty, reason = "a file is not a collection")]
 pub trait File: Send + Sync {
     /// Writes all of `bytes` at `offset`. A short write is an error. Not durable before [`File::sync`].
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -40,33 +39,33 @@ pub trait File: Send + Sync {
     fn sync(&self) -> io::Result<()>;
     /// Current length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Grows the file with zeros whose space is allocated, so that later writes there find room; or cuts it. When
-    /// growing fails, the file keeps the length it had.
+    /// Grows the file with preallocated zeros, so that later writes do not run out of space, or truncates it. If
+    /// growing fails, the length does not change.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
-    /// Maps the file read-only over `reserve` bytes of address space; the file grows underneath.
+    /// Maps the file read-only over `reserve` bytes of address space. The file can grow within the map.
     fn map(&self, reserve: u64) -> io::Result<Map>;
-    /// Reads from the device, past the page cache where that can be done. `bytes` is a whole number of pages.
-    /// An error of kind `Unsupported` says that this file can only be read through its map.
+    /// Reads whole pages from the device, bypassing the page cache if possible. An `Unsupported` error means that the
+    /// file can only be read through its map.
     fn read_device_at(&self, _offset: u64, _bytes: &mut [u8]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Whether writes go past the page cache, so that one that fails says so at once.
+    /// Whether writes bypass the page cache, so that a failure is reported immediately.
     fn writes_directly(&self) -> bool {
         true
     }
-    /// What errors call this file: its path, if it has one.
+    /// The file's name in errors: its path, if it has one.
     fn describe(&self) -> String {
         "the database".into()
     }
 }
 
-/// A file of the operating system. Locking it against other processes is the caller's business.
+/// A file of the operating system. The caller must lock it against other processes.
 #[derive(Debug)]
 pub struct OsFile {
     file: std::fs::File,
     direct: Option<Direct>,
     name: String,
-    /// Its pages are to stay in memory.
+    /// Whether the map is locked in memory (mlock).
     locked: bool,
 }
 
@@ -74,8 +73,8 @@ pub struct OsFile {
 #[derive(Debug)]
 struct Direct {
     file: std::fs::File,
-    /// It turned out that the device wants other places or lengths than whole pages.
-    refused: AtomicBool,
+    /// Set once the device has rejected page-aligned direct I/O.
+    rejected: AtomicBool,
 }
 
 impl OsFile {
@@ -89,46 +88,45 @@ impl OsFile {
         let mut options = std::fs::File::options();
         let file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
         if file.metadata()?.len() == 0 {
-            // Where that is refused a checkpoint may find no room for what it overwrites: see `btree::checkpoint`.
-            let _ = ask_for_place(&file);
+            // If this fails, a checkpoint may run out of space when it overwrites pages: see `btree::checkpoint`.
+            let _ = disable_copy_on_write(&file);
         }
         let direct = Direct::open(path, options.create(false), alignment(&file));
         Ok(OsFile { file, direct, name: path.display().to_string(), locked: false })
     }
 
-    /// Errors call it by the path that it is going to be renamed to.
+    /// Sets the path that errors show, for a file that will be renamed.
     pub fn named(self, path: &Path) -> Self {
         OsFile { name: path.display().to_string(), ..self }
     }
 
-    /// Opens the file at `path` to look at it: whatever would change it fails.
+    /// Opens the file at `path` read-only.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;
         let direct = Direct::open(path, std::fs::File::options().read(true), alignment(&file));
         Ok(OsFile { file, direct, name: path.display().to_string(), locked: false })
     }
 
-    /// Has the system keep its pages in memory once they have been there. Mapping it fails where the system does not do that.
+    /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
     pub fn locked(self) -> Self {
         OsFile { locked: true, ..self }
     }
 
-    /// Whether reads and writes go past the page cache. Of a new file under an old kernel that is known for sure only after
-    /// its first write.
+    /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
+    /// first write.
     pub fn is_direct(&self) -> bool {
-        self.direct.as_ref().is_some_and(|direct| !direct.refused.load(Ordering::Relaxed))
+        self.direct.as_ref().is_some_and(|direct| !direct.rejected.load(Ordering::Relaxed))
     }
 
-    /// The direct descriptor, if it takes bytes at this address, of this length, at this place.
+    /// The direct descriptor, if it is usable and the address, length and offset are aligned.
     fn direct_for(&self, bytes: &[u8], offset: u64) -> Option<&Direct> {
         let aligned = (bytes.as_ptr() as usize | bytes.len() | offset as usize).is_multiple_of(PAGE_BYTES);
-        self.direct.as_ref().filter(|direct| aligned && !direct.refused.load(Ordering::Relaxed))
+        self.direct.as_ref().filter(|direct| aligned && !direct.rejected.load(Ordering::Relaxed))
     }
 }
 
-/// Has the bytes of a file that is still empty overwritten in place on btrfs, which writes them elsewhere otherwise: a full disk has no room
-/// for that.
-fn ask_for_place(file: &std::fs::File) -> io::Result<()> {
+/// Disables copy-on-write for an empty file on btrfs. With copy-on-write, even an overwrite fails on a full disk.
+fn disable_copy_on_write(file: &std::fs::File) -> io::Result<()> {
     const BTRFS: u64 = 0x9123_683e;
     // The kernel's type is signed on some machines, and 32 bits wide on others.
     if rustix::fs::fstatfs(file)?.f_type as u64 & 0xffff_ffff == BTRFS {
@@ -138,40 +136,42 @@ fn ask_for_place(file: &std::fs::File) -> io::Result<()> {
     Ok(())
 }
 
-/// What direct I/O with a file has to be aligned to, in bytes of memory and of the file; 0 if there is none.
+/// The alignment that direct I/O needs, in bytes; 0 if the file does not support direct I/O.
 #[derive(Clone, Copy, Debug)]
 struct Alignment {
     memory: u32,
     offset: u32,
 }
 
-/// What the kernel says; kernels before 6.1, and some file systems, say nothing.
+/// The alignment from statx. Kernels before 6.1, and some file systems, do not report it.
 fn alignment(file: &std::fs::File) -> Option<Alignment> {
-    let told = rustix::fs::statx(file.as_fd(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
-    let known = StatxFlags::from_bits_retain(told.stx_mask).contains(StatxFlags::DIOALIGN);
-    known.then_some(Alignment { memory: told.stx_dio_mem_align, offset: told.stx_dio_offset_align })
+    let reported = rustix::fs::statx(file.as_fd(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    let known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
+    known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
 }
 
 impl Direct {
-    /// A descriptor for direct I/O in whole pages, if the file has such a thing. Where the kernel does not say, a read does.
-    fn open(path: &Path, options: &mut std::fs::OpenOptions, told: Option<Alignment>) -> Option<Direct> {
+    /// Opens a descriptor for page-aligned direct I/O, if the file supports it. Without a reported alignment, a trial
+    /// read decides.
+    fn open(path: &Path, options: &mut std::fs::OpenOptions, reported: Option<Alignment>) -> Option<Direct> {
         let fits = |align: u32| align > 0 && PAGE_BYTES.is_multiple_of(align as usize);
-        if told.is_some_and(|told| !fits(told.memory) || !fits(told.offset)) {
+        if reported.is_some_and(|reported| !fits(reported.memory) || !fits(reported.offset)) {
             return None;
         }
         let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
         let file = options.custom_flags(flags).open(path).ok()?;
-        if told.is_none() {
+        if reported.is_none() {
             let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
             file.read_at(page.fill(PAGE_BYTES), 0).ok()?;
         }
-        Some(Direct { file, refused: AtomicBool::new(false) })
+        Some(Direct { file, rejected: AtomicBool::new(false) })
     }
 
-    /// What came of direct I/O. None where the device does not take it, which it says before anything is done.
+    /// Passes on the result of direct I/O. Returns `None` after EINVAL, which the device reports before it does
+    /// anything.
     fn accepts(&self, result: io::Result<()>) -> Option<io::Result<()>> {
         if result.as_ref().is_err_and(|error| Errno::from_io_error(error) == Some(Errno::INVAL)) {
-            self.refused.store(true, Ordering::Relaxed);
+            self.rejected.store(true, Ordering::Relaxed);
             return None;
         }
         Some(result)
@@ -199,7 +199,7 @@ impl File for OsFile {
             let allocate = || rustix::fs::fallocate(&self.file, FallocateFlags::empty(), len, bytes - len);
             match rustix::io::retry_on_intr(allocate) {
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
-                // Some file systems have grown the file before they find out.
+                // Some file systems have already grown the file when they fail.
                 Err(e) => {
                     self.file.set_len(len)?;
                     return Err(e.into());
@@ -250,7 +250,7 @@ mod tests {
         page
     }
 
-    /// Whether the page cache has the first page: a read that must not wait finds it there.
+    /// Whether the first page is in the page cache, tested with a nonblocking read.
     fn is_cached(file: &std::fs::File) -> bool {
         let mut byte = [0];
         let mut into = [IoSliceMut::new(&mut byte)];
@@ -258,15 +258,15 @@ mod tests {
     }
 
     #[test]
-    fn writes_of_whole_pages_leave_the_page_cache_alone() {
+    fn aligned_writes_bypass_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         let byte = vec![1];
         file.write_at(0, &byte).unwrap();
         file.sync().unwrap();
-        assert!(is_cached(&file.file), "the page cache is what this is about");
+        assert!(is_cached(&file.file), "a buffered write is cached");
         file.write_at(0, page(7).filled()).unwrap();
-        // A file system in memory is its own page cache.
+        // tmpfs stores files in the page cache.
         let in_memory = rustix::fs::fstatfs(&file.file).unwrap().f_type as u64 == 0x0102_1994;
         assert!(!file.is_direct() || in_memory || !is_cached(&file.file));
         println!("direct: {}", file.is_direct());
@@ -275,9 +275,9 @@ mod tests {
         assert_eq!(found.filled(), page(7).filled());
     }
 
-    /// As under a kernel that does not say what it takes, and on a device that takes nothing.
+    /// Simulates a kernel that reports no alignment, and a device that rejects direct I/O.
     #[test]
-    fn what_the_kernel_does_not_say_is_tried() {
+    fn probes_direct_io_and_falls_back_to_buffered() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let mut file = OsFile::open(&path).unwrap();
@@ -290,8 +290,8 @@ mod tests {
         assert!(Direct::open(&path, &mut options, Some(large)).is_none());
         assert!(Direct::open(&path, &mut options, Some(Alignment { memory: 0, offset: 0 })).is_none());
         if let Some(direct) = &file.direct {
-            let refused = direct.accepts(Err(Errno::INVAL.into()));
-            assert!(refused.is_none() && !file.is_direct());
+            let rejected = direct.accepts(Err(Errno::INVAL.into()));
+            assert!(rejected.is_none() && !file.is_direct());
         }
         file.write_at(0, page(4).filled()).unwrap();
         let mut found = page(0);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_opened_to_be_looked_at_is_not_written() {
+    fn a_read_only_file_rejects_writes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         OsFile::open(&path).unwrap().write_at(0, page(3).filled()).unwrap();

@@ -1,32 +1,36 @@
 //! The storage engine: a copy-on-write B+tree in one file, and MVCC on top of it.
 
 mod btree;
+#[rustfmt::skip]
+mod deprecated;
 mod error;
 mod file;
 mod limits;
+mod maintenance;
 mod mmap;
 mod mvcc;
-mod planted;
-#[cfg(test)]
-mod proof;
 mod schema;
-mod upkeep;
+#[cfg(test)]
+mod tests;
 
 #[cfg(test)]
 extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
+pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};
+pub use maintenance::{
+    AutoDefragment, BackgroundWriteOutcome, BackgroundWriter, CheckpointPolicy, DefragmentFinished,
+    DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
+    READ_AHEAD_BYTES, SliceKind, TimedSlice, WriterEvent,
+};
 pub use mmap::Map;
 pub use mvcc::{
-    Applied, Change, ChangeKind, Changes, Checkpoint, CheckpointDone, CompactError, Contents, Defragment,
-    End, EtcdRecord, EtcdRecords, Extents, ExtentsDone, Finished, HashKv, HashProgress, HashWalk, Head,
-    HeldView, History, Inspection, Item, KeyRange, MAX_PUT_BYTES, MetaPage, Observed, Observer, Opened,
-    Options, Pressure, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store, StoredChange,
-    SystemBucket, View, Write, Writing, Written, applied, audit, check, inspect,
-};
-pub use upkeep::{
-    AutoDefragment, CheckpointPolicy, Defragmented, Defragmenting, Given, Keeper, Load, Pace, Taken, Timed,
-    Told, Turn, WARM_BYTES, Work, Writer,
+    Applied, BackgroundWrite, BackgroundWriteDone, Change, ChangeKind, Changes, Checkpoint,
+    CheckpointBacklog, CheckpointDone, CompactError, Contents, Defragment, End, EtcdRecord, EtcdRecords,
+    ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head, HeldView, History,
+    Inspection, Item, KeyRange, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Options, Range, ReadAhead,
+    Reader, Revision, RevisionError, Sizes, Slice, Store, StoreEvent, StoredChange, SystemBucket, View,
+    Write, applied, audit, check, inspect,
 };

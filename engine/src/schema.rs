@@ -1,26 +1,25 @@
-//! The buckets of a database file. A bucket's number is its place in the root table of the meta page: numbers
-//! are never reused.
+//! The buckets of a database file. A bucket's number is its index in the meta page's root table and is never reused.
 
 /// One ordered map of the file, by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Bucket(pub(crate) u8);
 
-/// Places in the root table; the format has room for this many buckets.
+/// The size of the root table: the maximum number of buckets.
 pub(crate) const BUCKETS: usize = 32;
 
 /// User key -> head of its newest generation.
 pub(crate) const KEYS: Bucket = Bucket(0);
-/// First revision (main BE8, sub BE8) -> extent: the records from there on. Append-only but for compaction.
+/// First revision (main BE8, sub BE8) -> extent of records. Append-only except for compaction.
 pub(crate) const REVISIONS: Bucket = Bucket(1);
 /// Single values of the engine itself.
 pub(crate) const META: Bucket = Bucket(2);
 /// Lease id BE8 -> granted time to live.
 pub(crate) const LEASE: Bucket = Bucket(3);
-/// Lease id BE8 + user key -> nothing: which keys hang on a lease. Long keys are in [`LONG_LEASE_KEYS`].
+/// Lease id BE8 + user key -> nothing: the keys attached to a lease. Long keys are in [`LONG_LEASE_KEYS`].
 pub(crate) const LEASE_KEYS: Bucket = Bucket(4);
 /// Member id -> member.
 pub(crate) const MEMBERS: Bucket = Bucket(5);
-/// Member ids that may not come back.
+/// IDs of removed members, which may not rejoin.
 pub(crate) const MEMBERS_REMOVED: Bucket = Bucket(6);
 /// Cluster version and settings.
 pub(crate) const CLUSTER: Bucket = Bucket(7);
@@ -34,10 +33,10 @@ pub(crate) const AUTH_USERS: Bucket = Bucket(10);
 pub(crate) const AUTH_ROLES: Bucket = Bucket(11);
 /// First revision of an extent -> which of its records compaction has dropped; absent when none.
 pub(crate) const DROPPED: Bucket = Bucket(12);
-/// Lease id BE8 + revision of a long key's newest record -> nothing: which long keys hang on a lease.
+/// Lease id BE8 + revision of a long key's newest record -> nothing: the long keys attached to a lease.
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
 
-/// Every bucket with the name people know it by.
+/// Every bucket with its display name.
 pub(crate) const ALL: [(Bucket, &str); 14] = [
     (KEYS, "keys"),
     (REVISIONS, "revisions"),

@@ -1,16 +1,16 @@
-//! Pages stay between nearly empty and full: what a change does to the shape of the tree, from its leaf up.
+//! Page splits and merges, from the changed leaf up to the root.
 //!
-//! The way to the leaf is the tree's `path`; whoever changes a branch takes it off, so that what is left leads to the next one.
+//! The tree's `path` holds the branches above the leaf. Each step pops the branch that it changes.
 
 use crate::error::Error;
 use crate::limits::{MERGE_BELOW_BYTES, MERGE_SLACK_BYTES, PAGE_BYTES};
 use crate::mmap::PageBytes;
 use crate::schema::Bucket;
 
-use super::edit::{self, Entry, Shape, build, child_bytes, common, entries, entry, set_child};
+use super::edit::{self, Entry, Shape, build, child_bytes, common_prefix_len, entries, entry, set_child};
 use super::meta::Root;
 use super::page::{Child, Page, Ref};
-use super::shared::Expect;
+use super::shared::ExpectedPage;
 use super::tree::{Step, Tree};
 
 /// The right half of a page that was split.
@@ -22,12 +22,12 @@ pub(super) struct Split {
 }
 
 impl Tree {
-    /// Whether the leaf that the last descent has led to is the last one.
+    /// Whether the last descent ended in the rightmost leaf.
     pub(super) fn at_right_edge(&self) -> bool {
         self.path.iter().all(|step| step.index + 1 == self.arena_page(step.slot).len())
     }
 
-    /// Writes a page anew with one more entry (or another one in its place), into two pages if need be.
+    /// Rebuilds a page with `new` inserted or replaced at `index`, and splits the page if the entries do not fit.
     pub(super) fn rebuild(
         &mut self,
         slot: u32,
@@ -49,15 +49,15 @@ impl Tree {
         if build(self.pages.page_mut(slot), shape, &all, 0) {
             return Ok(None);
         }
-        let cut = edit::split_at(shape, &all, ascending);
+        let split_index = edit::split_at(shape, &all, ascending);
         let right = self.pages.alloc(1)?;
-        let built = build(self.pages.page_mut(slot), shape, &all[..cut], 0)
-            && build(self.pages.page_mut(right), shape, &all[cut..], 0);
-        assert!(built, "the cut was measured");
-        let mut separator = all[cut].key();
+        let built = build(self.pages.page_mut(slot), shape, &all[..split_index], 0)
+            && build(self.pages.page_mut(right), shape, &all[split_index..], 0);
+        assert!(built, "both halves were measured to fit");
+        let mut separator = all[split_index].key();
         if shape.level == 0 {
-            // Enough of the key to tell it from its left neighbor.
-            separator.truncate(common(&all[cut - 1], &all[cut]) + 1);
+            // Suffix truncation: keep just enough of the key to distinguish it from its left neighbor.
+            separator.truncate(common_prefix_len(&all[split_index - 1], &all[split_index]) + 1);
         }
         let counts = [slot, right].map(|slot| {
             let page = self.arena_page(slot);
@@ -66,8 +66,8 @@ impl Tree {
         Ok(Some(Split { separator, right, left_count: counts[0], right_count: counts[1] }))
     }
 
-    /// Tells the branches above of a split, from the lowest up.
-    pub(super) fn grow(
+    /// Inserts a split's separator into the parent, and splits further ancestors as needed.
+    pub(super) fn propagate_split(
         &mut self,
         bucket: Bucket,
         mut split: Option<Split>,
@@ -106,8 +106,8 @@ impl Tree {
         Ok(())
     }
 
-    /// After a removal: frees what is empty and merges what is nearly so, from the leaf up.
-    pub(super) fn shrink(&mut self, bucket: Bucket, leaf: u32) -> Result<(), Error> {
+    /// After a removal, frees empty pages and merges underfull ones, from the leaf up.
+    pub(super) fn rebalance(&mut self, bucket: Bucket, leaf: u32) -> Result<(), Error> {
         let mut slot = leaf;
         while let Some(Step { slot: parent, index }) = self.path.pop() {
             let page = self.arena_page(slot);
@@ -119,7 +119,7 @@ impl Tree {
             }
             slot = parent;
         }
-        // The root: gone when empty, and no higher than it must be.
+        // Remove the root while it is empty or has only one child.
         loop {
             let root = self.roots[usize::from(bucket.0)];
             let Some(slot) = root.page.slot() else { return Ok(()) };
@@ -137,7 +137,8 @@ impl Tree {
         }
     }
 
-    /// Takes a neighbor's entries into the page in `slot`, which is child `index` of `parent`, if they fit.
+    /// Merges a sibling into the page in `slot`, which is child `index` of `parent`. Returns false if neither sibling
+    /// fits.
     fn merge(&mut self, parent: u32, index: usize, slot: u32) -> Result<bool, Error> {
         let children = self.arena_page(parent).len();
         let neighbors = [Some(index + 1), index.checked_sub(1)];
@@ -145,15 +146,19 @@ impl Tree {
             let (above, own) = (self.arena_page(parent), self.arena_page(slot));
             let child = above.child(neighbor);
             let (bucket, level) = (own.bucket(), own.level());
-            let other =
-                self.shared.page(Expect { page: child.page, checksum: child.checksum, bucket, level })?;
+            let other = self.shared.page(ExpectedPage {
+                page: child.page,
+                checksum: child.checksum,
+                bucket,
+                level,
+            })?;
             let (left, right) = if neighbor > index { (own, other) } else { (other, own) };
             let mut all = Vec::with_capacity(left.len() + right.len());
             entries(left, &mut all);
             let middle = all.len();
             entries(right, &mut all);
             if level > 0 {
-                // The first separator of the right page is known to its parent only.
+                // Only the parent stores the first separator of the right page.
                 let Entry { prefix, suffix, .. } = entry(above, index.max(neighbor));
                 all[middle] = Entry { prefix, suffix, ..all[middle] };
             }

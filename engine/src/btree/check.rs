@@ -1,4 +1,4 @@
-//! Proof that a database file is whole: every page is reachable once, or free, and says what its parent expects.
+//! Consistency check of a database file: every page is either free or reachable exactly once, and matches its parent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,94 +11,93 @@ use crate::schema::{self, Bucket};
 
 use super::Weight;
 use super::edit::entry;
-use super::meta::{self, Found, Meta};
+use super::meta::{self, FileState, Meta};
 use super::page::{Page, RUN_HEADER_BYTES, Value};
 use super::read::BucketView;
 use super::shared::Shared;
 use super::space::{Space, read_map};
 
-/// What a walk over a whole database found.
+/// The result of checking a whole database.
 #[derive(Debug)]
 pub struct Report {
-    /// Checkpoints so far.
+    /// Number of completed checkpoints.
     pub generation: u64,
-    /// Pages of the newest state, free ones included.
+    /// Pages in the newest state, including free pages.
     pub pages: u64,
-    /// Pages that hold nothing.
+    /// Number of free pages.
     pub free_pages: u64,
-    /// Where the free pages are.
+    /// Fragmentation of the free pages.
     pub holes: Holes,
-    /// By bucket name.
+    /// Statistics by bucket name.
     pub buckets: BTreeMap<&'static str, BucketReport>,
-    /// What is wrong; empty when the database is whole.
+    /// The corruption found; empty if the database is intact.
     pub findings: Vec<Finding>,
-    /// Why the older meta page can't be read. A checkpoint that was cut short leaves this, and it harms nothing.
+    /// Why the older meta page is unreadable. An interrupted checkpoint can cause this, and it is harmless.
     pub other_meta: Option<String>,
 }
 
-/// Runs of free pages.
+/// Statistics of holes: runs of consecutive free pages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holes {
-    /// How many runs there are.
+    /// Number of holes.
     pub count: u64,
-    /// Pages of the longest.
+    /// Pages in the longest hole.
     pub longest: u64,
-    /// Pages of the one at the end of the file, which could be cut off.
+    /// Pages in the hole at the end of the file, which could be truncated.
     pub at_end: u64,
 }
 
 /// One bucket in a [`Report`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketReport {
-    /// Keys.
+    /// Number of keys.
     pub entries: u64,
-    /// Keys that count: of the bucket `keys`, those that are not deleted; of `revisions`, extents that were never
-    /// packed anew.
+    /// Live entries: keys that are not deleted in the bucket `keys`, extents that were never repacked in `revisions`.
     pub live: u64,
-    /// Pages, those of large values included.
+    /// Number of pages, including those of large values.
     pub pages: u64,
-    /// Bytes of these pages that hold something, page headers included.
+    /// Bytes in use in these pages, including page headers.
     pub bytes: u64,
-    /// Values in pages of their own.
+    /// Number of large values, which have pages of their own.
     pub runs: u64,
 }
 
-/// One thing that is wrong.
+/// One corruption found by the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Page number: byte offset divided by 4096.
     pub page: u64,
-    /// What was expected and what is there.
+    /// What was expected and what was found.
     pub reason: String,
 }
 
-/// Says what is wrong with an entry, if anything.
+/// Validates one entry: bucket, key and value.
 pub(crate) type CheckEntry<'f> = &'f dyn Fn(Bucket, &[u8], &[u8]) -> Result<(), String>;
 
-/// Walks the newest state of a database and asks `entry` about everything it finds. Errors are for files that can't
-/// be looked into at all; everything that can be told of a page is in the report's findings. Writes nothing.
+/// Walks the newest state of a database, read-only, and calls `entry` for every entry. Corrupt pages become findings in
+/// the report. An error means that the file cannot be inspected at all.
 pub(crate) fn check_with(file: &dyn File, entry: CheckEntry<'_>) -> Result<Report, Error> {
     let name = file.describe();
-    check_named(file, &name, entry).map_err(|e| e.of_file(&name))
+    check_named(file, &name, entry).map_err(|e| e.with_file_name(&name))
 }
 
 fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Report, Error> {
     let len = file.len().map_err(|e| Error::io("length", 0, e))?;
     let map = file.map(meta::mapped_bytes(len)).map_err(|e| Error::io("map", 0, e))?;
-    let metas = meta::on_device(file, &map, len)?;
-    let (meta, other) = match meta::find(len, |slot| metas[slot as usize])? {
-        Found::New => (Meta::empty(), None),
-        Found::State(meta, other) => (*meta, other.map(|e| e.to_string())),
+    let metas = meta::read_from_device(file, &map, len)?;
+    let (meta, other) = match meta::select(len, |slot| metas[slot as usize])? {
+        FileState::New => (Meta::empty(), None),
+        FileState::Existing(meta, other) => (*meta, other.map(|e| e.to_string())),
     };
-    // The check reads the file only; the arena is there because a page may be in either.
+    // The check reads only the file, but `Shared` needs an arena.
     let (arena, _) = Arena::reserve(PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
     let shared = Arc::new(Shared::new(map, arena, meta.pages, name.into()));
     let mut walk =
-        Walk { shared: &shared, seen: Space::new(meta.pages), findings: Vec::new(), check_entry: entry };
-    walk.see(0, 2);
+        Walk { shared: &shared, marked: Space::new(meta.pages), findings: Vec::new(), check_entry: entry };
+    walk.mark(0, 2);
     let mut buckets = BTreeMap::new();
     for (number, root) in meta.roots.iter().enumerate() {
-        let bucket = Bucket(u8::try_from(number).expect("few buckets"));
+        let bucket = Bucket(u8::try_from(number).expect("bucket numbers fit a byte"));
         let known = schema::ALL.iter().any(|(known, _)| *known == bucket);
         if root.page.is_none() && !known {
             continue;
@@ -106,28 +105,32 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
         let view = BucketView { shared: &shared, bucket, root: *root };
         let report = walk.bucket(&view);
         if report.live != root.count && walk.findings.is_empty() {
-            let reason =
-                format!("{} live keys in {}, the meta page says {}", report.live, bucket.name(), root.count);
-            walk.find(u64::from(meta.slot()), reason);
+            let reason = format!(
+                "{} live keys in {}, but the meta page stores {}",
+                report.live,
+                bucket.name(),
+                root.count
+            );
+            walk.add_finding(u64::from(meta.slot()), reason);
         }
         buckets.insert(bucket.name(), report);
     }
     let (mut free_pages, mut holes) = (0, Holes::default());
     if meta.generation > 0 {
         match read_map(&shared, meta.free_map, meta.pages) {
-            Ok((space, kept_in)) => {
+            Ok((space, stored_in)) => {
                 free_pages = space.free_pages();
-                for page in kept_in {
-                    walk.see(page, 1);
+                for page in stored_in {
+                    walk.mark(page, 1);
                 }
                 for (first, pages) in space.runs(0) {
-                    walk.see(first, pages);
+                    walk.mark(first, pages);
                     holes.count += 1;
                     holes.longest = holes.longest.max(pages.into());
                     let ends = u64::from(first) + u64::from(pages) == meta.pages;
                     holes.at_end = if ends { pages.into() } else { 0 };
                 }
-                walk.nothing_left();
+                walk.report_leaked_pages();
             }
             Err(e) => walk.error(e),
         }
@@ -136,7 +139,7 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
     Ok(Report { generation, pages, free_pages, holes, buckets, findings, other_meta: other })
 }
 
-/// As [`check_with`], for a tree that may hold anything.
+/// [`check_with`] without validation of entries.
 #[cfg(test)]
 pub(crate) fn check(file: &dyn File) -> Result<Report, Error> {
     check_with(file, &|_, _, _| Ok(()))
@@ -144,59 +147,59 @@ pub(crate) fn check(file: &dyn File) -> Result<Report, Error> {
 
 struct Walk<'a> {
     shared: &'a Shared,
-    /// Pages accounted for.
-    seen: Space,
+    /// Pages already accounted for. A marked page is "free" in this bitmap.
+    marked: Space,
     findings: Vec<Finding>,
     check_entry: CheckEntry<'a>,
 }
 
-/// More findings than anybody reads.
-const MOST_FINDINGS: usize = 1000;
+const MAX_FINDINGS: usize = 1000;
 
 impl<'a> Walk<'a> {
-    fn find(&mut self, page: u64, reason: impl Into<String>) {
-        if self.findings.len() < MOST_FINDINGS {
+    fn add_finding(&mut self, page: u64, reason: impl Into<String>) {
+        if self.findings.len() < MAX_FINDINGS {
             self.findings.push(Finding { page, reason: reason.into() });
         }
     }
 
     fn error(&mut self, error: Error) {
         match error {
-            Error::Damaged { page, reason, .. } => self.find(page, reason),
-            other => self.find(0, other.to_string()),
+            Error::Damaged { page, reason, .. } => self.add_finding(page, reason),
+            other => self.add_finding(0, other.to_string()),
         }
     }
 
-    /// Accounts for pages; false when one was accounted for before.
-    fn see(&mut self, first: u32, pages: u32) -> bool {
+    /// Marks pages as accounted for. Returns false if one of them was already marked.
+    fn mark(&mut self, first: u32, pages: u32) -> bool {
         for page in first..first + pages {
-            if u64::from(page) >= self.seen.pages() || self.seen.is_free(page) {
-                self.find(page.into(), "used twice, or used and free");
+            if u64::from(page) >= self.marked.pages() || self.marked.is_free(page) {
+                self.add_finding(page.into(), "used twice, or used and free");
                 return false;
             }
-            self.seen.free(page, 1);
+            self.marked.free(page, 1);
         }
         true
     }
 
-    fn nothing_left(&mut self) {
-        let lost = (0..self.seen.pages()).filter(|page| !self.seen.is_free(*page as u32));
-        for page in lost.take(MOST_FINDINGS).collect::<Vec<_>>() {
-            self.find(page, "neither reachable nor free");
+    fn report_leaked_pages(&mut self) {
+        let lost = (0..self.marked.pages()).filter(|page| !self.marked.is_free(*page as u32));
+        for page in lost.take(MAX_FINDINGS).collect::<Vec<_>>() {
+            self.add_finding(page, "neither reachable nor free");
         }
     }
 
     fn bucket(&mut self, view: &BucketView<'a>) -> BucketReport {
         let mut report = BucketReport::default();
-        match view.top() {
-            Ok(Some(top)) => self.tree(view, view.root.page.0, top, None, None, &mut report),
+        match view.root_page() {
+            Ok(Some(root_page)) => self.tree(view, view.root.page.0, root_page, None, None, &mut report),
             Ok(None) => {}
             Err(e) => self.error(e),
         }
         report
     }
 
-    /// Keys of this page and below lie in `low..high`. The depth is bounded by the level, which falls by one.
+    /// Checks a subtree whose keys must lie in `low..high`. The recursion is bounded, because each step lowers the
+    /// level.
     fn tree(
         &mut self,
         view: &BucketView<'a>,
@@ -206,7 +209,7 @@ impl<'a> Walk<'a> {
         high: Option<&[u8]>,
         report: &mut BucketReport,
     ) {
-        if !self.see(number, 1) {
+        if !self.mark(number, 1) {
             return;
         }
         report.pages += 1;
@@ -216,7 +219,7 @@ impl<'a> Walk<'a> {
         let below = low.zip(keys.get(first)).is_some_and(|(low, key)| key.as_slice() < low);
         let above = high.zip(keys[first..].last()).is_some_and(|(high, key)| key.as_slice() >= high);
         if below || above {
-            self.find(number.into(), "keys outside of what the parent says");
+            self.add_finding(number.into(), "keys outside the range that the parent gives");
         }
         if page.is_leaf() {
             return self.leaf(number, page, view.bucket, &keys, report);
@@ -232,8 +235,11 @@ impl<'a> Walk<'a> {
                 Err(e) => self.error(e),
             }
             if report.live - before != child.count && self.findings.len() == found {
-                let (live, said) = (report.live - before, child.count);
-                self.find(number.into(), format!("child {index} has {live} live keys, the cell says {said}"));
+                let (live, expected) = (report.live - before, child.count);
+                self.add_finding(
+                    number.into(),
+                    format!("child {index} has {live} live keys, but its parent stores {expected}"),
+                );
             }
         }
     }
@@ -257,18 +263,18 @@ impl<'a> Walk<'a> {
                     continue;
                 }
             };
-            let mut place = number;
+            let mut value_page = number;
             if let Value::Run(run) = value {
-                place = run.page.0;
+                value_page = run.page.0;
                 report.pages += u64::from(run.pages());
                 report.runs += 1;
                 report.bytes += u64::from(run.len) + RUN_HEADER_BYTES as u64;
-                if !self.see(run.page.0, run.pages()) {
-                    self.find(number.into(), "the page that refers to the pages before");
+                if !self.mark(run.page.0, run.pages()) {
+                    self.add_finding(number.into(), "refers to a value whose pages are used twice");
                 }
             }
             if let Err(reason) = (self.check_entry)(bucket, key, bytes) {
-                self.find(place.into(), reason);
+                self.add_finding(value_page.into(), reason);
             }
         }
     }

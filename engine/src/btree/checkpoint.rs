@@ -1,19 +1,19 @@
-//! Bringing a published state to disk while the writer goes on.
+//! Checkpoints: writing a published state to disk while the writer continues.
 //!
-//! Pages go out in pieces of at most [`WRITE_BYTES`], and after each the caller is asked to wait as long as it likes:
-//! the log's durable writes go to the same device. The file grows before anything is written there, with its space
-//! allocated; when the file system has none, the checkpoint is given up, and nothing it did counts.
+//! Pages are written in chunks of at most [`WRITE_BYTES`]. The caller may sleep after each chunk, because the WAL syncs
+//! to the same device. The file is extended, with preallocated space, before it is written. If the file system is full,
+//! the checkpoint is aborted and has no effect.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mutants::fault;
 use rustix::io::Errno;
 
 use crate::error::Error;
 use crate::file::File;
-use crate::limits::{CUT_BYTES, PAGE_BYTES, WRITE_BYTES};
+use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
-use crate::planted::{Fault, planted};
 
 use super::edit::{put_u32, put_u64, seal, set_child, set_run};
 use super::meta::{Meta, Root, Roots};
@@ -22,81 +22,79 @@ use super::read::ReadTxn;
 use super::shared::Shared;
 use super::space::{Space, map_pages, write_map};
 
-/// The file grows by no more than this at a time: 64 MiB.
-const MOST_GROWTH_PAGES: u64 = (64 << 20) / PAGE_BYTES as u64;
+/// Upper bound of the proportional growth step of the file: 64 MiB.
+const MAX_GROWTH_PAGES: u64 = (64 << 20) / PAGE_BYTES as u64;
 
-/// Pages between two others are read with them when there are no more than so many: 16 KiB.
+/// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
 
-/// Called with the bytes just written, after each piece: the place to wait in.
-pub(crate) type Pace<'p> = &'p mut dyn FnMut(u64);
+/// Called after each chunk with its size in bytes. It sleeps to limit the write rate.
+pub(crate) type PaceFn<'p> = &'p mut dyn FnMut(u64);
 
-/// A published state on its way to disk. `run` belongs on a background thread; dropped before it has run, or when it
-/// found no space, it never was.
+/// A published state to be written to disk. Call `run` on a background thread. The checkpoint has no effect if it is
+/// dropped before `run`, or if the disk is full.
 #[must_use]
 pub(crate) struct Checkpoint {
     pub(crate) txn: ReadTxn,
     pub(crate) file: Arc<dyn File>,
-    /// Free pages: in no durable state and seen by no view.
-    pub(crate) lent: Lent,
-    /// Pages that only an older state or a view holds: free for whoever opens this state.
-    pub(crate) unseen: Space,
-    /// Pages of the last free map.
+    /// Free pages, which no durable state and no view refers to.
+    pub(crate) borrowed: BorrowedSpace,
+    /// Pages that only an older state or a view refers to. The new free map lists them as free.
+    pub(crate) pending_free: Space,
+    /// The pages that store the previous free map.
     pub(crate) old_map: Vec<u32>,
     pub(crate) generation: u64,
     pub(crate) grow_pages: u64,
-    /// Cut the file behind the last page of this state and of one of so many pages, the one before.
-    pub(crate) cut_behind: Option<u64>,
-    #[cfg(test)]
-    pub(crate) planted: super::Planted,
+    /// If set, the page count of the previous state. The file is then truncated to the larger of the two states.
+    pub(crate) truncate_to_previous: Option<u64>,
 }
 
-/// Where free pages go when nobody hands them over.
-pub(crate) type Home = Arc<Mutex<Option<Space>>>;
+/// Where a dropped [`BorrowedSpace`] leaves the free pages for the writer.
+pub(crate) type ReturnSlot = Arc<Mutex<Option<Space>>>;
 
-/// Free pages out of the writer's hands. They go home with whoever drops them.
-pub(crate) struct Lent {
+/// The free pages, borrowed from the writer. Returned to the writer on drop.
+pub(crate) struct BorrowedSpace {
     space: Option<Space>,
-    home: Home,
+    return_slot: ReturnSlot,
 }
 
-impl Lent {
-    pub(crate) fn new(space: Space, home: &Home) -> Lent {
-        Lent { space: Some(space), home: Arc::clone(home) }
+impl BorrowedSpace {
+    pub(crate) fn new(space: Space, return_slot: &ReturnSlot) -> BorrowedSpace {
+        BorrowedSpace { space: Some(space), return_slot: Arc::clone(return_slot) }
     }
 
     pub(super) fn space(&mut self) -> &mut Space {
-        self.space.as_mut().expect("pages are lent until they are kept")
+        self.space.as_mut().expect("the space is present until it is taken")
     }
 
-    pub(super) fn keep(mut self) -> Space {
-        self.space.take().expect("pages are lent until they are kept")
+    pub(super) fn into_space(mut self) -> Space {
+        self.space.take().expect("the space is present until it is taken")
     }
 }
 
-impl Drop for Lent {
+impl Drop for BorrowedSpace {
     fn drop(&mut self) {
         if let Some(space) = self.space.take() {
-            *self.home.lock().unwrap_or_else(PoisonError::into_inner) = Some(space);
+            *self.return_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(space);
         }
     }
 }
 
-/// What [`super::Tree::swap_begin`] needs to know.
-#[must_use = "until it is taken over, no other checkpoint begins"]
+/// The result of a checkpoint, for [`super::Tree::swap_begin`].
+#[must_use = "no checkpoint can start until the tree receives this"]
 pub(crate) struct CheckpointDone {
     pub(crate) txn: ReadTxn,
     pub(crate) space: Space,
     pub(crate) meta: Meta,
     pub(crate) map: Vec<u32>,
-    pub(crate) placed: Vec<Placed>,
-    /// Where each slot went, by slot: page (0: nowhere) and checksum.
-    pub(crate) places: Vec<(u32, u32)>,
+    pub(crate) placed: Vec<Placement>,
+    /// By arena slot: the file page (0 if not written) and its checksum.
+    pub(crate) locations: Vec<(u32, u32)>,
 }
 
-/// A page, or the first page of a run, that is in the file now.
+/// Where an arena page or run was written in the file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Placed {
+pub(crate) struct Placement {
     pub(crate) slot: u32,
     pub(crate) pages: u32,
     pub(crate) page: u32,
@@ -104,132 +102,121 @@ pub(crate) struct Placed {
 }
 
 impl Checkpoint {
-    /// Writes the frozen state: pages in file order, one sync, the meta page, its sync. After an error the tree is
-    /// poisoned, unless all that failed was to find room for the file.
-    pub(crate) fn run(self, pace: Pace<'_>) -> Result<CheckpointDone, Error> {
+    /// Writes the pages in file order, syncs, writes the meta page and syncs again. Any error other than a lack of
+    /// space poisons the tree.
+    pub(crate) fn run(self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let shared = Arc::clone(&self.txn.view.shared);
         run_poisoning(&shared, || self.write(pace))
     }
 
-    fn write(mut self, pace: Pace<'_>) -> Result<CheckpointDone, Error> {
+    fn write(mut self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let view = Arc::clone(&self.txn.view);
         let (generation, grow_pages) = (self.generation, self.grow_pages);
-        let mut out = Out::new(&*self.file, &view.shared, self.lent.space(), generation, grow_pages, pace)?;
-        let (roots, map) = match out.place(&view) {
+        let mut writer =
+            PageWriter::new(&*self.file, &view.shared, self.borrowed.space(), generation, grow_pages, pace)?;
+        let (roots, map) = match writer.write_dirty_pages(&view) {
             Ok(placed) => placed,
             Err(e) => {
-                #[cfg(test)]
-                if self.planted == super::Planted::LeakWithoutSpace {
-                    out.taken.clear();
-                }
-                out.give_back();
+                fault!(EngineFault::LeakWithoutSpace, writer.allocated.clear());
+                writer.free_allocated();
                 return Err(e);
             }
         };
-        // What this state's successor finds free: also what only views and the last state hold.
-        let twice = |page| Error::damaged(page, "page is free by the free map, and in use");
-        let mut image = out.space.clone();
-        if !planted(Fault::MapForgets) {
-            image.try_free_all(&self.unseen).map_err(twice)?;
-        }
+        // After a restart, the pages that only views and the previous state refer to are free too.
+        let double_use = |page| Error::corrupt(page, "page is in use, but the free map lists it as free");
+        let mut image = writer.space.clone();
+        image.try_free_all(&self.pending_free).map_err(double_use)?;
+        fault!(EngineFault::FreeMapOmitsPages, image = writer.space.clone());
         for page in &self.old_map {
-            image.try_free(*page, 1).map_err(|page| twice(page.into()))?;
+            image.try_free(*page, 1).map_err(|page| double_use(page.into()))?;
         }
-        let mut written = write_map(&image, &map, self.generation, |page, bytes| out.put(page, bytes));
+        let mut written = write_map(&image, &map, self.generation, |page, bytes| writer.put(page, bytes));
         if written.is_ok() {
-            written = out.flush().and(written);
+            written = writer.flush().and(written);
         }
         let free_map = match written {
             Ok(free_map) => free_map,
             Err(e) => {
-                out.give_back();
+                writer.free_allocated();
                 return Err(e);
             }
         };
-        let placed = std::mem::take(&mut out.placed);
-        #[cfg(test)]
-        let skip_sync = self.planted == super::Planted::MetaBeforeData;
-        #[cfg(not(test))]
-        let skip_sync = false;
-        if !skip_sync {
-            self.file.sync().map_err(|e| Error::io("sync", 0, e))?;
-        }
-        out.read_back(&placed)?;
+        let placed = std::mem::take(&mut writer.placed);
+        writer.sync_pages()?;
+        writer.read_back(&placed)?;
         for page in &map {
             view.shared.read_back_page(*page, self.generation)?;
         }
-        let (generation, pages) = (self.generation, out.space.pages());
+        let (generation, pages) = (self.generation, writer.space.pages());
         let meta = Meta { generation, pages, free_map, roots, user: view.meta };
         let known = &view.shared.metas[meta.slot() as usize];
         known.store(0, Ordering::Release);
-        out.put_pages(meta.slot(), &meta.encode())?;
-        out.flush().map_err(|e| out.without_meta(&meta, e))?;
-        let at = u64::from(meta.slot()) * PAGE_BYTES as u64;
-        if !planted(Fault::NoMetaSync) {
-            self.file.sync().map_err(|e| Error::io("sync", at, e))?;
-        }
-        out.read_back_meta(&meta)?;
+        writer.put_pages(meta.slot(), &meta.encode())?;
+        writer.flush().map_err(|e| writer.meta_write_failed(&meta, e))?;
+        writer.sync_meta(&meta)?;
+        writer.read_back_meta(&meta)?;
         known.store(generation + 1, Ordering::Release);
         for page in &self.old_map {
-            out.space.try_free(*page, 1).map_err(|page| twice(page.into()))?;
+            writer.space.try_free(*page, 1).map_err(|page| double_use(page.into()))?;
         }
-        if let Some(before) = self.cut_behind {
-            out.cut(before.max(meta.pages))?;
+        if let Some(before) = self.truncate_to_previous {
+            writer.truncate(before.max(meta.pages))?;
         }
         let slots = placed.iter().map(|placed| placed.slot as usize + 1).max().unwrap_or(0);
-        let mut places = vec![(0, 0); slots];
+        let mut locations = vec![(0, 0); slots];
         for placed in &placed {
-            places[placed.slot as usize] = (placed.page, placed.checksum);
+            locations[placed.slot as usize] = (placed.page, placed.checksum);
         }
-        let space = self.lent.keep();
-        Ok(CheckpointDone { txn: self.txn, space, meta, map, placed, places })
+        let space = self.borrowed.into_space();
+        Ok(CheckpointDone { txn: self.txn, space, meta, map, placed, locations })
     }
 }
 
-/// Writes to the file of `shared`. After an error nothing is written there any more, unless all that failed was to find
-/// room.
+/// Runs `write` unless the tree is poisoned. Any error other than a lack of space poisons the tree.
 pub(super) fn run_poisoning<T>(
     shared: &Shared,
     write: impl FnOnce() -> Result<T, Error>,
 ) -> Result<T, Error> {
     let done = shared.check_poison().and_then(|()| write());
     let fatal = |e: &Error| !matches!(e, Error::NoSpace { .. } | Error::Limit { .. });
-    if done.as_ref().is_err_and(fatal) && !planted(Fault::PoisonForgotten) {
+    let failed = done.as_ref().is_err_and(fatal);
+    fault!(EngineFault::NotPoisoned, let failed = false);
+    if failed {
         shared.poison();
     }
-    done.map_err(|e| e.of_file(shared.name()))
+    done.map_err(|e| e.with_file_name(shared.name()))
 }
 
-/// The file as it is filled.
-pub(super) struct Out<'a> {
+/// Allocates file pages and writes them through a buffer.
+pub(super) struct PageWriter<'a> {
     file: &'a dyn File,
     shared: &'a Shared,
     space: &'a mut Space,
     generation: u64,
     grow_pages: u64,
-    /// Consecutive pages not yet handed to the file, and the first one's number.
+    /// Consecutive pages that are not yet written, and the number of the first one.
     buffer: PageBuffer,
     buffer_at: u32,
-    /// What was taken from the free pages.
-    taken: Vec<(u32, u32)>,
-    placed: Vec<Placed>,
-    pace: Pace<'a>,
-    /// Each piece is read back while the next ones are written.
-    pub(super) overlaps: bool,
+    /// The pages allocated so far, to be freed on abort.
+    allocated: Vec<(u32, u32)>,
+    placed: Vec<Placement>,
+    pace: PaceFn<'a>,
+    /// Start reading each chunk back while later chunks are written.
+    pub(super) overlap_read_back: bool,
 }
 
-impl<'a> Out<'a> {
+impl<'a> PageWriter<'a> {
     pub(super) fn new(
         file: &'a dyn File,
         shared: &'a Shared,
         space: &'a mut Space,
         generation: u64,
         grow_pages: u64,
-        pace: Pace<'a>,
-    ) -> Result<Out<'a>, Error> {
+        pace: PaceFn<'a>,
+    ) -> Result<PageWriter<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
-        let (taken, placed) = (Vec::new(), Vec::new());
-        Ok(Out {
+        let (allocated, placed) = (Vec::new(), Vec::new());
+        Ok(PageWriter {
             file,
             shared,
             space,
@@ -237,28 +224,28 @@ impl<'a> Out<'a> {
             grow_pages,
             buffer,
             buffer_at: 0,
-            taken,
+            allocated,
             placed,
             pace,
-            overlaps: false,
+            overlap_read_back: false,
         })
     }
 
-    /// Sees to it that so many pages are free, growing the file where they are not.
-    pub(super) fn keep_free(&mut self, pages: u64) -> Result<(), Error> {
+    /// Ensures that at least `pages` pages are free, and grows the file if needed.
+    pub(super) fn ensure_free(&mut self, pages: u64) -> Result<(), Error> {
         let missing = pages.saturating_sub(self.space.free_pages());
         if missing == 0 { Ok(()) } else { self.grow(u32::try_from(missing).unwrap_or(u32::MAX)) }
     }
 
-    /// Writes large values of the arena and reads them back; where each is, in their order. After an error they are
-    /// nowhere. What only the page cache has may get lost later without a word: `sync_first` then.
-    pub(super) fn place_runs(mut self, runs: &[RunRef], sync_first: bool) -> Result<Vec<Placed>, Error> {
+    /// Writes large values from the arena and reads them back. Returns their placements in the order of `runs`. A
+    /// failed write frees their pages again. Set `sync_first` for buffered I/O, where a write can fail silently later.
+    pub(super) fn write_runs(mut self, runs: &[RunRef], sync_first: bool) -> Result<Vec<Placement>, Error> {
         let written = runs.iter().try_for_each(|run| {
             let slot = run.page.slot().expect("only values of the arena are written");
-            self.place_run(slot, *run).map(drop)
+            self.write_run(slot, *run).map(drop)
         });
         if let Err(e) = written.and_then(|()| self.flush()) {
-            self.give_back();
+            self.free_allocated();
             return Err(e);
         }
         if sync_first {
@@ -269,27 +256,27 @@ impl<'a> Out<'a> {
         Ok(placed)
     }
 
-    /// Whatever was written went to free pages, and they are free again.
-    fn give_back(&mut self) {
-        for (page, pages) in std::mem::take(&mut self.taken) {
+    /// Frees the allocated pages after an abort. Nothing refers to them yet.
+    fn free_allocated(&mut self) {
+        for (page, pages) in std::mem::take(&mut self.allocated) {
             self.space.free(page, pages);
         }
     }
 
-    /// Writes everything that is in memory only, and finds places for the free map.
-    fn place(&mut self, view: &super::read::View) -> Result<(Roots, Vec<u32>), Error> {
+    /// Writes all dirty pages and allocates pages for the free map.
+    fn write_dirty_pages(&mut self, view: &super::read::View) -> Result<(Roots, Vec<u32>), Error> {
         let mut roots = view.roots;
         for root in &mut roots {
             if let Some(slot) = root.page.slot() {
-                let (page, checksum) = self.place_page(slot)?;
+                let (page, checksum) = self.write_subtree(slot)?;
                 *root = Root { page, checksum, ..*root };
             }
         }
-        Ok((roots, self.place_map()?))
+        Ok((roots, self.alloc_map()?))
     }
 
-    /// Writes what is in `slot` after everything below it. The depth is the tree's.
-    fn place_page(&mut self, slot: u32) -> Result<(Ref, u32), Error> {
+    /// Writes the subtree in `slot`, children first. The recursion is as deep as the tree.
+    fn write_subtree(&mut self, slot: u32) -> Result<(Ref, u32), Error> {
         let shared = self.shared;
         let mut bytes = *shared.arena().page(slot);
         let page = Page::new(shared.arena().page(slot));
@@ -297,23 +284,23 @@ impl<'a> Out<'a> {
             if page.is_leaf() {
                 let Some(run) = page.run(index) else { continue };
                 let Some(slot) = run.page.slot() else { continue };
-                let (page, checksum) = self.place_run(slot, run)?;
+                let (page, checksum) = self.write_run(slot, run)?;
                 set_run(&mut bytes, index, RunRef { page, checksum, len: run.len });
             } else {
                 let child = page.child(index);
                 let Some(slot) = child.page.slot() else { continue };
-                let (page, checksum) = self.place_page(slot)?;
+                let (page, checksum) = self.write_subtree(slot)?;
                 set_child(&mut bytes, index, Child { page, checksum, count: child.count });
             }
         }
         let page = self.alloc(1)?;
         let checksum = seal(&mut bytes, page, self.generation);
         self.put(page, &bytes)?;
-        self.placed.push(Placed { slot, pages: 1, page, checksum });
+        self.placed.push(Placement { slot, pages: 1, page, checksum });
         Ok((Ref(page), checksum))
     }
 
-    fn place_run(&mut self, slot: u32, run: RunRef) -> Result<(Ref, u32), Error> {
+    fn write_run(&mut self, slot: u32, run: RunRef) -> Result<(Ref, u32), Error> {
         let pages = run.pages();
         let page = self.alloc(pages)?;
         let bytes = self.shared.arena().run(slot, pages);
@@ -321,7 +308,7 @@ impl<'a> Out<'a> {
         put_u32(&mut header, 4, run.len);
         put_u64(&mut header, 8, self.generation);
         let body = &bytes[RUN_HEADER_BYTES..];
-        // The same sum as over the run in one piece.
+        // Equal to the checksum over the contiguous run.
         let checksum = {
             let seed = checksum(&header, page);
             let mut hasher = crc32fast::Hasher::new_with_initial(seed);
@@ -334,13 +321,13 @@ impl<'a> Out<'a> {
         first[RUN_HEADER_BYTES..].copy_from_slice(&bytes[RUN_HEADER_BYTES..PAGE_BYTES]);
         self.put(page, &first)?;
         self.put_pages(page + 1, &bytes[PAGE_BYTES..])?;
-        self.placed.push(Placed { slot, pages, page, checksum });
+        self.placed.push(Placement { slot, pages, page, checksum });
         Ok((Ref(page), checksum))
     }
 
-    fn place_map(&mut self) -> Result<Vec<u32>, Error> {
+    fn alloc_map(&mut self) -> Result<Vec<u32>, Error> {
         let mut map = Vec::new();
-        // Taking a page may grow the file, and with it the map.
+        // An allocation may grow the file, and so the map.
         while (map.len() as u64) < map_pages(self.space.pages()) {
             map.push(self.alloc(1)?);
         }
@@ -355,7 +342,7 @@ impl<'a> Out<'a> {
                 self.take(pages).expect("the file has just grown by enough")
             }
         };
-        self.taken.push((page, pages));
+        self.allocated.push((page, pages));
         Ok(page)
     }
 
@@ -366,16 +353,16 @@ impl<'a> Out<'a> {
     /// Adds at least `pages` free pages at the end.
     fn grow(&mut self, pages: u32) -> Result<(), Error> {
         let old = self.space.pages();
-        let limit = self.shared.most_pages();
-        let least = old + u64::from(pages);
-        if least > limit {
-            return Err(Error::Limit { what: "pages of the database", found: least, limit });
+        let limit = self.shared.max_pages();
+        let min = old + u64::from(pages);
+        if min > limit {
+            return Err(Error::Limit { what: "pages of the database", found: min, limit });
         }
-        let step = u64::from(pages).max(self.grow_pages).max((old / 16).min(MOST_GROWTH_PAGES));
+        let step = u64::from(pages).max(self.grow_pages).max((old / 16).min(MAX_GROWTH_PAGES));
         let wanted = (old + step).min(limit);
-        let end = match self.lengthen(wanted) {
-            // A file system that is nearly full may have room for less.
-            Err(Error::NoSpace { .. }) if wanted > least => self.lengthen(least)?,
+        let end = match self.extend_file(wanted) {
+            // A nearly full file system may still have space for the minimum.
+            Err(Error::NoSpace { .. }) if wanted > min => self.extend_file(min)?,
             result => result?,
         };
         self.space.extend(end);
@@ -383,28 +370,28 @@ impl<'a> Out<'a> {
         Ok(())
     }
 
-    fn lengthen(&self, end: u64) -> Result<u64, Error> {
-        let has = self.shared.file_pages();
-        if end > has {
+    fn extend_file(&self, end: u64) -> Result<u64, Error> {
+        let current = self.shared.file_pages();
+        if end > current {
             let bytes = end * PAGE_BYTES as u64;
-            let wanted = (end - has) * PAGE_BYTES as u64;
-            let refused = |e| Error::growing(self.shared.name(), bytes, wanted, e);
-            self.file.set_len(bytes).map_err(refused)?;
+            let wanted = (end - current) * PAGE_BYTES as u64;
+            let to_error = |e| Error::growing(self.shared.name(), bytes, wanted, e);
+            self.file.set_len(bytes).map_err(to_error)?;
             self.shared.set_file_pages(end);
         }
         Ok(end)
     }
 
-    /// Looks at what was just written, through the map, before anything relies on it: a write that got lost or went
-    /// elsewhere is found while memory still has the pages. It also brings them into the page cache, which direct
-    /// writes leave empty: otherwise the writer would wait for the device at its next change of each.
-    fn read_back(&mut self, placed: &[Placed]) -> Result<(), Error> {
-        let mut by_page: Vec<Placed> = placed.to_vec();
+    /// Verifies the written pages through the memory map before anything relies on them. This detects a lost or
+    /// misdirected write while the pages are still in memory. It also fills the page cache, which direct writes bypass.
+    /// Otherwise the writer would wait for the device at its next change to each page.
+    fn read_back(&mut self, placed: &[Placement]) -> Result<(), Error> {
+        let mut by_page: Vec<Placement> = placed.to_vec();
         by_page.sort_unstable_by_key(|placed| placed.page);
         let mut rest = &by_page[..];
         while let Some(first) = rest.first() {
             let mut end = first.page;
-            let pieces = rest
+            let count = rest
                 .iter()
                 .take_while(|placed| {
                     let near = placed.page - end <= READ_GAP_PAGES
@@ -413,39 +400,40 @@ impl<'a> Out<'a> {
                     near
                 })
                 .count();
-            let (now, later) = rest.split_at(pieces);
-            let last = now[pieces - 1];
+            let (now, later) = rest.split_at(count);
+            let last = now[count - 1];
             let pages = last.page + last.pages - first.page;
             self.shared.populate(first.page, pages);
             for placed in now {
                 self.shared.read_back(placed.page, placed.pages, placed.checksum)?;
             }
-            // As slowly as it was written: four times as fast, commits of half the peak waited 10 ms in every 20.
+            // Read at the write rate. At four times that rate, commits at half the peak load stalled for 10 ms in every
+            // 20.
             (self.pace)(u64::from(pages) * PAGE_BYTES as u64);
             rest = later;
         }
         Ok(())
     }
 
-    /// The log is released on the word of this page.
+    /// Verifies the meta page on the device, because the WAL is released based on this page.
     fn read_back_meta(&mut self, meta: &Meta) -> Result<(), Error> {
         let mut found = PageBuffer::new(PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         self.shared.read_device(meta.slot(), found.fill(PAGE_BYTES))?;
         if found.filled() != meta.encode() {
             return Err(self
                 .shared
-                .damaged(meta.slot().into(), "meta page read back is not the one written"));
+                .corrupt(meta.slot().into(), "meta page read back is not the one written"));
         }
         Ok(())
     }
 
-    /// There was no room for the meta page, on a file system that never overwrites in place. Then the one before it in this place is still
-    /// there, which is looked at: where the new one might be opened, the pages it refers to must stay.
-    fn without_meta(&mut self, meta: &Meta, error: Error) -> Error {
+    /// Handles a failed write of the meta page. A copy-on-write file system can run out of space here. The new pages
+    /// are freed only if the new meta page did not reach the device: otherwise a restart could open it.
+    fn meta_write_failed(&mut self, meta: &Meta, error: Error) -> Error {
         let Error::NoSpace { .. } = error else { return error };
         match self.read_back_meta(meta) {
             Err(Error::Damaged { .. }) => {
-                self.give_back();
+                self.free_allocated();
                 error
             }
             Err(unreadable) => unreadable,
@@ -453,19 +441,29 @@ impl<'a> Out<'a> {
         }
     }
 
-    /// Cuts the file down to `pages` pages, in steps: a device may take long to take back gigabytes at once.
-    fn cut(&mut self, pages: u64) -> Result<(), Error> {
-        let mut has = self.shared.file_pages();
-        while has > pages {
-            let next = pages.max(has.saturating_sub((CUT_BYTES / PAGE_BYTES) as u64));
-            // No state and no view refers to what is beyond: it is free in both meta pages' eyes, and in ours.
+    /// Truncates the file to `pages` pages, in steps, because a device can take long to discard gigabytes at once.
+    fn truncate(&mut self, pages: u64) -> Result<(), Error> {
+        let mut current = self.shared.file_pages();
+        while current > pages {
+            let next = pages.max(current.saturating_sub((TRUNCATE_BYTES / PAGE_BYTES) as u64));
+            // The truncated pages are free in both meta pages and in memory, so no state or view refers to them.
             self.shared.set_file_pages(next);
             let bytes = next * PAGE_BYTES as u64;
             self.file.set_len(bytes).map_err(|e| Error::io("set length", bytes, e))?;
-            (self.pace)((has - next) * PAGE_BYTES as u64);
-            has = next;
+            (self.pace)((current - next) * PAGE_BYTES as u64);
+            current = next;
         }
         Ok(())
+    }
+
+    fn sync_pages(&self) -> Result<(), Error> {
+        fault!(EngineFault::MetaBeforeData, return Ok(()));
+        self.file.sync().map_err(|e| Error::io("sync", 0, e))
+    }
+
+    fn sync_meta(&self, meta: &Meta) -> Result<(), Error> {
+        fault!(EngineFault::NoMetaSync, return Ok(()));
+        self.file.sync().map_err(|e| Error::io("sync", u64::from(meta.slot()) * PAGE_BYTES as u64, e))
     }
 
     fn put(&mut self, page: u32, bytes: &PageBytes) -> Result<(), Error> {
@@ -476,14 +474,14 @@ impl<'a> Out<'a> {
         let mut page = first;
         while !bytes.is_empty() {
             let next = self.buffer_at as usize + self.buffer.filled().len() / PAGE_BYTES;
-            if next != page as usize || self.buffer.room() == 0 {
+            if next != page as usize || self.buffer.remaining() == 0 {
                 self.flush()?;
                 self.buffer_at = page;
             }
-            let (now, later) = bytes.split_at(bytes.len().min(self.buffer.room()));
+            let (now, later) = bytes.split_at(bytes.len().min(self.buffer.remaining()));
             self.buffer.push(now);
             for _ in 0..now.len() / PAGE_BYTES {
-                self.shared.rearm(page);
+                self.shared.mark_unverified(page);
                 page += 1;
             }
             bytes = later;
@@ -497,10 +495,10 @@ impl<'a> Out<'a> {
             return Ok(());
         }
         let at = u64::from(self.buffer_at) * PAGE_BYTES as u64;
-        // A file system that never overwrites in place, or that could not set space aside, may find out only now that there is none.
-        let refused = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
-        self.file.write_at(at, bytes).map_err(refused)?;
-        if self.overlaps {
+        // A copy-on-write file system, or one without preallocation, may report a full disk only now.
+        let to_error = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
+        self.file.write_at(at, bytes).map_err(to_error)?;
+        if self.overlap_read_back {
             self.shared.prefetch_written(at, bytes.len());
         }
         (self.pace)(bytes.len() as u64);

@@ -1,4 +1,4 @@
-//! Walking a bucket both ways.
+//! A cursor that iterates over a bucket in both directions.
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -7,18 +7,19 @@ use super::Weight;
 use super::page::Page;
 use super::read::BucketView;
 
-/// A place in one bucket. Starts nowhere: `seek`, `first` or `last` come first. After an error it is nowhere.
+/// A position in one bucket. A new cursor is unpositioned until `seek`, `first` or `last` is called. An error makes it
+/// unpositioned again.
 pub(crate) struct Cursor<'t> {
     bucket: BucketView<'t>,
-    /// From the root to a leaf; empty when nowhere.
+    /// The path from the root to a leaf; empty if unpositioned.
     frames: Vec<Frame<'t>>,
     key: Vec<u8>,
-    /// Taken within the leaf.
+    /// Steps taken within the current leaf.
     steps: u32,
 }
 
-/// Steps within a leaf after which the next one is asked for: who wants a few entries does not pay for it.
-const STEPS_BEFORE_ASKING: u32 = 8;
+/// Steps within a leaf before the next leaf is prefetched, so that short scans do not pay for it.
+const STEPS_BEFORE_PREFETCH: u32 = 8;
 
 #[derive(Clone, Copy)]
 struct Frame<'t> {
@@ -27,7 +28,7 @@ struct Frame<'t> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Direction {
     Forward,
     Back,
 }
@@ -35,7 +36,7 @@ enum Way {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Skip {
     Nothing,
-    /// Entries that don't count.
+    /// Entries of weight [`Weight::Dead`].
     Dead,
 }
 
@@ -44,62 +45,56 @@ impl<'t> Cursor<'t> {
         Cursor { bucket, frames: Vec::new(), key: Vec::new(), steps: 0 }
     }
 
-    /// Goes to the first key >= `key`. False, and nowhere, when there is none.
+    /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         let found = self.try_seek(key);
         self.build_key(found)
     }
 
-    /// Goes to the first key.
+    /// Moves to the first key.
     pub(crate) fn first(&mut self) -> Result<bool, Error> {
-        let found = self.try_end(Way::Forward);
+        let found = self.try_end(Direction::Forward);
         self.build_key(found)
     }
 
-    /// Goes to the last key.
-    #[allow(dead_code, reason = "part of the tree's face")]
+    /// Moves to the last key.
+    #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn last(&mut self) -> Result<bool, Error> {
-        let found = self.try_end(Way::Back);
+        let found = self.try_end(Direction::Back);
         self.build_key(found)
     }
 
-    /// Goes to the next key; after the last one the cursor is nowhere. From nowhere: stays nowhere.
+    /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
     pub(crate) fn next(&mut self) -> Result<bool, Error> {
-        self.step(Way::Forward, Skip::Nothing)
+        self.step(Direction::Forward, Skip::Nothing)
     }
 
-    /// Goes to the previous key; before the first one the cursor is nowhere.
-    #[allow(dead_code, reason = "part of the tree's face")]
-    pub(crate) fn prev(&mut self) -> Result<bool, Error> {
-        self.step(Way::Back, Skip::Nothing)
-    }
-
-    /// As `prev`, skipping entries of weight Dead (whole subtrees of them at a time).
-    #[allow(dead_code, reason = "part of the tree's face")]
+    /// Moves to the previous live key, and skips subtrees without one. Before the first it becomes unpositioned.
+    #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn prev_live(&mut self) -> Result<bool, Error> {
-        self.step(Way::Back, Skip::Dead)
+        self.step(Direction::Back, Skip::Dead)
     }
 
-    /// The leaf here and the place in it; none when the cursor is nowhere.
+    /// The current leaf and the index in it; `None` if unpositioned.
     pub(crate) fn leaf(&self) -> Option<(Page<'t>, usize)> {
         self.frames.last().map(|leaf| (leaf.page, leaf.index))
     }
 
-    /// Goes to the next key that is not in this leaf.
+    /// Moves to the first key after the current leaf.
     pub(crate) fn next_leaf(&mut self, skip: Skip) -> Result<bool, Error> {
         if let Some(leaf) = self.frames.last_mut() {
             leaf.index = leaf.page.len() - 1;
         }
-        let found = self.try_step(Way::Forward, skip);
+        let found = self.try_step(Direction::Forward, skip);
         self.build_key(found)
     }
 
-    /// The key here; empty when the cursor is nowhere. Valid until the cursor moves.
+    /// The current key; empty if unpositioned.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }
 
-    /// The value here, valid as long as the transaction; empty when the cursor is nowhere.
+    /// The current value, which lives as long as the transaction; empty if unpositioned.
     pub(crate) fn value(&self) -> Result<&'t [u8], Error> {
         match self.frames.last() {
             Some(leaf) => self.bucket.shared.value(leaf.page.value(leaf.index)),
@@ -107,19 +102,19 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// Bytes of the value here, which is not looked at; 0 when the cursor is nowhere.
+    /// The length of the current value, without reading the value; 0 if unpositioned.
     pub(crate) fn value_len(&self) -> usize {
         self.frames.last().map_or(0, |leaf| leaf.page.value(leaf.index).len())
     }
 
-    /// The weight of the entry here; dead when the cursor is nowhere.
+    /// The weight of the current entry; dead if unpositioned.
     pub(crate) fn weight(&self) -> Weight {
         self.frames.last().map_or(Weight::Dead, |leaf| leaf.page.weight(leaf.index))
     }
 
     fn try_seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.frames.clear();
-        let Some(mut page) = self.bucket.top()? else { return Ok(false) };
+        let Some(mut page) = self.bucket.root_page()? else { return Ok(false) };
         while !page.is_leaf() {
             let index = page.child_for(key);
             self.frames.push(Frame { page, index });
@@ -131,27 +126,27 @@ impl<'t> Cursor<'t> {
             return Ok(true);
         }
         self.frames.push(Frame { page, index: page.len() - 1 });
-        self.try_step(Way::Forward, Skip::Nothing)
+        self.try_step(Direction::Forward, Skip::Nothing)
     }
 
-    fn try_end(&mut self, way: Way) -> Result<bool, Error> {
+    fn try_end(&mut self, direction: Direction) -> Result<bool, Error> {
         self.frames.clear();
-        let Some(top) = self.bucket.top()? else { return Ok(false) };
-        self.descend(top, way, Skip::Nothing)?;
+        let Some(root_page) = self.bucket.root_page()? else { return Ok(false) };
+        self.descend(root_page, direction, Skip::Nothing)?;
         Ok(true)
     }
 
-    fn step(&mut self, way: Way, skip: Skip) -> Result<bool, Error> {
+    fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         let before = self.frames.last().map(|leaf| leaf.page.bytes().as_ptr());
-        let found = self.try_step(way, skip);
+        let found = self.try_step(direction, skip);
         if let (Ok(true), Some(leaf)) = (&found, self.frames.last())
             && before == Some(leaf.page.bytes().as_ptr())
         {
             self.key.truncate(leaf.page.prefix_len());
             self.key.extend_from_slice(leaf.page.suffix(leaf.index));
             self.steps += 1;
-            if self.steps == STEPS_BEFORE_ASKING && way == Way::Forward {
-                self.ask_for_next_leaf();
+            if self.steps == STEPS_BEFORE_PREFETCH && direction == Direction::Forward {
+                self.prefetch_next_leaf();
             }
             return Ok(true);
         }
@@ -159,22 +154,22 @@ impl<'t> Cursor<'t> {
         self.build_key(found)
     }
 
-    /// For those that have come so far in this leaf that they will go on to the next one.
-    pub(crate) fn ask_for_next_leaf(&self) {
+    /// Prefetches the next leaf into the CPU cache, for a scan that is likely to reach it.
+    pub(crate) fn prefetch_next_leaf(&self) {
         if let [.., branch, _] = &self.frames[..]
             && branch.index + 1 < branch.page.len()
         {
-            self.bucket.shared.ask_for(branch.page.child(branch.index + 1).page, PAGE_BYTES);
+            self.bucket.shared.cpu_prefetch(branch.page.child(branch.index + 1).page, PAGE_BYTES);
         }
     }
 
-    fn try_step(&mut self, way: Way, skip: Skip) -> Result<bool, Error> {
+    fn try_step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         while let Some(frame) = self.frames.last_mut() {
-            let next = match way {
-                Way::Forward => {
+            let next = match direction {
+                Direction::Forward => {
                     (frame.index + 1..frame.page.len()).find(|index| wanted(frame.page, *index, skip))
                 }
-                Way::Back => (0..frame.index).rev().find(|index| wanted(frame.page, *index, skip)),
+                Direction::Back => (0..frame.index).rev().find(|index| wanted(frame.page, *index, skip)),
             };
             let Some(next) = next else {
                 self.frames.pop();
@@ -185,20 +180,20 @@ impl<'t> Cursor<'t> {
                 return Ok(true);
             }
             let child = self.bucket.child(frame.page, next)?;
-            if self.descend(child, way, skip)? {
+            if self.descend(child, direction, skip)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Pushes the path from `page` to its outermost leaf entry on the side that comes first. False when counts
-    /// promised a live entry that is not there; the walk goes on from where it got to.
-    fn descend(&mut self, mut page: Page<'t>, way: Way, skip: Skip) -> Result<bool, Error> {
+    /// Pushes the path from `page` to its first leaf entry in `direction`. Returns false if the counts claim a live
+    /// entry that does not exist; the caller then continues from the partial path.
+    fn descend(&mut self, mut page: Page<'t>, direction: Direction, skip: Skip) -> Result<bool, Error> {
         loop {
-            let index = match way {
-                Way::Forward => (0..page.len()).find(|index| wanted(page, *index, skip)),
-                Way::Back => (0..page.len()).rev().find(|index| wanted(page, *index, skip)),
+            let index = match direction {
+                Direction::Forward => (0..page.len()).find(|index| wanted(page, *index, skip)),
+                Direction::Back => (0..page.len()).rev().find(|index| wanted(page, *index, skip)),
             };
             let Some(index) = index else { return Ok(false) };
             self.frames.push(Frame { page, index });
@@ -209,7 +204,7 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// Makes the key fit the place.
+    /// Updates `key` after a move.
     fn build_key(&mut self, found: Result<bool, Error>) -> Result<bool, Error> {
         self.key.clear();
         match (&found, self.frames.last()) {

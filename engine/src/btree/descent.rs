@@ -1,10 +1,10 @@
-//! From the look at a key to its change in one descent.
+//! A lookup and the following put of the same key, with only one search.
 //!
-//! Who sets a key mostly has looked at it a moment before, and both go through the same pages. The look notes
-//! which child it took in each of them and where it ended, and the change follows without searching again. A way
-//! belongs to its key, and leads there as long as nothing else in its bucket was set or removed: after that the change
-//! searches as any other does. Where pages are plays no part: to copy one, or to swap it with that of the file, changes no
-//! place in it.
+//! A put usually follows a lookup of the same key, and both visit the same pages. The lookup records the child index in
+//! each branch and the index in the leaf, and the put reuses them. The path is valid until the next put or delete in
+//! the bucket; after that the put searches again. Copying a page or swapping its reference does not change any index.
+
+use mutants::fault;
 
 use super::Weight;
 use super::page::{Page, Value};
@@ -12,51 +12,50 @@ use super::read::SEARCHED_BYTES;
 use super::tree::Tree;
 use crate::error::Error;
 use crate::limits::{MAX_LEVEL, PAGE_BYTES};
-use crate::planted::{Fault, planted};
 use crate::schema::Bucket;
 
-/// Where a key is, or would be.
+/// A key and, if known, the path to it.
 pub(crate) struct Descent<'k> {
     pub(super) bucket: Bucket,
     pub(super) key: &'k [u8],
-    known: Option<Known>,
+    path: Option<RecordedPath>,
 }
 
-/// What a look has noted.
-struct Known {
-    /// How often the bucket had been changed.
+/// The path recorded by a lookup.
+struct RecordedPath {
+    /// The bucket's change counter at the time of the lookup.
     changes: u64,
-    /// The child taken in the branch above each level.
+    /// By level: the child index in the branch above that level.
     children: [u16; MAX_LEVEL as usize],
-    /// The place in the leaf.
+    /// The search result in the leaf.
     found: Result<usize, usize>,
 }
 
 impl<'k> Descent<'k> {
-    /// That is still to be found.
+    /// A descent that has to search.
     pub(super) fn unknown(bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
-        Descent { bucket, key, known: None }
+        Descent { bucket, key, path: None }
     }
 
-    /// Which child of `branch` comes next.
+    /// The index of the child of `branch` that covers the key.
     pub(super) fn child_of(&self, branch: Page<'_>) -> usize {
-        match &self.known {
-            Some(known) => usize::from(known.children[usize::from(branch.level()) - 1]),
+        match &self.path {
+            Some(path) => usize::from(path.children[usize::from(branch.level()) - 1]),
             None => branch.child_for(self.key),
         }
     }
 
-    /// The key's place in its leaf, or where it would go.
-    pub(super) fn place_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
-        match &self.known {
-            Some(known) => known.found,
+    /// The key's index in its leaf, or its insertion point.
+    pub(super) fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
+        match &self.path {
+            Some(path) => path.found,
             None => leaf.search(self.key),
         }
     }
 }
 
 impl Tree {
-    /// The value of `key`, own unpublished changes included, and the way to it for [`Tree::put_at`].
+    /// The value of `key` in the working state, and the path to it for [`Tree::put_at`].
     pub(crate) fn find<'t, 'k>(
         &'t self,
         bucket: Bucket,
@@ -65,23 +64,23 @@ impl Tree {
         let view = self.bucket(bucket);
         let mut children = [0; MAX_LEVEL as usize];
         let (mut found, mut value) = (Err(0), None);
-        if let Some(mut page) = view.top()? {
+        if let Some(mut page) = view.root_page()? {
             while !page.is_leaf() {
                 let (index, below) = (page.child_for(key), usize::from(page.level()) - 1);
                 children[below] = u16::try_from(index).expect("a page has few children");
-                // The leaf is going to be copied: all of it is asked for.
+                // The put will copy the leaf, so prefetch all of it.
                 let bytes = if below == 0 { PAGE_BYTES } else { SEARCHED_BYTES };
-                page = view.child_asking(page, index, bytes)?;
+                page = view.child_with_prefetch(page, index, bytes)?;
             }
             found = page.search(key);
             value = found.ok().map(|index| page.value(index));
         }
         let value = value.map(|value: Value<'t>| view.shared.value(value)).transpose()?;
         let changes = self.changes[usize::from(bucket.0)];
-        Ok((value, Descent { bucket, key, known: Some(Known { changes, children, found }) }))
+        Ok((value, Descent { bucket, key, path: Some(RecordedPath { changes, children, found }) }))
     }
 
-    /// Sets the key that `descent` leads to. Seen by nobody else before [`Tree::publish`].
+    /// Sets the key of `descent`. Readers see the change after [`Tree::publish`].
     pub(crate) fn put_at(
         &mut self,
         mut descent: Descent<'_>,
@@ -89,7 +88,8 @@ impl Tree {
         weight: Weight,
     ) -> Result<(), Error> {
         let changes = self.changes[usize::from(descent.bucket.0)];
-        descent.known = descent.known.filter(|known| known.changes == changes || planted(Fault::StaleWay));
-        self.put_on(&descent, value, weight)
+        fault!(EngineFault::StaleDescent, return self.put_with(&descent, value, weight));
+        descent.path = descent.path.filter(|path| path.changes == changes);
+        self.put_with(&descent, value, weight)
     }
 }

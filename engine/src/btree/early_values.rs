@@ -1,237 +1,245 @@
-//! Large values that go to the file before a checkpoint takes them there.
+//! Early writes: large values are written to the file before the next checkpoint.
 //!
-//! A checkpoint is worth waiting for where pages change again and again: it writes each once. The large values of a
-//! bucket that only grows never change. Kept in memory until the next checkpoint they would fill it, make that
-//! checkpoint come sooner, and have everything else written more often. So when enough of them have come together they
-//! are written on their own, and from then on the working state refers to the file.
+//! Delaying a checkpoint pays off for pages that change often, because it writes each page once. But the large values
+//! of an append-only bucket never change. In memory they would only trigger checkpoints sooner, and so cause all other
+//! pages to be written more often. So they are written separately once enough have accumulated, and the working state
+//! then refers to the file.
 //!
-//! Such a write takes the free pages, as a checkpoint does: while one goes on, the other does not begin. It pins no view,
-//! since under load that would keep every page that is changed meanwhile. Instead, a value that leaves the working state while it
-//! is being written keeps its slots until that has ended ([`Flight`]).
+//! An early write borrows the free pages, like a checkpoint, so only one of the two runs at a time. It pins no view,
+//! because under load a view would retain every page changed in the meantime. Instead, a value that is removed during
+//! the write keeps its arena slots until the write ends ([`InFlight`]).
 //!
-//! # Why a crash at any point is harmless
+//! # Crash safety
 //!
-//! The values go to pages that are free: in no durable state, and seen by no view. Nothing durable refers to them before
-//! the next checkpoint, which syncs the file before it writes its meta page. Until then the free map on disk has them as
-//! free, and whoever opens the file after a crash uses them for something else; the log has what was in them.
+//! The values are written to free pages, which no durable state and no view refers to. The first durable reference to
+//! them is the next checkpoint's meta page, which follows a sync of the file. Until then the free map on disk lists the
+//! pages as free. After a crash they are reused, and the WAL replays their contents.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use mutants::fault;
+
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::planted::{Fault, planted};
 use crate::schema::Bucket;
 
 use super::Tree;
-use super::checkpoint::{Lent, Out, Pace, Placed, run_poisoning};
+use super::checkpoint::{BorrowedSpace, PaceFn, PageWriter, Placement, run_poisoning};
 use super::edit::set_run;
 use super::page::{Ref, RunRef};
 use super::shared::Shared;
 use super::space::Space;
 
-/// What has to be left of the free pages besides what the next checkpoint needs now, since it needs more when it begins: 24 MiB, or a
-/// quarter of a smaller file, which can't change as much.
-const ROOM_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
+/// Free pages reserved for the next checkpoint, on top of the current dirty pages, because more will be dirty when it
+/// starts: 24 MiB, or a quarter of the file if that is less.
+const CHECKPOINT_RESERVE_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
 
-/// Where a value was put that will not change. It may have been replaced or moved since.
-struct Note {
+/// The key of a large value that was put. The value may have been replaced or moved since.
+struct Candidate {
     bucket: Bucket,
     key: Vec<u8>,
     pages: usize,
 }
 
-/// A value of the arena, and its key.
-struct Whole {
+/// A large value in the arena, and its key.
+struct EarlyValue {
     bucket: Bucket,
     key: Vec<u8>,
     run: RunRef,
     slot: u32,
 }
 
-/// What is to be written early, and what is being written.
+/// The values that are queued for an early write or being written.
 #[derive(Default)]
 pub(super) struct EarlyValues {
-    /// Oldest first. Some may have left the working state since.
-    waiting: VecDeque<Note>,
-    /// Of those that wait.
+    /// Oldest first. Some may have been removed from the working state since.
+    waiting: VecDeque<Candidate>,
+    /// Total pages of the queued values.
     pages: usize,
-    flight: Flight,
+    in_flight: InFlight,
 }
 
 /// Values that another thread is writing.
 #[derive(Default)]
-struct Flight {
-    values: Vec<Whole>,
-    /// Slots of those that have left the working state meanwhile.
-    gone: Vec<u32>,
+struct InFlight {
+    values: Vec<EarlyValue>,
+    /// Slots of the values that were removed from the working state during the write.
+    retired: Vec<u32>,
 }
 
-/// Values on their way to the file. `run` belongs on a background thread; dropped before it has run, or when it found no
-/// space, it never was.
+/// Values to be written early. Call `run` on a background thread. The write has no effect if it is dropped before
+/// `run`, or if the disk is full.
 #[must_use]
-pub(crate) struct Early {
+pub(crate) struct EarlyWrite {
     shared: Arc<Shared>,
     file: Arc<dyn File>,
-    lent: Lent,
+    borrowed: BorrowedSpace,
     runs: Vec<RunRef>,
     /// Pages that the next checkpoint will need.
     dirty_pages: u64,
     generation: u64,
     grow_pages: u64,
-    pub(crate) overlaps: bool,
+    pub(crate) overlap_read_back: bool,
 }
 
-/// What [`Tree::end_early`] needs to know.
-#[must_use = "until it is taken over, no checkpoint begins"]
-pub(crate) struct EarlyDone {
+/// The result of an early write, for [`Tree::end_early`].
+#[must_use = "no checkpoint can start until the tree receives this"]
+pub(crate) struct EarlyWriteDone {
     shared: Arc<Shared>,
     space: Space,
-    /// In the order of the flight.
-    placed: Vec<Placed>,
+    /// In the order of [`InFlight::values`].
+    placed: Vec<Placement>,
 }
 
-impl Early {
-    /// Writes the values and reads them back. After an error the tree is poisoned, unless all that failed was to find
-    /// room for the file.
-    pub(crate) fn run(self, pace: Pace<'_>) -> Result<EarlyDone, Error> {
+impl EarlyWrite {
+    /// Writes the values and reads them back. Any error other than a lack of space poisons the tree.
+    pub(crate) fn run(self, pace: PaceFn<'_>) -> Result<EarlyWriteDone, Error> {
         let shared = Arc::clone(&self.shared);
         run_poisoning(&shared, || self.write(pace))
     }
 
-    fn write(self, pace: Pace<'_>) -> Result<EarlyDone, Error> {
-        let Early { shared, file, mut lent, runs, dirty_pages, generation, grow_pages, overlaps } = self;
-        let mut out = Out::new(&*file, &shared, lent.space(), generation, grow_pages, pace)?;
-        out.overlaps = overlaps;
-        // On a full disk the free pages of the file are what a checkpoint needs before anything becomes free.
-        out.keep_free(dirty_pages + ROOM_PAGES.min(shared.file_pages() / 4))?;
+    fn write(self, pace: PaceFn<'_>) -> Result<EarlyWriteDone, Error> {
+        let EarlyWrite {
+            shared,
+            file,
+            mut borrowed,
+            runs,
+            dirty_pages,
+            generation,
+            grow_pages,
+            overlap_read_back,
+        } = self;
+        let mut writer = PageWriter::new(&*file, &shared, borrowed.space(), generation, grow_pages, pace)?;
+        writer.overlap_read_back = overlap_read_back;
+        // On a full disk, only a checkpoint can free pages, and it needs free pages to do so.
+        writer.ensure_free(dirty_pages + CHECKPOINT_RESERVE_PAGES.min(shared.file_pages() / 4))?;
         let sync_first = !file.writes_directly();
-        let placed = out.place_runs(&runs, sync_first)?;
-        let space = lent.keep();
-        Ok(EarlyDone { shared, space, placed })
+        let placed = writer.write_runs(&runs, sync_first)?;
+        let space = borrowed.into_space();
+        Ok(EarlyWriteDone { shared, space, placed })
     }
 }
 
 impl Tree {
-    /// The value under this key is whole: it may be written before a checkpoint.
-    pub(super) fn note_whole(&mut self, bucket: Bucket, key: Vec<u8>, run: RunRef) {
+    /// Queues the large value under `key` for an early write.
+    pub(super) fn queue_early_write(&mut self, bucket: Bucket, key: Vec<u8>, run: RunRef) {
         let pages = run.pages() as usize;
         self.early.pages += pages;
-        self.early.waiting.push_back(Note { bucket, key, pages });
+        self.early.waiting.push_back(Candidate { bucket, key, pages });
     }
 
-    /// Whether the free pages will be back without a checkpoint.
-    pub(super) fn writes_early(&self) -> bool {
-        !self.early.flight.values.is_empty()
+    /// Whether an early write is in progress, so that the free pages will return without a checkpoint.
+    pub(super) fn is_writing_early(&self) -> bool {
+        !self.early.in_flight.values.is_empty()
     }
 
-    /// Bytes of values that could be written before the next checkpoint.
+    /// Bytes of the values that are queued for an early write.
     pub(crate) fn early_bytes(&self) -> usize {
         self.early.pages * PAGE_BYTES
     }
 
-    /// The next checkpoint takes them.
-    pub(super) fn forget_early(&mut self) {
+    /// Clears the queue, because the checkpoint that is starting writes these values.
+    pub(super) fn clear_early_queue(&mut self) {
         (self.early.waiting, self.early.pages) = (VecDeque::new(), 0);
     }
 
-    /// Has values of about so many bytes written, the oldest first. None while a checkpoint or another such write is under
-    /// way, while something is not published, when there are none, and after a failure.
-    pub(crate) fn begin_early(&mut self, bytes: usize) -> Option<Early> {
-        self.take_back_lent();
-        // What is published is never written again: see `mmap`.
-        if self.early.waiting.is_empty() || self.checkpoint_runs || !self.is_published() {
+    /// Starts an early write of about `bytes` bytes, oldest values first. Returns `None` if a checkpoint or early write
+    /// is in progress, a change is unpublished, the queue is empty, or the tree is poisoned.
+    pub(crate) fn begin_early(&mut self, bytes: usize) -> Option<EarlyWrite> {
+        self.take_back_borrowed();
+        // Only published arena pages are immutable: see `mmap`.
+        if self.early.waiting.is_empty() || self.write_in_progress || !self.is_published() {
             return None;
         }
-        self.check().ok()?;
+        self.check_usable().ok()?;
         let (mut values, mut pages) = (Vec::new(), 0);
         while pages * PAGE_BYTES < bytes
-            && let Some(note) = self.early.waiting.pop_front()
+            && let Some(candidate) = self.early.waiting.pop_front()
         {
-            pages += note.pages;
-            values.extend(self.whole(note).filter(|whole| !has(&values, whole.slot)));
+            pages += candidate.pages;
+            values.extend(self.current_value(candidate).filter(|value| !contains_slot(&values, value.slot)));
         }
         self.early.pages -= pages;
         if values.is_empty() {
             return None;
         }
-        let space = self.pages.lend_for_values()?;
-        self.checkpoint_runs = true;
-        let runs = values.iter().map(|whole| whole.run).collect();
-        self.early.flight = Flight { values, gone: Vec::new() };
-        Some(Early {
+        let space = self.pages.lend_for_early_write()?;
+        self.write_in_progress = true;
+        let runs = values.iter().map(|value| value.run).collect();
+        self.early.in_flight = InFlight { values, retired: Vec::new() };
+        Some(EarlyWrite {
             shared: Arc::clone(&self.shared),
             file: Arc::clone(&self.file),
-            lent: Lent::new(space, &self.home),
+            borrowed: BorrowedSpace::new(space, &self.return_slot),
             runs,
             dirty_pages: self.pages.dirty() as u64,
-            // Of the last checkpoint: no view from before it refers to them, and more is not asked of a generation.
+            // The last checkpoint's generation suffices: no older view refers to these pages.
             generation: self.durable.generation,
             grow_pages: self.grow_pages(),
-            overlaps: false,
+            overlap_read_back: false,
         })
     }
 
-    /// What the working state has under a key, if it is in memory.
-    fn whole(&self, note: Note) -> Option<Whole> {
-        let Note { bucket, key, .. } = note;
-        // An error is one of a page of the file, and comes up where somebody needs it.
+    /// The current value under the candidate's key, if it is a run in the arena.
+    fn current_value(&self, candidate: Candidate) -> Option<EarlyValue> {
+        let Candidate { bucket, key, .. } = candidate;
+        // An error means a bad file page. The next read that needs the page reports it.
         let run = self.bucket(bucket).run(&key).ok()??;
-        Some(Whole { bucket, key, run, slot: run.page.slot()? })
+        Some(EarlyValue { bucket, key, run, slot: run.page.slot()? })
     }
 
-    /// Refers to the file for what was written, and lets go of the memory. Publish afterwards. Values of another tree
-    /// change nothing.
-    pub(crate) fn end_early(&mut self, done: EarlyDone) -> Result<(), Error> {
-        let EarlyDone { shared, space, placed } = done;
+    /// Points the working state at the written values and retires their arena slots. Publish afterwards. Ignores the
+    /// result of another tree.
+    pub(crate) fn end_early(&mut self, done: EarlyWriteDone) -> Result<(), Error> {
+        let EarlyWriteDone { shared, space, placed } = done;
         if !Arc::ptr_eq(&shared, &self.shared) {
             return Ok(());
         }
-        let Flight { values, gone } = std::mem::take(&mut self.early.flight);
+        let InFlight { values, retired } = std::mem::take(&mut self.early.in_flight);
         self.pages.take_back(space);
-        self.checkpoint_runs = false;
-        assert_eq!(values.len(), placed.len(), "every value has a place");
-        for (Whole { bucket, key, run, .. }, placed) in values.into_iter().zip(placed) {
+        self.write_in_progress = false;
+        assert_eq!(values.len(), placed.len(), "every value was written");
+        for (EarlyValue { bucket, key, run, .. }, placed) in values.into_iter().zip(placed) {
             self.pages.retire_slots(placed.slot, placed.pages);
-            if gone.contains(&placed.slot) {
+            if retired.contains(&placed.slot) {
                 self.pages.free_unused(placed.page, placed.pages);
                 continue;
             }
             let leaf = self.descend(bucket, &key)?;
-            let index = self.arena_page(leaf).search(&key).expect("what has not gone is where it was");
+            let index =
+                self.arena_page(leaf).search(&key).expect("a value that was not retired is under its key");
             let run = RunRef { page: Ref(placed.page), checksum: placed.checksum, len: run.len };
             set_run(self.pages.page_mut(leaf), index, run);
         }
-        // A checkpoint of an older view would write them again.
+        // A checkpoint of an older view would write these values again.
         self.swapped_epoch = self.pages.epoch();
         Ok(())
     }
 
-    /// The write came to nothing.
-    pub(super) fn give_up_early(&mut self) {
-        let Flight { values, gone } = std::mem::take(&mut self.early.flight);
-        for Whole { run, slot, .. } in values {
-            if gone.contains(&slot) {
+    /// Cleans up after an early write that was dropped or ran out of space.
+    pub(super) fn abort_early_write(&mut self) {
+        let InFlight { values, retired } = std::mem::take(&mut self.early.in_flight);
+        for EarlyValue { run, slot, .. } in values {
+            if retired.contains(&slot) {
                 self.pages.retire_slots(slot, run.pages());
             }
         }
     }
 
-    /// Whether a value that leaves the working state is being written: its slots are kept until that has ended.
-    pub(super) fn keeps_flying(&mut self, slot: u32) -> bool {
-        let flight = &mut self.early.flight;
-        let flies = has(&flight.values, slot);
-        if planted(Fault::FlightForgets) {
-            return false;
+    /// Called for a removed value. Returns true if it is being written; its slots are then retired when the write ends.
+    pub(super) fn defer_retire(&mut self, slot: u32) -> bool {
+        let in_flight = &mut self.early.in_flight;
+        let is_in_flight = contains_slot(&in_flight.values, slot);
+        fault!(EngineFault::FreesInFlightValue, return false);
+        if is_in_flight {
+            in_flight.retired.push(slot);
         }
-        if flies {
-            flight.gone.push(slot);
-        }
-        flies
+        is_in_flight
     }
 }
 
-fn has(values: &[Whole], slot: u32) -> bool {
-    values.iter().any(|whole| whole.slot == slot)
+fn contains_slot(values: &[EarlyValue], slot: u32) -> bool {
+    values.iter().any(|value| value.slot == slot)
 }

@@ -1,16 +1,16 @@
-//! The bytes of a page, written: single cells in place, and whole pages from entries.
+//! Page writing: edits of single cells in place, and building of whole pages from entries.
 
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
 use super::page::{Child, HEADER_BYTES, Kind, Page, Ref, RunRef, SLOT_BYTES, checksum, hint};
 
-/// An entry on its way into a page. The key is in two parts, as it came out of one.
+/// An entry to be written into a page. The key is in two parts, as its source page stored it.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) prefix: &'a [u8],
     pub(crate) suffix: &'a [u8],
-    /// The cell's fixed part: value word of a leaf, child of a branch.
+    /// The fixed part of the cell: the value word in a leaf, the child in a branch.
     pub(crate) fixed: &'a [u8],
     pub(crate) value: &'a [u8],
 }
@@ -32,13 +32,13 @@ impl<'a> Entry<'a> {
         [self.prefix, self.suffix].concat()
     }
 
-    /// Slot and cell with the whole key.
+    /// The size of slot and cell, without prefix compression.
     fn bytes(&self) -> usize {
         SLOT_BYTES + 2 + self.fixed.len() + self.key_len() + self.value.len()
     }
 }
 
-/// What a page is, without its entries.
+/// The header fields that identify a page's position in a tree.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) kind: Kind,
@@ -51,39 +51,39 @@ impl Shape {
         Shape { kind: if level == 0 { Kind::Leaf } else { Kind::Branch }, bucket, level }
     }
 
-    /// The first separator of a branch is empty and takes no part in the prefix.
+    /// The index of the first entry with a key. The first separator of a branch is empty and does not affect the
+    /// prefix.
     fn first_key(self) -> usize {
         usize::from(self.kind == Kind::Branch)
     }
 }
 
-/// Every entry of a page, in order.
+/// Appends all entries of a page, in order.
 pub(crate) fn entries<'a>(page: Page<'a>, into: &mut Vec<Entry<'a>>) {
     for index in 0..page.len() {
         into.push(entry(page, index));
     }
 }
 
-/// One entry of a page.
 pub(crate) fn entry(page: Page<'_>, index: usize) -> Entry<'_> {
     let (fixed, value) = page.body(index);
-    // The first separator of a branch stands for everything smaller: its key is empty, not the prefix.
+    // The first separator of a branch covers all smaller keys. Its key is empty, without the prefix.
     let prefix = if index == 0 && !page.is_leaf() { &[][..] } else { page.prefix() };
     Entry { prefix, suffix: page.suffix(index), fixed, value }
 }
 
 /// Length of the common prefix of two keys.
-pub(crate) fn common(a: &Entry<'_>, b: &Entry<'_>) -> usize {
+pub(crate) fn common_prefix_len(a: &Entry<'_>, b: &Entry<'_>) -> usize {
     let left = a.prefix.iter().chain(a.suffix);
     let right = b.prefix.iter().chain(b.suffix);
     left.zip(right).take_while(|(x, y)| x == y).count()
 }
 
-/// The prefix a page of these entries gets, and the bytes it takes; None when they do not fit.
+/// The common prefix length of a page with these entries; `None` if they do not fit with `slack` bytes to spare.
 fn measure(shape: Shape, entries: &[Entry<'_>], slack: usize) -> Option<usize> {
     let keyed = &entries[shape.first_key().min(entries.len())..];
     let prefix = match (keyed.first(), keyed.last()) {
-        (Some(first), Some(last)) => common(first, last),
+        (Some(first), Some(last)) => common_prefix_len(first, last),
         _ => 0,
     };
     let head: usize = entries[..entries.len() - keyed.len()].iter().map(|e| e.bytes() - e.key_len()).sum();
@@ -91,7 +91,7 @@ fn measure(shape: Shape, entries: &[Entry<'_>], slack: usize) -> Option<usize> {
     (HEADER_BYTES + prefix + head + rest + slack <= PAGE_BYTES).then_some(prefix)
 }
 
-/// Builds a page; false, and nothing useful in `out`, when the entries do not fit with `slack` bytes to spare.
+/// Builds a page. Returns false if the entries do not fit with `slack` bytes to spare.
 pub(crate) fn build(out: &mut PageBytes, shape: Shape, entries: &[Entry<'_>], slack: usize) -> bool {
     let Some(prefix) = measure(shape, entries, slack) else { return false };
     out.fill(0);
@@ -111,11 +111,12 @@ pub(crate) fn build(out: &mut PageBytes, shape: Shape, entries: &[Entry<'_>], sl
     true
 }
 
-/// Where to cut entries that do not fit in one page: entries before the answer stay left. `ascending` asks for a
-/// left page as full as it goes.
+/// The index of the first entry of the right page, for entries that need two pages. With `ascending` the left page
+/// stays as full as possible.
 pub(crate) fn split_at(shape: Shape, entries: &[Entry<'_>], ascending: bool) -> usize {
-    let fits = |cut: usize| {
-        measure(shape, &entries[..cut], 0).is_some() && measure(shape, &entries[cut..], 0).is_some()
+    let fits = |split_index: usize| {
+        measure(shape, &entries[..split_index], 0).is_some()
+            && measure(shape, &entries[split_index..], 0).is_some()
     };
     let last = entries.len() - 1;
     if ascending && last > 0 && fits(last) {
@@ -128,11 +129,11 @@ pub(crate) fn split_at(shape: Shape, entries: &[Entry<'_>], ascending: bool) -> 
         sum * 2 >= total
     });
     let middle = middle.unwrap_or(last).clamp(1, last);
-    // Outward from the middle by bytes.
+    // Try split points outward from the middle by size.
     let outward = (0..entries.len()).flat_map(|d| [middle.checked_sub(d), Some(middle + d)]);
-    let mut cuts = outward.flatten().filter(|cut| (1..=last).contains(cut));
-    // An entry that shortens the prefix sits at one end; cut off alone it leaves a page that fitted before.
-    cuts.find(|cut| fits(*cut)).expect("a full page and one entry make two pages")
+    let mut cuts = outward.flatten().filter(|split_index| (1..=last).contains(split_index));
+    // An entry that shortens the prefix is first or last. Splitting it off leaves a page that fitted before.
+    cuts.find(|split_index| fits(*split_index)).expect("a full page and one entry make two pages")
 }
 
 pub(crate) fn put_u16(bytes: &mut [u8], at: usize, number: usize) {
@@ -148,7 +149,7 @@ pub(crate) fn put_u64(bytes: &mut [u8], at: usize, number: u64) {
     bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
 }
 
-/// A child as a branch cell has it.
+/// Encodes a child for a branch cell.
 pub(crate) fn child_bytes(child: Child) -> [u8; 16] {
     let mut bytes = [0; 16];
     put_u32(&mut bytes, 0, child.page.0);
@@ -157,7 +158,7 @@ pub(crate) fn child_bytes(child: Child) -> [u8; 16] {
     bytes
 }
 
-/// A run as a leaf cell has it.
+/// Encodes a run reference for a leaf cell.
 pub(crate) fn run_bytes(run: RunRef) -> [u8; 12] {
     let mut bytes = [0; 12];
     put_u32(&mut bytes, 0, run.page.0);
@@ -166,14 +167,14 @@ pub(crate) fn run_bytes(run: RunRef) -> [u8; 12] {
     bytes
 }
 
-/// Adds a slot at `index` and its cell; the room is there.
+/// Adds a slot at `index` and its cell. The caller has checked the space.
 fn push_cell(bytes: &mut PageBytes, index: usize, tail: (&[u8], &[u8]), fixed: &[u8], value: &[u8]) {
     let page = Page::new(bytes);
     let key_len = tail.0.len() + tail.1.len();
     let len = 2 + fixed.len() + key_len + value.len();
     let (slots_end, count) = (page.slots_end(), page.len());
     let cell = page.heap_start() - len;
-    assert!(slots_end + SLOT_BYTES <= cell, "the cell was measured before");
+    assert!(slots_end + SLOT_BYTES <= cell, "the caller has checked the space");
     let slot = slots_end - (count - index) * SLOT_BYTES;
     bytes.copy_within(slot..slots_end, slot + SLOT_BYTES);
     let mut at = cell;
@@ -191,7 +192,7 @@ fn push_cell(bytes: &mut PageBytes, index: usize, tail: (&[u8], &[u8]), fixed: &
     put_u16(bytes, 20, cell);
 }
 
-/// Puts an entry at `index` if the page has room and its prefix is the key's; else false and nothing changed.
+/// Inserts an entry at `index`. Returns false, without a change, if the page is full or the key lacks its prefix.
 pub(crate) fn insert(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u8], value: &[u8]) -> bool {
     let page = Page::new(bytes);
     let Some(suffix) = key.strip_prefix(page.prefix()) else { return false };
@@ -206,7 +207,7 @@ pub(crate) fn insert(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u
     true
 }
 
-/// Moves the cells together. Prefix and order stay.
+/// Removes the gaps between cells. The prefix and the order stay the same.
 fn compact(bytes: &mut PageBytes) {
     let old = *bytes;
     let page = Page::new(&old);
@@ -219,7 +220,6 @@ fn compact(bytes: &mut PageBytes) {
     }
 }
 
-/// Takes an entry out.
 pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {
     let page = Page::new(bytes);
     let (cell, len) = (page.cell_at(index), page.cell_len(index));
@@ -233,14 +233,14 @@ pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {
         put_u16(bytes, 22, dead + len);
     }
     if count == 1 {
-        // Nothing left: no prefix to keep, no holes to remember.
+        // The page is empty: reset the prefix and the cell area.
         put_u16(bytes, 18, 0);
         put_u16(bytes, 20, PAGE_BYTES);
         put_u16(bytes, 22, 0);
     }
 }
 
-/// Takes a child out of a branch. The child that becomes the first loses its separator.
+/// Removes a child from a branch. A child that becomes the first loses its separator.
 pub(crate) fn remove_child(bytes: &mut PageBytes, index: usize) {
     remove(bytes, index);
     let page = Page::new(bytes);
@@ -255,7 +255,7 @@ pub(crate) fn remove_child(bytes: &mut PageBytes, index: usize) {
     }
 }
 
-/// Replaces fixed part and value of an entry of the same key; false and nothing changed when there is no room.
+/// Replaces the fixed part and the value of an entry. Returns false, without a change, if they do not fit.
 pub(crate) fn replace(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u8], value: &[u8]) -> bool {
     let page = Page::new(bytes);
     let (_, old) = page.body(index);
@@ -271,24 +271,24 @@ pub(crate) fn replace(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[
     }
     remove(bytes, index);
     let inserted = insert(bytes, index, key, fixed, value);
-    assert!(inserted, "the room was measured before");
+    assert!(inserted, "the space was checked above");
     true
 }
 
-/// Changes what a branch says of one child.
+/// Overwrites the child reference at `index` of a branch.
 pub(crate) fn set_child(bytes: &mut PageBytes, index: usize, child: Child) {
     let at = Page::new(bytes).cell_at(index) + 2;
     bytes[at..at + 16].copy_from_slice(&child_bytes(child));
 }
 
-/// Changes where a leaf's run is.
+/// Overwrites the run reference at `index` of a leaf.
 pub(crate) fn set_run(bytes: &mut PageBytes, index: usize, run: RunRef) {
     let page = Page::new(bytes);
     let end = page.cell_at(index) + page.cell_len(index);
     bytes[end - 12..end].copy_from_slice(&run_bytes(run));
 }
 
-/// Makes a page ready for the file: generation and checksum.
+/// Sets a page's generation and checksum before it is written to the file. Returns the checksum.
 pub(crate) fn seal(bytes: &mut PageBytes, page: u32, generation: u64) -> u32 {
     assert!(Ref(page).slot().is_none(), "page numbers have 31 bits");
     put_u64(bytes, 8, generation);

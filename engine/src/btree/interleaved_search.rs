@@ -1,70 +1,70 @@
-//! Looking for many numbers at once, in a bucket whose keys are numbers of 16 bytes.
+//! Interleaved searches, which hide memory latency, in a bucket whose keys are 16-byte numbers.
 //!
-//! A search looks at three places that may not be in the processor's caches: the leaf's header, a slot, a cell. It ends
-//! each of its steps by asking for the next place, so that whoever has many searches takes every step with all of them,
-//! and waits once for all.
+//! A search can miss the CPU cache three times: on the leaf's header, on a slot and on a cell. Each step ends by
+//! prefetching what the next step reads. The caller runs one step for all its searches before the next step, so the
+//! misses overlap.
 //!
-//! Only the usual way is gone: pages that were verified before, keys that are nearly evenly spread, as those of
-//! `revisions` are. `None` or false says nothing but that [`BucketView::floor`] must look, which goes every way and tells
-//! what is wrong.
+//! This is only the fast path: pages that are already verified, and keys that are nearly evenly distributed, as in
+//! `revisions`. After `None` or false, the caller falls back to [`BucketView::floor`], which handles all cases and
+//! reports errors.
 
 use crate::mmap::prefetch;
 
 use super::page::{HEADER_BYTES, Page, SLOT_BYTES, u64_at};
 use super::read::{BucketView, Floor};
-use super::shared::{Expect, Shared};
+use super::shared::{ExpectedPage, Shared};
 
-/// Steps away from where an entry would be with keys evenly spread.
+/// Maximum linear steps from the interpolated position.
 const NEAR: usize = 8;
 
 /// A search for the entry with the greatest key that is not above `key`.
 pub(crate) struct InterleavedSearch<'t> {
     key: u128,
-    leaf: Expect,
-    /// Where in the leaf the entry should be, in 65536ths.
-    share: u32,
-    /// The leaf, once known, the key's hint in there, and the entry or what is taken for it.
+    leaf: ExpectedPage,
+    /// The interpolated position in the leaf, in 65536ths.
+    fraction: u32,
+    /// The leaf once it is known, the key's hint in it, and the index of the entry or the current guess.
     page: Option<Page<'t>>,
     hint: u32,
     index: usize,
 }
 
 impl<'t> BucketView<'t> {
-    /// Goes down to a leaf and asks for its header. `top` is [`BucketView::top`].
+    /// Descends to a leaf and prefetches its header. `root_page` comes from [`BucketView::root_page`].
     #[inline]
-    pub(crate) fn begin_search(&self, top: Page<'t>, key: u128) -> Option<InterleavedSearch<'t>> {
-        let mut page = top;
-        // Levels fall by one with each step: `known_page` compares them.
+    pub(crate) fn begin_search(&self, root_page: Page<'t>, key: u128) -> Option<InterleavedSearch<'t>> {
+        let mut page = root_page;
+        // The loop ends, because `verified_page` checks that each step lowers the level.
         while !page.is_leaf() {
             let hint = page.hint_of(key)?;
-            let index = page.near(hint, 1, page.evenly(hint))?;
+            let index = page.near(hint, 1, page.interpolate(hint))?;
             let child = page.child(index);
             let (bucket, level) = (self.bucket.0, page.level() - 1);
-            let leaf = Expect { page: child.page, checksum: child.checksum, bucket, level };
+            let leaf = ExpectedPage { page: child.page, checksum: child.checksum, bucket, level };
             if level == 0 {
-                self.shared.ask_for(leaf.page, 1);
-                let share = page.share(hint, index);
-                return Some(InterleavedSearch { key, leaf, share, page: None, hint: 0, index: 0 });
+                self.shared.cpu_prefetch(leaf.page, 1);
+                let fraction = page.fraction(hint, index);
+                return Some(InterleavedSearch { key, leaf, fraction, page: None, hint: 0, index: 0 });
             }
-            page = self.shared.known_page(leaf)?;
+            page = self.shared.verified_page(leaf)?;
         }
         None
     }
 }
 
 impl<'t> InterleavedSearch<'t> {
-    /// Looks at the leaf's header and asks for a slot.
+    /// Reads the leaf's header and prefetches a slot.
     #[inline]
     pub(crate) fn enter(&mut self, shared: &'t Shared) -> bool {
-        let Some(page) = shared.known_page(self.leaf) else { return false };
+        let Some(page) = shared.verified_page(self.leaf) else { return false };
         let Some(hint) = page.hint_of(self.key) else { return false };
-        let index = (self.share as usize * page.len()) >> 16;
+        let index = (self.fraction as usize * page.len()) >> 16;
         (self.page, self.hint, self.index) = (Some(page), hint, index);
         prefetch(&page.bytes()[page.slot_at(index)..][..1]);
         true
     }
 
-    /// Looks for the entry among the slots and asks for its cell.
+    /// Finds the entry among the slots and prefetches its cell.
     #[inline]
     pub(crate) fn search(&mut self) -> bool {
         let Some(page) = self.page else { return false };
@@ -86,7 +86,7 @@ impl Page<'_> {
         HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES
     }
 
-    /// The hint that `key` would have in here; `None` when it does not begin as all keys do, or they begin with half of it.
+    /// The hint of `key` in this page; `None` if the key lacks the page's prefix, or if that has 8 bytes or more.
     #[inline]
     fn hint_of(self, key: u128) -> Option<u32> {
         let prefix_len = self.prefix_len();
@@ -94,46 +94,46 @@ impl Page<'_> {
             return None;
         }
         let (high, low) = ((key >> 64) as u64, key as u64);
-        // One less than the bits behind the prefix: a number can't be shifted by all of its bits.
-        let behind = 63 - 8 * prefix_len as u32;
+        // One less than the number of bits after the prefix, because a shift by 64 overflows.
+        let suffix_bits = 63 - 8 * prefix_len as u32;
         let first = u64_at(self.bytes(), HEADER_BYTES).swap_bytes();
-        if (first ^ high) >> 1 >> behind != 0 {
+        if (first ^ high) >> 1 >> suffix_bits != 0 {
             return None;
         }
-        Some(((high << (63 - behind) | low >> 1 >> behind) >> 32) as u32)
+        Some(((high << (63 - suffix_bits) | low >> 1 >> suffix_bits) >> 32) as u32)
     }
 
-    /// As [`Page::floor_number`] where an entry close to `guess` can tell; 0 for an entry before `from`.
+    /// Like [`Page::floor_number`], if the result is near `guess`. Returns 0 for a key before the entry `from`.
     #[cfg(test)]
     pub(super) fn near_number(self, key: u128, from: usize, guess: usize) -> Option<usize> {
         self.near(self.hint_of(key)?, from, guess)
     }
 
-    /// In a branch: where `hint` would be with keys evenly spread.
+    /// The interpolated index of `hint` in a branch.
     #[inline]
-    fn evenly(self, hint: u32) -> usize {
+    fn interpolate(self, hint: u32) -> usize {
         let (slots, last) = (self.slot_at(0), self.len() - 1);
-        let (least, most) = (self.hint_at(slots, last.min(1)), self.hint_at(slots, last));
-        if hint <= least || most <= least {
+        let (min, max) = (self.hint_at(slots, last.min(1)), self.hint_at(slots, last));
+        if hint <= min || max <= min {
             return 0;
         }
-        let (offset, span) = (u64::from(hint.min(most) - least), u64::from(most - least));
+        let (offset, span) = (u64::from(hint.min(max) - min), u64::from(max - min));
         1 + (offset * (last as u64 - 1) / span) as usize
     }
 
-    /// How far `hint` is on its way from one entry to the next, in 65536ths.
+    /// The relative position of `hint` between entry `index` and the next one, in 65536ths.
     #[inline]
-    fn share(self, hint: u32, index: usize) -> u32 {
+    fn fraction(self, hint: u32, index: usize) -> u32 {
         if index == 0 || index + 1 == self.len() {
             return 0;
         }
         let slots = self.slot_at(0);
-        let (least, next) = (self.hint_at(slots, index), self.hint_at(slots, index + 1));
-        ((u64::from(hint - least) << 16) / u64::from(next - least)) as u32
+        let (min, next) = (self.hint_at(slots, index), self.hint_at(slots, index + 1));
+        ((u64::from(hint - min) << 16) / u64::from(next - min)) as u32
     }
 
-    /// The last entry whose hint is below `hint`, if it is close to `guess` and the next one's is above. An entry before
-    /// `from` is below everything.
+    /// The last entry whose hint is below `hint`, if it is near `guess` and the next entry's hint is above. Entries
+    /// before `from` count as below everything.
     #[inline]
     fn near(self, hint: u32, from: usize, guess: usize) -> Option<usize> {
         let (slots, last) = (self.slot_at(0), self.len() - 1);

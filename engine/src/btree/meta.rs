@@ -1,12 +1,13 @@
-//! The two meta pages: which state of the tree is the newest one on disk.
+//! The two meta pages, which identify the newest state on disk.
 
 use std::io;
+
+use mutants::fault;
 
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_LEVEL, PAGE_BYTES, USER_META_BYTES};
 use crate::mmap::{Map, PageBuffer, PageBytes};
-use crate::planted::{Fault, planted};
 use crate::schema::BUCKETS;
 
 use super::UserMeta;
@@ -15,10 +16,10 @@ use super::page::{Ref, u32_at, u64_at};
 use super::space::MapRoot;
 
 const MAGIC: &[u8; 8] = b"\x8aGRAVEN\n";
-/// The newest format this program reads and the one it writes.
+/// The format version that this release reads and writes.
 const VERSION: u32 = 2;
 
-/// The topmost page of a bucket's tree.
+/// The root page of a bucket's tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Root {
     pub(crate) page: Ref,
@@ -34,12 +35,12 @@ impl Root {
 
 pub(crate) type Roots = [Root; BUCKETS];
 
-/// A state of the tree as the disk has it.
+/// A durable state of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// Counts checkpoints; its parity is the slot.
+    /// Counts checkpoints. Its parity selects the meta page.
     pub(crate) generation: u64,
-    /// Pages the free map tells about; the file is at least as long.
+    /// The number of pages that the free map covers. The file is at least this long.
     pub(crate) pages: u64,
     pub(crate) free_map: MapRoot,
     pub(crate) roots: Roots,
@@ -49,27 +50,27 @@ pub(crate) struct Meta {
 const USER_AT: usize = 64;
 const ROOTS_AT: usize = SECTOR_BYTES;
 const ROOT_BYTES: usize = 24;
-/// What a disk writes at once. Every sector in use carries the checksum of the whole, so that sectors of two
-/// attempts at the same generation never pass for one: the second attempt may repeat a sector of the first that
-/// the power cut had swallowed, over pages that are no longer the first one's.
+/// The unit that a disk writes atomically. Every sector in use carries the checksum of the whole page, so a mix of
+/// sectors from two attempts at the same generation is never valid. Otherwise a sector of the second attempt could
+/// complete the torn meta page of the first, whose pages have since been overwritten.
 const SECTOR_BYTES: usize = 512;
-const SUMS_AT: [usize; 3] = [12, 2 * SECTOR_BYTES - 4, 3 * SECTOR_BYTES - 4];
+const CHECKSUMS_AT: [usize; 3] = [12, 2 * SECTOR_BYTES - 4, 3 * SECTOR_BYTES - 4];
 const ROOTS_PER_SECTOR: usize = (SECTOR_BYTES - 4) / ROOT_BYTES;
 const _: () = assert!(USER_AT + USER_META_BYTES <= SECTOR_BYTES && BUCKETS <= 2 * ROOTS_PER_SECTOR);
 
-/// Where the root of a bucket is.
+/// The offset of a bucket's root in the meta page.
 fn root_at(bucket: usize) -> usize {
     ROOTS_AT + bucket / ROOTS_PER_SECTOR * SECTOR_BYTES + bucket % ROOTS_PER_SECTOR * ROOT_BYTES
 }
 
 impl Meta {
-    /// The state of a new file: generation 0, no page but the meta pages, no free map.
+    /// The state of a new file: generation 0, only the meta pages, and no free map.
     pub(crate) fn empty() -> Meta {
         let free_map = MapRoot::default();
         Meta { generation: 0, pages: 2, free_map, roots: [Root::EMPTY; BUCKETS], user: [0; USER_META_BYTES] }
     }
 
-    /// Which of the two pages this state goes to.
+    /// The meta page that stores this state: 0 or 1.
     pub(crate) fn slot(&self) -> u32 {
         u32::from(self.generation % 2 == 1)
     }
@@ -92,24 +93,24 @@ impl Meta {
         }
         bytes[USER_AT..USER_AT + USER_META_BYTES].copy_from_slice(&self.user);
         let sum = checksum(&bytes, self.slot());
-        for at in SUMS_AT {
+        for at in CHECKSUMS_AT {
             put_u32(&mut bytes, at, sum);
         }
         bytes
     }
 
-    /// A state, if the bytes of meta page `slot` are one.
+    /// Decodes and validates meta page `slot`.
     pub(crate) fn decode(bytes: &PageBytes, slot: u32) -> Result<Meta, Error> {
-        let damaged = |reason: String| Error::damaged(slot.into(), reason);
+        let corrupt = |reason: String| Error::corrupt(slot.into(), reason);
         if &bytes[..8] != MAGIC {
-            return Err(damaged("no meta page: the magic number is missing".into()));
+            return Err(corrupt("no meta page: the magic number is missing".into()));
         }
         let computed = checksum(bytes, slot);
-        for stored in SUMS_AT.map(|at| u32_at(bytes, at)) {
+        for stored in CHECKSUMS_AT.map(|at| u32_at(bytes, at)) {
             if computed != stored {
                 let reason =
-                    format!("checksum of the meta page is {computed:08x}, the page says {stored:08x}");
-                return Err(damaged(reason));
+                    format!("checksum of the meta page is {computed:08x}, but the page stores {stored:08x}");
+                return Err(corrupt(reason));
             }
         }
         let version = u32_at(bytes, 8);
@@ -132,14 +133,14 @@ impl Meta {
             roots: std::array::from_fn(|bucket| root(root_at(bucket))),
             user: *bytes[USER_AT..].first_chunk().expect("the user's bytes are in the page"),
         };
-        let sound_roots = meta.roots.iter().all(|root| {
+        let valid_roots = meta.roots.iter().all(|root| {
             root.page.slot().is_none()
                 && root.level <= MAX_LEVEL
                 && (!root.page.is_none() || *root == Root::EMPTY)
         });
-        let sound = sound_roots && meta.pages >= 2 && meta.free_map.level <= MAX_LEVEL;
-        if !sound || meta.slot() != slot || (meta.free_map.page == 0) != (meta.generation == 0) {
-            return Err(damaged("meta page contradicts itself".into()));
+        let valid = valid_roots && meta.pages >= 2 && meta.free_map.level <= MAX_LEVEL;
+        if !valid || meta.slot() != slot || (meta.free_map.page == 0) != (meta.generation == 0) {
+            return Err(corrupt("meta page is inconsistent".into()));
         }
         Ok(meta)
     }
@@ -148,7 +149,7 @@ impl Meta {
 fn checksum(bytes: &PageBytes, slot: u32) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(slot ^ 0x6d65_7461);
     let mut from = 0;
-    for at in SUMS_AT {
+    for at in CHECKSUMS_AT {
         hasher.update(&bytes[from..at]);
         from = at + 4;
     }
@@ -156,69 +157,69 @@ fn checksum(bytes: &PageBytes, slot: u32) -> u32 {
     hasher.finalize()
 }
 
-/// What the two meta pages of a file say.
+/// The state of a file according to its two meta pages.
 #[derive(Debug)]
-pub(crate) enum Found {
-    /// Nothing was ever stored here: an empty file, or one whose creation was cut short.
+pub(crate) enum FileState {
+    /// The file is empty, or its creation was interrupted.
     New,
-    /// The newest state, and what is wrong with the other page, if anything.
-    State(Box<Meta>, Option<Error>),
+    /// The newest state, and the error of the other meta page if that is invalid.
+    Existing(Box<Meta>, Option<Error>),
 }
 
-/// Reads both meta pages of a file of `len` bytes.
-pub(crate) fn find(len: u64, page: impl Fn(u32) -> PageBytes) -> Result<Found, Error> {
-    let whole = len / PAGE_BYTES as u64;
-    // Of a page that the file ends within, the rest reads as zeros.
+/// Selects the newest valid state from the meta pages of a file of `len` bytes.
+pub(crate) fn select(len: u64, page: impl Fn(u32) -> PageBytes) -> Result<FileState, Error> {
+    let file_pages = len / PAGE_BYTES as u64;
+    // If the file ends within a page, the rest of the page reads as zeros.
     let begun = len.div_ceil(PAGE_BYTES as u64);
     let slots = [0, 1].map(|slot| if u64::from(slot) < begun { page(slot) } else { [0; PAGE_BYTES] });
-    // Only the creation of a file leaves it shorter than its two meta pages.
-    if whole < 2 && unfinished(&slots) {
-        return Ok(Found::New);
+    // Only an interrupted creation leaves a file shorter than its two meta pages.
+    if file_pages < 2 && is_interrupted_creation(&slots) {
+        return Ok(FileState::New);
     }
     let metas = [Meta::decode(&slots[0], 0), Meta::decode(&slots[1], 1)];
     let found = match metas {
         [Err(e @ (Error::NewerFormat { .. } | Error::OlderFormat { .. })), _]
         | [_, Err(e @ (Error::NewerFormat { .. } | Error::OlderFormat { .. }))] => return Err(e),
         [Err(e0), Err(e1)] => {
-            if whole == 2 && unfinished(&slots) {
-                return Ok(Found::New);
+            if file_pages == 2 && is_interrupted_creation(&slots) {
+                return Ok(FileState::New);
             }
             if slots.iter().all(|bytes| &bytes[..8] != MAGIC) {
                 return Err(Error::Foreign(e0.to_string()));
             }
-            // The page with the magic number is the one that was meant to be valid.
+            // Report the error of the page that has the magic number.
             return Err(if &slots[0][..8] == MAGIC { e0 } else { e1 });
         }
         [Ok(meta), Err(other)] | [Err(other), Ok(meta)] => {
-            // Before the first checkpoint the second page is empty, and that is no damage.
+            // Before the first checkpoint the second page is empty, which is not corruption.
             let never_written = meta.generation == 0 && slots[1].iter().all(|byte| *byte == 0);
             (meta, (!never_written).then_some(other))
         }
         [Ok(even), Ok(odd)] => {
             let newest = if even.generation > odd.generation { even.clone() } else { odd.clone() };
             if even.generation.abs_diff(odd.generation) != 1 {
-                let reason = format!("generations {} and {} do not follow", even.generation, odd.generation);
-                return Err(Error::damaged(newest.slot().into(), reason));
+                let reason =
+                    format!("generations {} and {} are not consecutive", even.generation, odd.generation);
+                return Err(Error::corrupt(newest.slot().into(), reason));
             }
             (newest, None)
         }
     };
-    if found.0.pages > whole {
-        let reason = format!("the database has {} pages, the file ends after {whole}", found.0.pages);
-        return Err(Error::damaged(whole, reason));
+    if found.0.pages > file_pages {
+        let reason = format!("the database has {} pages, the file ends after {file_pages}", found.0.pages);
+        return Err(Error::corrupt(file_pages, reason));
     }
-    Ok(Found::State(Box::new(found.0), found.1))
+    Ok(FileState::Existing(Box::new(found.0), found.1))
 }
 
-/// What to map of a file of `len` bytes to read it: whole pages, and one at least.
+/// The map size for reading a file of `len` bytes: whole pages, and at least one.
 pub(crate) fn mapped_bytes(len: u64) -> u64 {
     len.max(1).next_multiple_of(PAGE_BYTES as u64)
 }
 
-/// The meta pages of a file of `len` bytes as the device has them, where the file can be read past the page cache. That may
-/// show what the device never got: a sync that failed leaves it there, and clean. Of a page that the file ends within, and
-/// behind its end, there are zeros.
-pub(crate) fn on_device(file: &dyn File, map: &Map, len: u64) -> Result<[PageBytes; 2], Error> {
+/// Reads the meta pages of a file of `len` bytes, bypassing the page cache if possible. After a failed sync, the cache
+/// can hold clean pages that never reached the device. Bytes beyond the end of the file read as zeros.
+pub(crate) fn read_from_device(file: &dyn File, map: &Map, len: u64) -> Result<[PageBytes; 2], Error> {
     let mut pages = [[0; PAGE_BYTES]; 2];
     let mut buffer = PageBuffer::new(PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
     for (slot, page) in (0..).zip(&mut pages) {
@@ -226,9 +227,10 @@ pub(crate) fn on_device(file: &dyn File, map: &Map, len: u64) -> Result<[PageByt
         if len <= at {
             break;
         }
-        // What ends within a block can't be read directly.
-        let whole = len >= at + PAGE_BYTES as u64 && !planted(Fault::OpensFromCache);
-        match whole.then(|| file.read_device_at(at, buffer.fill(PAGE_BYTES))) {
+        // Direct I/O cannot read a partial page.
+        let is_complete = len >= at + PAGE_BYTES as u64;
+        fault!(EngineFault::OpensFromCache, let is_complete = false);
+        match is_complete.then(|| file.read_device_at(at, buffer.fill(PAGE_BYTES))) {
             Some(Ok(())) => page.copy_from_slice(buffer.filled()),
             Some(Err(e)) if e.kind() != io::ErrorKind::Unsupported => return Err(Error::io("read", at, e)),
             _ => *page = *map.page(slot),
@@ -237,29 +239,29 @@ pub(crate) fn on_device(file: &dyn File, map: &Map, len: u64) -> Result<[PageByt
     Ok(pages)
 }
 
-/// The newest state of a file, from its meta pages alone; `None` when nothing was ever stored in it.
+/// The newest state of a file, from its meta pages alone; `None` before the first checkpoint.
 pub(crate) fn newest(file: &dyn File) -> Result<Option<Meta>, Error> {
     let len = file.len().map_err(|e| Error::io("length", 0, e))?;
     let map = file.map(mapped_bytes(len)).map_err(|e| Error::io("map", 0, e))?;
-    let pages = on_device(file, &map, len)?;
-    match find(len, |slot| pages[slot as usize])? {
-        Found::New => Ok(None),
-        Found::State(meta, _) => Ok((meta.generation > 0).then_some(*meta)),
+    let pages = read_from_device(file, &map, len)?;
+    match select(len, |slot| pages[slot as usize])? {
+        FileState::New => Ok(None),
+        FileState::Existing(meta, _) => Ok((meta.generation > 0).then_some(*meta)),
     }
 }
 
-/// Both meta pages of a file of `len` bytes, each for itself.
-pub(crate) fn both(len: u64, page: impl Fn(u32) -> PageBytes) -> [Result<Meta, Error>; 2] {
+/// Decodes both meta pages of a file of `len` bytes independently.
+pub(crate) fn decode_both(len: u64, page: impl Fn(u32) -> PageBytes) -> [Result<Meta, Error>; 2] {
     [0, 1].map(|slot| match (u64::from(slot) + 1) * PAGE_BYTES as u64 <= len {
         true => Meta::decode(&page(slot), slot),
-        false => Err(Error::damaged(slot.into(), "the file ends before it")),
+        false => Err(Error::corrupt(slot.into(), "the file ends before it")),
     })
 }
 
-/// Whether the pages are what a power cut leaves of the creation of a file: bytes of the first meta page or zeros.
-fn unfinished(slots: &[PageBytes; 2]) -> bool {
+/// Whether the pages are left from an interrupted creation: each byte is zero or belongs to the initial meta page.
+fn is_interrupted_creation(slots: &[PageBytes; 2]) -> bool {
     let first = Meta::empty().encode();
-    let begun = slots[0].iter().zip(first).all(|(found, meant)| *found == 0 || *found == meant);
+    let begun = slots[0].iter().zip(first).all(|(found, expected)| *found == 0 || *found == expected);
     begun && slots[1].iter().all(|byte| *byte == 0)
 }
 
@@ -268,15 +270,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_versions_are_refused_by_name() {
+    fn rejects_older_and_newer_format_versions() {
         for (version, older) in [(1, true), (VERSION + 1, false)] {
             let mut bytes = Meta::empty().encode();
             put_u32(&mut bytes, 8, version);
             let sum = checksum(&bytes, 0);
-            for at in SUMS_AT {
+            for at in CHECKSUMS_AT {
                 put_u32(&mut bytes, at, sum);
             }
-            let error = find(2 * PAGE_BYTES as u64, |slot| if slot == 0 { bytes } else { [0; PAGE_BYTES] });
+            let error = select(2 * PAGE_BYTES as u64, |slot| if slot == 0 { bytes } else { [0; PAGE_BYTES] });
             match error.map(drop) {
                 Err(Error::OlderFormat { found, supported: VERSION }) => assert!(older && found == version),
                 Err(Error::NewerFormat { found, supported: VERSION }) => assert!(!older && found == version),

@@ -1,4 +1,4 @@
-//! The bytes of a page, read. Offsets are in the essay of [`super`].
+//! Page reading. The format is described in [`super`].
 
 use std::cmp::Ordering;
 
@@ -13,20 +13,20 @@ pub(crate) const HEADER_BYTES: usize = 24;
 pub(crate) const SLOT_BYTES: usize = 6;
 /// Bytes of a branch cell after its key length: child u32, checksum u32, live count u64.
 pub(crate) const CHILD_BYTES: usize = 16;
-/// Bytes that stand for a value in a run: first page u32, length u32, checksum u32.
+/// Bytes of a run reference in a leaf cell: first page u32, length u32, checksum u32.
 pub(crate) const RUN_CELL_BYTES: usize = 12;
 /// Bytes before the value in a run: checksum u32, length u32, generation u64.
 pub(crate) const RUN_HEADER_BYTES: usize = 16;
 
 /// In a leaf cell's value word: the value is in a run.
 pub(crate) const VALUE_IN_RUN: u16 = 0x8000;
-/// In a leaf cell's value word: the entry does not count.
+/// In a leaf cell's value word: the entry is dead.
 pub(crate) const VALUE_DEAD: u16 = 0x4000;
 const VALUE_LENGTH: u16 = 0x3fff;
-/// Bytes of a key that is a number.
+/// Bytes of a numeric key.
 pub(crate) const NUMBER_BYTES: usize = 16;
 
-/// What a page is.
+/// The page type, as stored in the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -34,18 +34,17 @@ pub(crate) enum Kind {
     Leaf = 1,
     /// Separators and children.
     Branch = 2,
-    /// Which pages of the file are free.
+    /// A bitmap or directory of the free map.
     FreeMap = 3,
 }
 
-/// A page by where it is: 0 is none, the top bit tells an arena slot from a page of the file.
+/// A page reference: 0 is none, and the top bit is set for an arena slot and clear for a file page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Ref(pub(crate) u32);
 
 const IN_ARENA: u32 = 1 << 31;
 
 impl Ref {
-    /// No page.
     pub(crate) const NONE: Ref = Ref(0);
 
     pub(crate) fn arena(slot: u32) -> Ref {
@@ -61,18 +60,17 @@ impl Ref {
     }
 }
 
-/// What a branch cell says of a child.
+/// A child reference in a branch cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
-    /// Where it is.
     pub(crate) page: Ref,
-    /// The checksum its page must carry; 0 for a page in the arena.
+    /// The expected checksum of the child; 0 for an arena page.
     pub(crate) checksum: u32,
-    /// Live entries below it.
+    /// Live entries in the child's subtree.
     pub(crate) count: u64,
 }
 
-/// Where a large value is.
+/// A reference to a large value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunRef {
     pub(crate) page: Ref,
@@ -81,28 +79,24 @@ pub(crate) struct RunRef {
 }
 
 impl RunRef {
-    /// Pages the run takes.
     pub(crate) fn pages(self) -> u32 {
         run_pages(self.len as usize)
     }
 }
 
-/// Pages taken by a run whose value has `len` bytes.
+/// The number of pages in a run whose value has `len` bytes.
 pub(crate) fn run_pages(len: usize) -> u32 {
     u32::try_from((len + RUN_HEADER_BYTES).div_ceil(PAGE_BYTES)).expect("values are below 64 MiB")
 }
 
-/// A value as the leaf has it.
+/// A value as stored in a leaf.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
-    /// In the leaf.
     Inline(&'a [u8]),
-    /// In a run.
     Run(RunRef),
 }
 
 impl Value<'_> {
-    /// Bytes of the value.
     pub(crate) fn len(&self) -> usize {
         match self {
             Value::Inline(bytes) => bytes.len(),
@@ -123,12 +117,12 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("eight bytes"))
 }
 
-/// Sixteen bytes, the first one the highest.
+/// Big endian, unlike the others.
 fn u128_at(bytes: &[u8], at: usize) -> u128 {
     u128::from_be_bytes(*bytes[at..].first_chunk().expect("sixteen bytes"))
 }
 
-/// The first four bytes of a suffix as a number: orders as the suffix does, equal numbers decide nothing.
+/// The first four bytes of a suffix as a number. Different hints order like their suffixes; equal hints do not decide.
 pub(crate) fn hint(suffix: &[u8]) -> u32 {
     match suffix.first_chunk::<4>() {
         Some(four) => u32::from_be_bytes(*four),
@@ -140,14 +134,14 @@ pub(crate) fn hint(suffix: &[u8]) -> u32 {
     }
 }
 
-/// A checksum over everything but the checksum, seeded with the page's number.
+/// The checksum of everything after the checksum field, seeded with the page's number.
 pub(crate) fn checksum(bytes: &[u8], page: u32) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(page ^ 0x6772_766e);
     hasher.update(&bytes[4..]);
     hasher.finalize()
 }
 
-/// A leaf or branch whose structure is sound: built by us in memory, or validated after its checksum.
+/// A leaf or branch with a valid structure: built in memory, or validated after its checksum.
 #[derive(Clone, Copy)]
 pub(crate) struct Page<'a> {
     bytes: &'a PageBytes,
@@ -195,12 +189,12 @@ impl<'a> Page<'a> {
         usize::from(u16_at(self.bytes, 18))
     }
 
-    /// Where cells begin.
+    /// The offset at which the cell area begins.
     pub(crate) fn heap_start(self) -> usize {
         usize::from(u16_at(self.bytes, 20))
     }
 
-    /// Bytes among the cells that belong to none.
+    /// Unused bytes within the cell area.
     pub(crate) fn dead(self) -> usize {
         usize::from(u16_at(self.bytes, 22))
     }
@@ -213,7 +207,7 @@ impl<'a> Page<'a> {
         HEADER_BYTES + self.prefix_len() + self.len() * SLOT_BYTES
     }
 
-    /// Bytes in use, header and slots included.
+    /// Bytes in use, including header and slots.
     pub(crate) fn used(self) -> usize {
         self.slots_end() + PAGE_BYTES - self.heap_start() - self.dead()
     }
@@ -235,7 +229,7 @@ impl<'a> Page<'a> {
         &self.bytes[key..key + len]
     }
 
-    /// Writes the whole key of an entry in place of what `into` held.
+    /// Replaces the contents of `into` with the full key of an entry.
     pub(crate) fn key(self, index: usize, into: &mut Vec<u8>) {
         into.clear();
         into.extend_from_slice(self.prefix());
@@ -248,7 +242,7 @@ impl<'a> Page<'a> {
         if self.is_leaf() { 4 } else { 2 + CHILD_BYTES }
     }
 
-    /// What follows the key length in a cell, and is not the key: (fixed part, value bytes).
+    /// The fixed part and the value bytes of a cell.
     #[inline(always)]
     pub(crate) fn body(self, index: usize) -> (&'a [u8], &'a [u8]) {
         let at = self.cell_at(index);
@@ -257,7 +251,6 @@ impl<'a> Page<'a> {
         (&self.bytes[at + 2..at + self.key_offset()], &self.bytes[key_end..key_end + value])
     }
 
-    /// Bytes of a cell.
     pub(crate) fn cell_len(self, index: usize) -> usize {
         let (fixed, value) = self.body(index);
         2 + fixed.len() + self.suffix(index).len() + value.len()
@@ -273,7 +266,7 @@ impl<'a> Page<'a> {
         Value::Run(RunRef { page, len, checksum })
     }
 
-    /// The value's run, when it has one.
+    /// The run of a large value; `None` for an inline value.
     pub(crate) fn run(self, index: usize) -> Option<RunRef> {
         match self.value(index) {
             Value::Run(run) => Some(run),
@@ -293,7 +286,7 @@ impl<'a> Page<'a> {
         Child { page, checksum, count: u64_at(self.bytes, at + 8) }
     }
 
-    /// Live entries here and below, for entries or children before `end`.
+    /// The number of live entries in the entries or children before `end`.
     pub(crate) fn count_before(self, end: usize) -> u64 {
         if self.is_leaf() {
             (0..end).filter(|i| self.weight(*i) == Weight::Live).count() as u64
@@ -302,7 +295,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// In a leaf: the entry with `key`, or where it would go.
+    /// In a leaf: the index of `key`, or its insertion point.
     pub(crate) fn search(self, key: &[u8]) -> Result<usize, usize> {
         let suffix = match self.strip(key) {
             Ok(suffix) => suffix,
@@ -313,7 +306,7 @@ impl<'a> Page<'a> {
         if after > 0 && self.suffix(after - 1) == suffix { Ok(after - 1) } else { Err(after) }
     }
 
-    /// In a branch: the child that covers `key`. The first separator stands for everything smaller.
+    /// In a branch: the index of the child that covers `key`.
     pub(crate) fn child_for(self, key: &[u8]) -> usize {
         match self.strip(key) {
             Ok(suffix) => self.upper_bound(suffix, 1) - 1,
@@ -322,22 +315,22 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// In a page whose keys are numbers of 16 bytes, big endian: the last entry at or behind `from` that is not above
-    /// `key`. A search that begins where the number would be if they were evenly spread: those of `revisions` nearly are.
+    /// In a page with 16-byte big-endian keys: the last entry at or after `from` that is not above `key`. The search
+    /// starts at an interpolated position, because the keys of `revisions` are nearly evenly distributed.
     #[inline]
     pub(crate) fn floor_number(self, key: u128, from: usize) -> Option<usize> {
         let (prefix_len, len) = (self.prefix_len(), self.len());
         if prefix_len > NUMBER_BYTES {
             return None;
         }
-        let behind = 8 * (NUMBER_BYTES - prefix_len) as u32;
-        let top = |number: u128| number.checked_shr(behind).unwrap_or(0);
+        let suffix_bits = 8 * (NUMBER_BYTES - prefix_len) as u32;
+        let top = |number: u128| number.checked_shr(suffix_bits).unwrap_or(0);
         match top(u128_at(self.bytes, HEADER_BYTES)).cmp(&top(key)) {
             Ordering::Equal => {}
             Ordering::Less => return len.checked_sub(1).filter(|last| *last >= from),
             Ordering::Greater => return None,
         }
-        let wanted = (key.checked_shl(128 - behind).unwrap_or(0) >> 96) as u32;
+        let wanted = (key.checked_shl(128 - suffix_bits).unwrap_or(0) >> 96) as u32;
         let slots = HEADER_BYTES + prefix_len;
         let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
             Ordering::Equal => self.suffix(index) > &key.to_be_bytes()[prefix_len..],
@@ -345,13 +338,13 @@ impl<'a> Page<'a> {
         };
         let (mut low, mut high) = (from, len);
         let last = high.checked_sub(1).filter(|last| *last >= low)?;
-        let (least, most) = (self.hint_at(slots, low), self.hint_at(slots, last));
+        let (min, max) = (self.hint_at(slots, low), self.hint_at(slots, last));
         let guess = match wanted {
-            wanted if wanted <= least => low,
-            wanted if wanted >= most => last,
-            _ => low + (u64::from(wanted - least) * (last - low) as u64 / u64::from(most - least)) as usize,
+            wanted if wanted <= min => low,
+            wanted if wanted >= max => last,
+            _ => low + (u64::from(wanted - min) * (last - low) as u64 / u64::from(max - min)) as usize,
         };
-        // Doubling steps away from the guess, then halving ones.
+        // Exponential search from the guess, then binary search.
         let mut step = 1;
         if above(guess) {
             high = guess;
@@ -395,7 +388,7 @@ impl<'a> Page<'a> {
         if self.prefix_len() + len != NUMBER_BYTES {
             return None;
         }
-        // The sixteen bytes up to the suffix's end: header, slot and cell stand before, so that they are in the page.
+        // Load the 16 bytes that end with the suffix. They are inside the page, because header and slots come first.
         let end = at + self.key_offset() + len;
         let suffix = 8 * len as u32;
         let prefix = u128_at(self.bytes, HEADER_BYTES).checked_shr(suffix).unwrap_or(0);
@@ -403,7 +396,7 @@ impl<'a> Page<'a> {
         Some(prefix.checked_shl(suffix).unwrap_or(0) | low)
     }
 
-    /// `key` without the page's prefix, or on which side of the prefix it lies.
+    /// `key` without the page's prefix, or its ordering against the prefix if it lacks it.
     fn strip(self, key: &[u8]) -> Result<&[u8], Ordering> {
         let prefix = self.prefix();
         match key.split_at_checked(prefix.len()) {
@@ -433,13 +426,13 @@ impl<'a> Page<'a> {
     }
 }
 
-/// Value bytes in the cell, from the value word.
+/// The number of value bytes in a cell, from its value word.
 fn value_bytes(word: u16) -> usize {
     if word & VALUE_IN_RUN != 0 { RUN_CELL_BYTES } else { usize::from(word & VALUE_LENGTH) }
 }
 
-/// Proves that every access through [`Page`] stays inside the page and that keys ascend. The checksum has been
-/// verified; this is the second wall, for pages of the file only, against bytes that were written wrong or forged.
+/// Checks that every access through [`Page`] stays inside the page and that the keys ascend. This runs for file pages
+/// after the checksum, and catches bytes that were written wrongly or forged.
 pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
     let page = Page::new(bytes);
     let leaf = page.is_leaf();
@@ -450,13 +443,13 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
         return Err("level does not fit the kind");
     }
     if page.len() == 0 {
-        return Err("holds nothing");
+        return Err("page is empty");
     }
     if page.prefix_len() > MAX_KEY_BYTES {
         return Err("prefix longer than a key");
     }
     if page.slots_end() > page.heap_start() || page.heap_start() > PAGE_BYTES {
-        return Err("slots run into cells");
+        return Err("slots overlap cells");
     }
     let mut cells = 0;
     let mut previous: &[u8] = &[];
@@ -482,15 +475,15 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
         }
         let elsewhere = if leaf { page.run(index).map(|run| run.page) } else { Some(page.child(index).page) };
         if elsewhere.is_some_and(|page| page.is_none() || page.slot().is_some()) {
-            return Err("refers to no page of the file");
+            return Err("invalid page reference");
         }
         if page.hint_at(HEADER_BYTES + page.prefix_len(), index) != hint(suffix) {
-            return Err("hint is not the key's");
+            return Err("hint does not match the key");
         }
         previous = suffix;
     }
     if cells + page.dead() != PAGE_BYTES - page.heap_start() {
-        return Err("cells do not add up");
+        return Err("cell sizes do not match the cell area");
     }
     Ok(())
 }

@@ -1,13 +1,14 @@
-//! What others see of the single writer's work: readers after a publication, the disk after a checkpoint, upkeep by its
-//! sizes.
+//! Publishing the working state to readers, starting checkpoints, and the sizes that drive maintenance.
 
 use std::sync::{Arc, PoisonError};
+
+use mutants::fault;
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
 use super::UserMeta;
-use super::checkpoint::{Checkpoint, CheckpointDone, Lent};
+use super::checkpoint::{BorrowedSpace, Checkpoint, CheckpointDone};
 use super::defragment::Defragmenter;
 use super::epochs::{RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
 use super::read::{ReadTxn, View};
@@ -15,18 +16,18 @@ use super::tail::OpenValue;
 use super::tree::Tree;
 
 impl Tree {
-    /// Makes everything so far visible to new readers and returns that state.
+    /// Makes all changes visible to new readers and returns that state.
     pub(crate) fn publish(&mut self) -> ReadTxn {
         let newest = self.pages.newest();
         let outdated = newest.epoch < self.swapped_epoch;
         if outdated || !self.is_published() {
             let (shared, epoch) = (Arc::clone(&self.shared), self.pages.epoch());
             let open = self.open.as_ref().map(OpenValue::view);
-            #[cfg(test)]
-            let open = match self.options.planted {
-                super::Planted::OpenBeyondPublished => open.map(|open| open.beyond(40, 8)),
-                _ => open,
-            };
+            fault!(EngineFault::TailGrowsInView, let open = open.map(|mut open| {
+                open.offsets[1] += 40;
+                open.offsets[2] -= 8;
+                open
+            }));
             let view = View { shared, epoch, roots: self.roots, meta: self.meta, open };
             self.pages.publish(Arc::new(view));
         } else {
@@ -36,138 +37,130 @@ impl Tree {
         ReadTxn { view: Arc::clone(self.pages.newest()) }
     }
 
-    /// Whether the working state is the one that readers see.
+    /// Whether the working state has no unpublished changes.
     pub(crate) fn is_published(&self) -> bool {
         let newest = self.pages.newest();
         let open = self.open.as_ref().map(OpenValue::view);
         newest.roots == self.roots && newest.meta == self.meta && newest.open == open
     }
 
-    /// Opaque bytes that travel with the data: readers see them after publish, the disk with the checkpoint.
+    /// Sets the user's bytes, which are published and checkpointed together with the data.
     pub(crate) fn set_meta(&mut self, meta: UserMeta) {
         self.meta = meta;
     }
 
-    /// The working state's opaque bytes.
+    /// The user's bytes in the working state.
     pub(crate) fn meta(&self) -> &UserMeta {
         &self.meta
     }
 
-    /// The opaque bytes of the last completed checkpoint (all zero in a new file).
-    #[allow(dead_code, reason = "part of the tree's face")]
-    pub(crate) fn durable_meta(&self) -> &UserMeta {
-        &self.durable.user
-    }
-
-    /// Older views that somebody holds: their epochs and opaque bytes, oldest first.
+    /// The epoch and the user's bytes of each older view that a reader still holds, oldest first.
     pub(crate) fn held_views(&self) -> impl Iterator<Item = (u64, &UserMeta)> {
         self.pages.held().map(|view| (view.epoch, &view.meta))
     }
 
-    /// Nothing is written any more.
+    /// Stops all further writing.
     pub(crate) fn poison(&self) {
         self.shared.poison();
     }
 
-    /// Whether a checkpoint could begin if something had been published.
+    /// Whether a checkpoint could start if there were published changes.
     pub(crate) fn may_checkpoint(&mut self) -> bool {
-        self.take_back_lent();
+        self.take_back_borrowed();
         let outdated = self.pages.newest().epoch < self.swapped_epoch;
-        !self.checkpoint_runs && !outdated && self.check().is_ok()
+        !self.write_in_progress && !outdated && self.check_usable().is_ok()
     }
 
-    /// Freezes the published state for a checkpoint. None while one is under way or being taken over, when nothing has
-    /// been published since, and after a failure.
+    /// Starts a checkpoint of the published state. Returns `None` while a background write or a swap is in progress, if
+    /// nothing new is published, or if the tree is poisoned.
     pub(crate) fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
-        self.take_back_lent();
+        self.take_back_borrowed();
         let view = self.pages.newest();
-        if self.checkpoint_runs || self.has_nothing_new() || view.epoch < self.swapped_epoch {
+        if self.write_in_progress || self.has_nothing_new() || view.epoch < self.swapped_epoch {
             return None;
         }
         assert!(view.open.is_none(), "the open value is closed before a checkpoint");
-        self.check().ok()?;
+        self.check_usable().ok()?;
         let view = Arc::clone(view);
-        let (space, unseen) = self.pages.lend_space()?;
-        self.checkpoint_runs = true;
-        self.forget_early();
-        let cuts = self.defragmenter.as_ref().is_some_and(Defragmenter::cuts);
-        #[cfg(test)]
-        if cuts && self.options.planted == super::Planted::CutTooEarly {
-            self.durable.pages = 0;
-        }
+        let (space, pending_free) = self.pages.lend_space()?;
+        self.write_in_progress = true;
+        self.clear_early_queue();
+        let is_truncating = self.defragmenter.as_ref().is_some_and(Defragmenter::is_truncating);
+        fault!(EngineFault::TruncatesTooEarly, self.durable.pages = 0);
         Some(Checkpoint {
             txn: ReadTxn { view },
             file: Arc::clone(&self.file),
-            lent: Lent::new(space, &self.home),
-            unseen,
+            borrowed: BorrowedSpace::new(space, &self.return_slot),
+            pending_free,
             old_map: self.durable_map.clone(),
             generation: self.durable.generation + 1,
             grow_pages: self.grow_pages(),
-            cut_behind: cuts.then_some(self.durable.pages),
-            #[cfg(test)]
-            planted: self.options.planted,
+            truncate_to_previous: is_truncating.then_some(self.durable.pages),
         })
     }
 
-    /// Pages by which the file grows at least.
+    /// The minimum growth step of the file, in pages.
     pub(super) fn grow_pages(&self) -> u64 {
         (self.options.grow_bytes / PAGE_BYTES as u64).max(1)
     }
 
-    /// Whether a checkpoint would have nothing to do: everything, published or not, is in the last one.
-    pub(crate) fn is_stored(&self) -> bool {
-        self.check().is_ok() && self.is_published() && !self.checkpoint_runs && self.has_nothing_new()
+    /// Whether the last checkpoint contains every change, published or not.
+    pub(crate) fn is_checkpointed(&self) -> bool {
+        self.check_usable().is_ok()
+            && self.is_published()
+            && !self.write_in_progress
+            && self.has_nothing_new()
     }
 
-    /// Whether what is published is in the last checkpoint.
+    /// Whether the last checkpoint contains the published state.
     fn has_nothing_new(&self) -> bool {
         let view = self.pages.newest();
         view.roots == self.durable.roots && view.meta == self.durable.user && !self.checkpoint_wanted
     }
 
-    /// A checkpoint that was dropped, or found no space, has left the free pages at home.
-    pub(super) fn take_back_lent(&mut self) {
-        let lent = self.home.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(space) = lent {
+    /// Takes back the free pages from a background write that was dropped or ran out of space.
+    pub(super) fn take_back_borrowed(&mut self) {
+        let borrowed = self.return_slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(space) = borrowed {
             self.pages.take_back(space);
-            self.give_up_early();
-            self.checkpoint_runs = false;
+            self.abort_early_write();
+            self.write_in_progress = false;
         }
     }
 
-    /// Takes over what a checkpoint wrote, all at once.
+    /// Completes a checkpoint with the whole swap in one call.
     pub(crate) fn end_checkpoint(&mut self, done: CheckpointDone) -> Result<(), Error> {
         self.swap_begin(done);
         while self.swap_slice(usize::MAX)? {}
         Ok(())
     }
 
-    /// Gives memory of changes that are on disk back to the system, a slice at a time; whether there is more.
+    /// Returns one slice of unused arena memory to the OS. Returns whether more remains.
     pub(crate) fn release_memory(&mut self) -> bool {
         self.pages.sweep() | self.pages.release(RELEASE_SLOTS)
     }
 
-    /// Bytes of changes in memory that no completed checkpoint holds.
+    /// Bytes of changes in memory that no completed checkpoint contains.
     pub(crate) fn dirty_bytes(&self) -> usize {
         self.pages.dirty() * PAGE_BYTES
     }
 
-    /// Bytes of the file that the last checkpoint contains and the next will not.
+    /// Bytes of the file that the last checkpoint contains and the next one will not.
     pub(crate) fn replaced_bytes(&self) -> u64 {
         self.pages.awaiting_pages() * PAGE_BYTES as u64
     }
 
-    /// Bytes of memory and file that are kept for older views alone.
+    /// Bytes of memory and file that are pinned only by older views.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.pages.held_pages() * PAGE_BYTES as u64
     }
 
-    /// Bytes of the file that are free for changes in memory, those included that are being written early.
+    /// Bytes of the file that are free for the dirty pages, including the space that an early write is filling.
     pub(crate) fn room_bytes(&self) -> u64 {
-        self.shared.file_pages().saturating_sub(self.pages.taken_pages()) * PAGE_BYTES as u64
+        self.shared.file_pages().saturating_sub(self.pages.allocated_pages()) * PAGE_BYTES as u64
     }
 
-    /// Bytes of pages in memory: changes, and what views still see of older ones.
+    /// Bytes of allocated arena pages: the dirty pages, and older ones that views still pin.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.pages.slots_in_use() * PAGE_BYTES as u64
     }
@@ -177,14 +170,14 @@ impl Tree {
         self.shared.file_pages() * PAGE_BYTES as u64
     }
 
-    /// Bytes of the file that hold something of the working state. A running checkpoint takes more.
+    /// Bytes of the file that the working state refers to, without those that a running checkpoint allocates.
     pub(crate) fn in_use_bytes(&self) -> u64 {
         self.pages.pages_in_use() * PAGE_BYTES as u64
     }
 
-    /// Why the other of the two meta pages could not be read when the tree was opened, if there was something in it. A
-    /// checkpoint that was cut short leaves this, and it harms nothing; so does damage to the newest one, and then the
-    /// state before it was opened. Which of both it was, only the log can tell.
+    /// Why the other meta page was invalid when the tree was opened. Either a checkpoint was interrupted, which is
+    /// harmless, or the newest meta page is corrupt and the previous state was opened. Only the WAL can distinguish the
+    /// two.
     pub(crate) fn other_meta(&self) -> Option<&str> {
         self.other_meta.as_deref()
     }
@@ -194,11 +187,11 @@ impl Tree {
         self.durable.generation
     }
 
-    /// Refuses to go on after a failure, and when the file has turned out to contradict itself.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        match self.pages.damage() {
+    /// Fails if the tree is poisoned or the file was found to be inconsistent.
+    pub(crate) fn check_usable(&self) -> Result<(), Error> {
+        match self.pages.corrupt_page() {
             None => self.shared.check_poison(),
-            Some(page) => Err(self.shared.damaged(page.into(), "in use twice, or in use and free")),
+            Some(page) => Err(self.shared.corrupt(page.into(), "in use twice, or in use and free")),
         }
     }
 }

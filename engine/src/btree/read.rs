@@ -1,4 +1,4 @@
-//! Reading a state: points and counts. Cursors are next door.
+//! Point lookups and counts in a state. See `cursor` for iteration.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::schema::Bucket;
 use super::cursor::Cursor;
 use super::meta::{Root, Roots};
 use super::page::{Page, RunRef, Value};
-use super::shared::{Expect, Shared};
+use super::shared::{ExpectedPage, Shared};
 use super::tail::{OpenBytes, OpenView};
 use super::{UserMeta, Weight};
 
@@ -23,14 +23,14 @@ pub(crate) struct View {
     pub(crate) open: Option<OpenView>,
 }
 
-/// An immutable state of the tree. Cheap to clone; pins the pages it can see until the last clone is dropped.
+/// An immutable state of the tree. Cheap to clone. It pins its pages until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadTxn {
     pub(crate) view: Arc<View>,
 }
 
 impl ReadTxn {
-    /// The value of `key`. Borrows from this transaction, not from a page buffer of its own.
+    /// The value of `key`, borrowed from this transaction without a copy.
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         self.bucket(bucket).get(key)
     }
@@ -45,18 +45,18 @@ impl ReadTxn {
         self.bucket(bucket).count(from, to)
     }
 
-    /// The opaque bytes of this state.
-    #[allow(dead_code, reason = "part of the tree's face")]
+    /// The user's bytes in this state.
+    #[allow(dead_code, reason = "only tests use it so far")]
     pub(crate) fn meta(&self) -> &UserMeta {
         &self.view.meta
     }
 
-    /// What this state sees of the value that is still growing.
+    /// The part of the open value that is visible in this state.
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
         self.view.open.map(|open| open.bytes(&self.view.shared))
     }
 
-    /// Whether one writer has published both.
+    /// Whether both transactions belong to the same tree.
     pub(crate) fn is_of_same_tree(&self, other: &ReadTxn) -> bool {
         Arc::ptr_eq(&self.view.shared, &other.view.shared)
     }
@@ -67,7 +67,7 @@ impl ReadTxn {
     }
 }
 
-/// An entry that was found.
+/// An entry found by a search.
 #[derive(Clone, Copy)]
 pub(crate) struct Floor<'t> {
     pub(super) page: Page<'t>,
@@ -81,24 +81,23 @@ impl<'t> Floor<'t> {
         self.page.number(self.index)
     }
 
-    /// Writes the entry's key in place of what `into` held.
+    /// Replaces the contents of `into` with the entry's key.
     pub(crate) fn key(&self, into: &mut Vec<u8>) {
         self.page.key(self.index, into);
     }
 
-    /// The entry's weight.
     #[inline]
     pub(crate) fn weight(&self) -> Weight {
         self.page.weight(self.index)
     }
 
-    /// The entry's value, not looked at yet.
+    /// The entry's value, not yet read or verified.
     pub(crate) fn value(&self) -> Value<'t> {
         self.page.value(self.index)
     }
 }
 
-/// Bytes at the beginning of a page that a search goes back and forth in: its header, and most of its slots.
+/// The bytes at the start of a page that a search probes: the header and most slots.
 pub(super) const SEARCHED_BYTES: usize = 640;
 
 /// One bucket of a state.
@@ -110,36 +109,36 @@ pub(crate) struct BucketView<'t> {
 }
 
 impl<'t> BucketView<'t> {
-    /// The topmost page; None when the bucket is empty.
-    pub(crate) fn top(&self) -> Result<Option<Page<'t>>, Error> {
+    /// The root page; `None` if the bucket is empty.
+    pub(crate) fn root_page(&self) -> Result<Option<Page<'t>>, Error> {
         let Root { page, checksum, level, .. } = self.root;
         if page.is_none() {
             return Ok(None);
         }
-        self.shared.page(Expect { page, checksum, bucket: self.bucket.0, level }).map(Some)
+        self.shared.page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }).map(Some)
     }
 
-    /// The child at `index`. Levels fall by one with each step, so every descent ends.
+    /// The child at `index`. Each step lowers the level by one, so every descent ends.
     pub(crate) fn child(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
-        self.child_asking(branch, index, SEARCHED_BYTES)
+        self.child_with_prefetch(branch, index, SEARCHED_BYTES)
     }
 
-    /// The child at `index`, whose first bytes are all asked for at once.
-    pub(super) fn child_asking(
+    /// The child at `index`, with its first `bytes` bytes prefetched into the CPU cache.
+    pub(super) fn child_with_prefetch(
         &self,
         branch: Page<'t>,
         index: usize,
         bytes: usize,
     ) -> Result<Page<'t>, Error> {
-        self.shared.ask_for(branch.child(index).page, bytes);
-        self.child_known(branch, index)
+        self.shared.cpu_prefetch(branch.child(index).page, bytes);
+        self.child_without_prefetch(branch, index)
     }
 
-    /// The child at `index`, which is not asked for: few bytes of it will be looked at, or all are at hand.
+    /// The child at `index`, for a caller that reads little of it or has already prefetched it.
     #[inline]
-    fn child_known(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
+    fn child_without_prefetch(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
         let child = branch.child(index);
-        self.shared.page(Expect {
+        self.shared.page(ExpectedPage {
             page: child.page,
             checksum: child.checksum,
             bucket: self.bucket.0,
@@ -148,7 +147,7 @@ impl<'t> BucketView<'t> {
     }
 
     fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
-        let Some(mut page) = self.top()? else { return Ok(None) };
+        let Some(mut page) = self.root_page()? else { return Ok(None) };
         while !page.is_leaf() {
             page = self.child(page, page.child_for(key))?;
         }
@@ -163,38 +162,39 @@ impl<'t> BucketView<'t> {
         }
     }
 
-    /// Where the value of `key` is, if it is a large one.
+    /// The run of `key`, if its value is large.
     pub(crate) fn run(&self, key: &[u8]) -> Result<Option<RunRef>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
         Ok(leaf.search(key).ok().and_then(|index| leaf.run(index)))
     }
 
-    /// The entry with the greatest key that is not above `key`, in a bucket whose keys are numbers of 16 bytes.
+    /// The entry with the greatest key that is not above `key`, in a bucket whose keys are 16-byte numbers.
     #[inline]
     pub(crate) fn floor(&self, key: u128) -> Result<Option<Floor<'t>>, Error> {
-        match self.top()? {
-            Some(top) => self.floor_below(top, key),
+        match self.root_page()? {
+            Some(root_page) => self.floor_below(root_page, key),
             None => Ok(None),
         }
     }
 
-    /// As [`BucketView::floor`], with [`BucketView::top`] at hand.
+    /// Like [`BucketView::floor`], for a caller that already has the root page.
     #[inline]
-    pub(crate) fn floor_below(&self, top: Page<'t>, key: u128) -> Result<Option<Floor<'t>>, Error> {
-        let mut page = top;
-        // The lowest branch in which the way went past a smaller child, and that child.
+    pub(crate) fn floor_below(&self, root_page: Page<'t>, key: u128) -> Result<Option<Floor<'t>>, Error> {
+        let mut page = root_page;
+        // The lowest branch in which the descent had a left sibling, and that sibling's index.
         let mut smaller = None;
         while !page.is_leaf() {
             let index = page.floor_number(key, 1).unwrap_or(0);
             if index > 0 {
                 smaller = Some((page, index - 1));
             }
-            page = self.child_known(page, index)?;
+            page = self.child_without_prefetch(page, index)?;
         }
         if let Some(index) = page.floor_number(key, 0) {
             return Ok(Some(Floor { page, index }));
         }
-        // A separator may be below the first key behind it: the entry is the last one of the leaf before.
+        // A separator can be smaller than the first key of its leaf. The result is then the last entry of the previous
+        // leaf.
         let Some((branch, index)) = smaller else { return Ok(None) };
         page = self.child(branch, index)?;
         while !page.is_leaf() {
@@ -203,16 +203,16 @@ impl<'t> BucketView<'t> {
         Ok(Some(Floor { page, index: page.len() - 1 }))
     }
 
-    /// Looks for a place among the entries behind `from` and before `to` by an order that only the caller can tell.
-    /// `below` is asked of few entries, at last of those on both sides of the place where its answer turns from true
-    /// to false. It may be asked of one behind `to`, which is not below.
+    /// Binary search among the entries between `from` and `to`, in an order that only the caller knows. `below` is
+    /// called for few entries, which include both neighbors of the point where it changes from true to false. It may be
+    /// called for an entry after `to`, and must then return false.
     pub(crate) fn bisect(
         &self,
         from: &[u8],
         to: &[u8],
         mut below: impl FnMut(Floor<'t>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let Some(mut page) = self.top()? else { return Ok(()) };
+        let Some(mut page) = self.root_page()? else { return Ok(()) };
         while !page.is_leaf() {
             let (mut low, mut high) = (page.child_for(from), page.child_for(to));
             while low < high {
@@ -237,7 +237,7 @@ impl<'t> BucketView<'t> {
         Ok(())
     }
 
-    /// The first entry below a child.
+    /// The first entry in a child's subtree.
     fn first_in(&self, branch: Page<'t>, index: usize) -> Result<Floor<'t>, Error> {
         let mut page = self.child(branch, index)?;
         while !page.is_leaf() {
@@ -246,7 +246,7 @@ impl<'t> BucketView<'t> {
         Ok(Floor { page, index: 0 })
     }
 
-    /// The weight of `key`, without touching its value.
+    /// The weight of `key`, without reading its value.
     pub(crate) fn weight(&self, key: &[u8]) -> Result<Option<Weight>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
         Ok(leaf.search(key).ok().map(|index| leaf.weight(index)))
@@ -266,9 +266,9 @@ impl<'t> BucketView<'t> {
         Ok(below_end.saturating_sub(below_start))
     }
 
-    /// Live entries below `key`; the entry of `key` itself is taken for live if it is and `own` says so.
+    /// The number of live entries below `key`. If `own` is live, the entry of `key` itself is included.
     fn rank(&self, key: &[u8], own: Weight) -> Result<u64, Error> {
-        let Some(mut page) = self.top()? else { return Ok(0) };
+        let Some(mut page) = self.root_page()? else { return Ok(0) };
         let mut rank: u64 = 0;
         while !page.is_leaf() {
             let index = page.child_for(key);

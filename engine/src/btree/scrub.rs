@@ -1,12 +1,11 @@
-//! Reading everything again, from the device.
+//! Scrubbing: verifying all pages again, from the device.
 //!
-//! A page is verified on its first visit and then trusted, and the page cache may have it for months. The scrub reads
-//! through [`crate::File::read_device_at`]: with O_DIRECT where the file has that, so that what is looked at has come
-//! from the device just now; through the page cache otherwise; and through the map for files that have nothing else.
-//! It looks at every page and run of the file that a view can reach, and at the meta pages.
+//! A page is verified on its first visit and trusted afterwards, and it may stay in the page cache for months. The
+//! scrub reads through [`crate::File::read_device_at`]: with O_DIRECT if available, otherwise through the page cache,
+//! and through the map as a last resort. It verifies the meta pages and every file page and run that a view can reach.
 //!
-//! A round goes by key, as a swap does, and may go on in another view than it began in: what was written anew
-//! meanwhile is looked at, or left to the next round, if it landed behind the cursor.
+//! A round proceeds in key order, like a swap, and may continue in a newer view. A page that is rewritten before the
+//! cursor's position is left to the next round.
 
 use std::sync::atomic::Ordering;
 
@@ -19,25 +18,25 @@ use super::edit::entry;
 use super::meta;
 use super::page::{self, Page, RunRef, u32_at};
 use super::read::ReadTxn;
-use super::shared::{Expect, Shared};
+use super::shared::{ExpectedPage, Shared};
 
-/// Where a scrub has come; a new one is at the beginning, and so is one whose round is done.
+/// The position of a scrub. A new cursor is at the start, and it returns there after each round.
 #[derive(Clone, Debug, Default)]
 pub struct ScrubCursor {
     begun: bool,
     bucket: usize,
-    /// Keys below have been visited in this bucket.
+    /// The key at which the scrub resumes in `bucket`.
     position: Vec<u8>,
 }
 
-/// What a slice of a scrub has read.
+/// The result of one slice of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
-    /// Pages, those on the way to where the last slice ended included.
+    /// Pages read, including the path to the resume position.
     pub pages: u64,
-    /// Their bytes.
+    /// Bytes read.
     pub bytes: u64,
-    /// Everything that the view can reach has been visited since the round began.
+    /// The round is complete: it has visited everything that the view can reach.
     pub done: bool,
 }
 
@@ -45,7 +44,7 @@ struct Scrub<'t> {
     shared: &'t Shared,
     buffer: PageBuffer,
     pages: u64,
-    most_pages: u64,
+    max_pages: u64,
 }
 
 impl ReadTxn {
@@ -56,18 +55,22 @@ impl ReadTxn {
         max_bytes: usize,
     ) -> Result<ScrubProgress, Error> {
         let shared = &*self.view.shared;
-        let most_pages = (max_bytes / PAGE_BYTES).max(1) as u64;
-        let buffer = buffer(PAGE_BYTES).map_err(|e| e.of_file(shared.name()))?;
-        let mut scrub = Scrub { shared, buffer, pages: 0, most_pages };
+        let max_pages = (max_bytes / PAGE_BYTES).max(1) as u64;
+        let buffer = buffer(PAGE_BYTES).map_err(|e| e.with_file_name(shared.name()))?;
+        let mut scrub = Scrub { shared, buffer, pages: 0, max_pages };
         if !cursor.begun {
             scrub.metas()?;
             cursor.begun = true;
         }
-        while cursor.bucket < self.view.roots.len() && scrub.pages < most_pages {
+        while cursor.bucket < self.view.roots.len() && scrub.pages < max_pages {
             let root = self.view.roots[cursor.bucket];
-            let bucket = Bucket(u8::try_from(cursor.bucket).expect("few buckets"));
-            let expect =
-                Expect { page: root.page, checksum: root.checksum, bucket: bucket.0, level: root.level };
+            let bucket = Bucket(u8::try_from(cursor.bucket).expect("bucket numbers fit a byte"));
+            let expect = ExpectedPage {
+                page: root.page,
+                checksum: root.checksum,
+                bucket: bucket.0,
+                level: root.level,
+            };
             let stopped_at =
                 if root.page.is_none() { None } else { scrub.tree(expect, &cursor.position, true)? };
             cursor.bucket += usize::from(stopped_at.is_none());
@@ -86,7 +89,7 @@ fn buffer(bytes: usize) -> Result<PageBuffer, Error> {
 }
 
 impl Scrub<'_> {
-    /// Reads pages of the file into the buffer.
+    /// Reads file pages into the buffer.
     fn read(&mut self, first: u32, pages: u32) -> Result<&[u8], Error> {
         let bytes = pages as usize * PAGE_BYTES;
         if self.buffer.capacity() < bytes {
@@ -97,14 +100,14 @@ impl Scrub<'_> {
         Ok(self.buffer.filled())
     }
 
-    /// A meta page is what the last checkpoint that wrote it left there, unless one is writing it now.
+    /// Checks that each meta page holds the generation last written to it, unless a checkpoint is writing it now.
     fn metas(&mut self) -> Result<(), Error> {
         for slot in [0, 1] {
             let generation = self.shared.metas[slot as usize].load(Ordering::Acquire);
             if generation == 0 {
                 continue;
             }
-            let bytes: PageBytes = *self.read(slot, 1)?.first_chunk().expect("asked for a page's bytes");
+            let bytes: PageBytes = *self.read(slot, 1)?.first_chunk().expect("the slice is one page long");
             let found = match meta::Meta::decode(&bytes, slot) {
                 Ok(meta) if meta.generation + 1 == generation => continue,
                 Ok(meta) => format!(
@@ -116,24 +119,24 @@ impl Scrub<'_> {
                 Err(other) => other.to_string(),
             };
             if self.shared.metas[slot as usize].load(Ordering::Acquire) == generation {
-                return Err(self.shared.damaged(slot.into(), found));
+                return Err(self.shared.corrupt(slot.into(), found));
             }
         }
         Ok(())
     }
 
-    /// Verifies a page and what is below from the key `from` on, which lies in it if `inside`. Where to go on, if the
-    /// slice ended in there. Levels fall by one with each step, so every descent ends.
-    fn tree(&mut self, expect: Expect, from: &[u8], inside: bool) -> Result<Option<Vec<u8>>, Error> {
+    /// Verifies a subtree from the key `from` on; `inside` means that the subtree covers `from`. Returns the resume key
+    /// if the slice ended in the subtree. Each step lowers the level by one, so the recursion ends.
+    fn tree(&mut self, expect: ExpectedPage, from: &[u8], inside: bool) -> Result<Option<Vec<u8>>, Error> {
         let shared = self.shared;
         let copy: PageBytes;
         let page = if expect.page.slot().is_some() {
-            // Newer than the file; below may be pages that are not.
+            // An arena page can have children in the file.
             shared.page(expect)?
         } else {
             let number = expect.page.0;
             let bytes = self.read(number, 1)?;
-            copy = *bytes.first_chunk().expect("asked for a page's bytes");
+            copy = *bytes.first_chunk().expect("the slice is one page long");
             shared.verify_page(&copy, expect)?
         };
         if page.is_leaf() {
@@ -145,12 +148,13 @@ impl Scrub<'_> {
             let low = if inside || index == 0 { from.to_vec() } else { entry(page, index).key() };
             let child = page.child(index);
             let level = expect.level - 1;
-            let expect = Expect { page: child.page, checksum: child.checksum, bucket: expect.bucket, level };
+            let expect =
+                ExpectedPage { page: child.page, checksum: child.checksum, bucket: expect.bucket, level };
             let stopped_at = self.tree(expect, &low, inside)?;
             if stopped_at.is_some() {
                 return Ok(stopped_at);
             }
-            if self.pages >= self.most_pages && index + 1 < page.len() {
+            if self.pages >= self.max_pages && index + 1 < page.len() {
                 return Ok(Some(entry(page, index + 1).key()));
             }
         }
@@ -162,7 +166,7 @@ impl Scrub<'_> {
         for index in first..page.len() {
             let Some(run) = page.run(index).filter(|run| run.page.slot().is_none()) else { continue };
             self.run(run)?;
-            if self.pages >= self.most_pages && index + 1 < page.len() {
+            if self.pages >= self.max_pages && index + 1 < page.len() {
                 return Ok(Some(entry(page, index + 1).key()));
             }
         }
@@ -181,7 +185,7 @@ impl Scrub<'_> {
                 "value in {pages} pages from here on: expected {:08x} over {} bytes, found {stored:08x}, {sum:08x} over {len}",
                 run.checksum, run.len
             );
-            return Err(shared.damaged(run.page.0.into(), reason));
+            return Err(shared.corrupt(run.page.0.into(), reason));
         }
         Ok(())
     }

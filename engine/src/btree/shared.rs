@@ -1,45 +1,44 @@
-//! What the writer, the readers and the checkpoint look at together: the map, the arena, and which pages of the
-//! file have been verified.
+//! State shared by the writer, the readers and the checkpoint: the map, the arena and the set of verified pages.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use mutants::fault;
+
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
-use crate::planted::{Fault, planted};
 
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
 
-/// Bytes of a value that [`Shared::first_bytes`] shows: its header, and what follows in the same line.
+/// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.
 const FIRST_BYTES: usize = 64;
 
-/// What the holder of a reference says about the page it refers to.
+/// A page reference with the properties that the page must have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Expect {
+pub(crate) struct ExpectedPage {
     pub(crate) page: Ref,
     pub(crate) checksum: u32,
     pub(crate) bucket: u8,
     pub(crate) level: u8,
 }
 
-/// Pages, wherever they are.
+/// Access to pages in the file and in the arena.
 #[derive(Debug)]
 pub(crate) struct Shared {
     map: Map,
     arena: Arc<Arena>,
-    /// Pages the file has. What a state or a view refers to lies below at all times.
+    /// The length of the file in pages. Every page that a state or a view refers to is always below it.
     file_pages: AtomicU64,
     verified: Verified,
     poisoned: AtomicBool,
-    /// What errors call the file.
+    /// The file's name in errors.
     name: String,
-    /// For reading past the map; none in a check, which reads nothing twice.
+    /// For reads that bypass the map; `None` in a check, which reads each page once.
     device: Option<Device>,
-    /// By meta page: one more than the generation that is known to be there; 0 while it is written, and as long as
-    /// nothing is known.
+    /// By meta page: its known generation plus one; 0 if it is unknown or being written.
     pub(crate) metas: [AtomicU64; 2],
 }
 
@@ -59,24 +58,24 @@ impl Shared {
         Shared { map, arena, file_pages, verified, poisoned, name, device: None, metas }
     }
 
-    /// Has the file itself at hand, too.
+    /// Enables reads that bypass the map.
     pub(crate) fn with_device(mut self, file: &Arc<dyn File>) -> Self {
         self.device = Some(Device(Arc::clone(file)));
         self
     }
 
-    /// Reads whole pages from `first` on as the device has them.
+    /// Reads whole pages from the device, starting at `first`.
     pub(crate) fn read_device(&self, first: u32, into: &mut [u8]) -> Result<(), Error> {
         let (offset, pages) = (u64::from(first) * PAGE_BYTES as u64, into.len() / PAGE_BYTES);
         let end = u64::from(first) + pages as u64;
         if end > self.file_pages() {
             let reason = format!("reference to {pages} pages here, the file has {}", self.file_pages());
-            return Err(self.damaged(first.into(), reason));
+            return Err(self.corrupt(first.into(), reason));
         }
         let read = self.device.as_ref().map(|device| device.0.read_device_at(offset, into));
         match read {
             Some(Err(e)) if e.kind() != std::io::ErrorKind::Unsupported => {
-                Err(Error::io("read", offset, e).of_file(&self.name))
+                Err(Error::io("read", offset, e).with_file_name(&self.name))
             }
             Some(Ok(())) => Ok(()),
             _ => {
@@ -86,26 +85,26 @@ impl Shared {
         }
     }
 
-    /// What errors call the file.
+    /// The file's name in errors.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Bytes of the file that are not what was written there.
-    pub(crate) fn damaged(&self, page: u64, reason: impl Into<String>) -> Error {
-        Error::damaged(page, reason).of_file(&self.name)
+    /// A corruption error for this file.
+    pub(crate) fn corrupt(&self, page: u64, reason: impl Into<String>) -> Error {
+        Error::corrupt(page, reason).with_file_name(&self.name)
     }
 
     pub(crate) fn file_pages(&self) -> u64 {
         self.file_pages.load(Ordering::Acquire)
     }
 
-    /// Pages that fit under the map.
-    pub(crate) fn most_pages(&self) -> u64 {
+    /// The maximum length of the file in pages, which the size of the map limits.
+    pub(crate) fn max_pages(&self) -> u64 {
         (self.map.reserved() / PAGE_BYTES as u64).min(crate::limits::MAX_PAGES)
     }
 
-    /// The file has grown, or is about to be cut.
+    /// Called after the file has grown, and before it is truncated.
     pub(crate) fn set_file_pages(&self, pages: u64) {
         self.file_pages.store(pages, Ordering::Release);
     }
@@ -114,7 +113,7 @@ impl Shared {
         &self.arena
     }
 
-    /// After the first failed write or sync nobody knows what is on disk.
+    /// Stops all writing. After a failed write or sync, the contents of the disk are unknown.
     pub(crate) fn poison(&self) {
         self.poisoned.store(true, Ordering::Release);
     }
@@ -123,36 +122,36 @@ impl Shared {
         if self.poisoned.load(Ordering::Acquire) { Err(Error::Poisoned) } else { Ok(()) }
     }
 
-    /// Whether a page needs no further look. After a failure every visit looks: the system may have dropped what was written and
-    /// not synced, extents among it that views refer to.
+    /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may
+    /// have dropped unsynced writes, including extents that views refer to.
     #[inline]
     fn is_verified(&self, page: u32) -> bool {
-        self.verified.is_set(page)
-            && (!self.poisoned.load(Ordering::Relaxed) || planted(Fault::TrustsAfterFailure))
+        fault!(EngineFault::TrustsAfterFailure, return self.verified.is_set(page));
+        self.verified.is_set(page) && !self.poisoned.load(Ordering::Relaxed)
     }
 
-    /// A page is about to be written: its next reader verifies it again.
-    pub(crate) fn rearm(&self, page: u32) {
+    /// Called before a page is overwritten, so that its next reader verifies it again.
+    pub(crate) fn mark_unverified(&self, page: u32) {
         self.verified.clear(page);
     }
 
-    /// Brings pages of the file into memory, all at once where the system can.
+    /// Loads file pages into memory, in one call if the OS supports it.
     pub(crate) fn populate(&self, first: u32, pages: u32) {
         self.map.populate(u64::from(first) * PAGE_BYTES as u64, pages as usize * PAGE_BYTES);
     }
 
-    /// Has the system begin to read bytes that were just written.
+    /// Starts an asynchronous read of bytes that were just written.
     pub(crate) fn prefetch_written(&self, offset: u64, bytes: usize) {
         self.map.prefetch(offset, bytes);
     }
 
-    /// Verifies what was just written: a page, or a run of so many.
+    /// Verifies a page or run that was just written.
     pub(crate) fn read_back(&self, number: u32, pages: u32, checksum: u32) -> Result<(), Error> {
         let bytes = self.in_file(number, pages)?;
         let found = u32_at(bytes, 0);
         if found != checksum {
             let reason = format!("read back with checksum {found:08x}, written with {checksum:08x}");
-            return Err(self.damaged(number.into(), reason));
+            return Err(self.corrupt(number.into(), reason));
         }
         self.verify(number, bytes)?;
         self.verified.set(number);
@@ -165,15 +164,15 @@ impl Shared {
         let found = page::u64_at(bytes, 8);
         if found != generation {
             let reason = format!("read back as written by generation {found}, not {generation}");
-            return Err(self.damaged(number.into(), reason));
+            return Err(self.corrupt(number.into(), reason));
         }
         self.verify(number, bytes)
     }
 
-    /// A leaf or branch that is what the reference says it is.
-    pub(crate) fn page(&self, expect: Expect) -> Result<Page<'_>, Error> {
+    /// Returns a leaf or branch after checking it against its reference.
+    pub(crate) fn page(&self, expect: ExpectedPage) -> Result<Page<'_>, Error> {
         #[cfg(test)]
-        crate::proof::step();
+        crate::tests::on_page_visit();
         if let Some(slot) = expect.page.slot() {
             let page = Page::new(self.arena.page(slot));
             debug_assert_eq!((page.bucket(), page.level()), (expect.bucket, expect.level), "slot {slot}");
@@ -181,57 +180,62 @@ impl Shared {
         }
         let number = expect.page.0;
         let bytes = self.in_file(number, 1)?;
-        let page = Page::new(bytes.first_chunk().expect("asked for a page's bytes"));
-        // The holder's word is compared on every visit, the page's own bytes on the first.
-        if page.checksum() != expect.checksum && !planted(Fault::StaleAccepted) {
+        let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
+        fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: page.checksum(), ..expect });
+        // The parent's checksum is compared on every visit. The page's bytes are verified only on the first.
+        if page.checksum() != expect.checksum {
             return Err(self.stale(number, expect.checksum, page.checksum()));
         }
         if !self.is_verified(number) {
             self.verify(number, bytes)?;
-            page::validate(page.bytes()).map_err(|reason| self.damaged(number.into(), reason))?;
+            page::validate(page.bytes()).map_err(|reason| self.corrupt(number.into(), reason))?;
             self.verified.set(number);
         }
-        self.check_place(page, expect)?;
+        self.check_header(page, expect)?;
         Ok(page)
     }
 
-    /// As [`Shared::page`], for a page that needs no verifying any more. `None` says that [`Shared::page`] must look.
+    /// Fast path of [`Shared::page`] for a page that is already verified. After `None`, call [`Shared::page`].
     #[inline]
-    pub(super) fn known_page(&self, expect: Expect) -> Option<Page<'_>> {
+    pub(super) fn verified_page(&self, expect: ExpectedPage) -> Option<Page<'_>> {
         if expect.page.slot().is_some() {
             return self.page(expect).ok();
         }
         let number = expect.page.0;
-        if !self.is_known(number, 1) {
+        if !self.is_verified_in_file(number, 1) {
             return None;
         }
         let page = Page::new(self.map.page(number));
-        (page.checksum() == expect.checksum && is_in_place(page, expect)).then_some(page)
+        (page.checksum() == expect.checksum && has_expected_header(page, expect)).then_some(page)
     }
 
-    /// Whether so many pages are in the file, and the first one, or the run that begins there, was verified.
+    /// Whether the page or run lies within the file and is already verified.
     #[inline]
-    fn is_known(&self, number: u32, pages: u32) -> bool {
+    fn is_verified_in_file(&self, number: u32, pages: u32) -> bool {
         number >= 2 && u64::from(number) + u64::from(pages) <= self.file_pages() && self.is_verified(number)
     }
 
-    /// A copy of a page of the file, verified in every respect.
-    pub(crate) fn verify_page<'p>(&self, bytes: &'p PageBytes, expect: Expect) -> Result<Page<'p>, Error> {
+    /// Fully verifies a copy of a file page.
+    pub(crate) fn verify_page<'p>(
+        &self,
+        bytes: &'p PageBytes,
+        expect: ExpectedPage,
+    ) -> Result<Page<'p>, Error> {
         let (page, number) = (Page::new(bytes), expect.page.0);
         if page.checksum() != expect.checksum {
             return Err(self.stale(number, expect.checksum, page.checksum()));
         }
         self.verify(number, bytes)?;
-        page::validate(bytes).map_err(|reason| self.damaged(number.into(), reason))?;
-        self.check_place(page, expect)?;
+        page::validate(bytes).map_err(|reason| self.corrupt(number.into(), reason))?;
+        self.check_header(page, expect)?;
         Ok(page)
     }
 
-    fn check_place(&self, page: Page<'_>, expect: Expect) -> Result<(), Error> {
+    fn check_header(&self, page: Page<'_>, expect: ExpectedPage) -> Result<(), Error> {
         let number = expect.page.0;
-        // Also when verified: a forged reference may lead from one bucket, or level, into another.
-        if !is_in_place(page, expect) {
-            return Err(self.damaged(
+        // Needed for verified pages too: a forged reference may point into another bucket or level.
+        if !has_expected_header(page, expect) {
+            return Err(self.corrupt(
                 number.into(),
                 format!(
                     "expected level {} of bucket {}, found kind {}, level {} of bucket {}",
@@ -246,7 +250,7 @@ impl Shared {
         Ok(())
     }
 
-    /// A page of the file that is not of a tree, verified on every visit.
+    /// Returns a file page that is not part of a tree, and verifies it on every visit.
     pub(crate) fn file_page(&self, number: u32, checksum: u32) -> Result<&PageBytes, Error> {
         let bytes = self.in_file(number, 1)?;
         let found = u32_at(bytes, 0);
@@ -254,7 +258,7 @@ impl Shared {
             return Err(self.stale(number, checksum, found));
         }
         self.verify(number, bytes)?;
-        Ok(bytes.first_chunk().expect("asked for a page's bytes"))
+        Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
     /// The bytes of a value.
@@ -265,9 +269,9 @@ impl Shared {
         }
     }
 
-    /// Some bytes of a value, which is verified as a whole the first time; none where it ends before. Nothing but them is
-    /// looked at afterwards: what begins at a page that was verified is what every reference to it expects, since
-    /// a page is written only when nobody refers to it, and has to be verified again then.
+    /// Part of a value; `None` if the value is too short. The first access verifies the whole value, and later accesses
+    /// touch only the part. That is safe, because a page is overwritten only when nothing refers to it, and must then
+    /// be verified again.
     #[inline]
     pub(crate) fn part<'a>(
         &'a self,
@@ -275,16 +279,16 @@ impl Shared {
         part: Range<usize>,
     ) -> Result<Option<&'a [u8]>, Error> {
         if let Value::Run(run) = value
-            && let Some(bytes) = self.known_part(run, part.clone())
+            && let Some(bytes) = self.verified_part(run, part.clone())
         {
             return Ok(Some(bytes));
         }
         Ok(self.value(value)?.get(part))
     }
 
-    /// As [`Shared::part`], for a run that needs no verifying any more. `None` says that [`Shared::part`] must look.
+    /// Fast path of [`Shared::part`] for a run that is already verified. After `None`, call [`Shared::part`].
     #[inline]
-    pub(crate) fn known_part(&self, run: RunRef, part: Range<usize>) -> Option<&[u8]> {
+    pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>) -> Option<&[u8]> {
         let len = run.len as usize;
         if part.start > part.end || part.end > len || len > crate::limits::MAX_VALUE_BYTES {
             return None;
@@ -294,10 +298,10 @@ impl Shared {
             return Some(self.arena.part(slot, start..end));
         }
         let offset = u64::from(run.page.0) * PAGE_BYTES as u64 + start as u64;
-        self.is_known(run.page.0, run.pages()).then(|| self.map.bytes(offset, end - start))
+        self.is_verified_in_file(run.page.0, run.pages()).then(|| self.map.bytes(offset, end - start))
     }
 
-    /// The first bytes of a value, not verified: to be asked for ahead of time and not to be looked at.
+    /// The first bytes of a value, unverified. Use them only for prefetching.
     pub(crate) fn first_bytes<'a>(&'a self, value: Value<'a>) -> &'a [u8] {
         match value {
             Value::Inline(bytes) => bytes.get(..FIRST_BYTES).unwrap_or(bytes),
@@ -308,9 +312,9 @@ impl Shared {
         }
     }
 
-    /// Asks for the first bytes of a page, ahead of looking at them one after the other.
+    /// Prefetches the first `bytes` bytes of a page into the CPU cache.
     #[inline]
-    pub(crate) fn ask_for(&self, page: Ref, bytes: usize) {
+    pub(crate) fn cpu_prefetch(&self, page: Ref, bytes: usize) {
         let page = match page.slot() {
             Some(slot) => self.arena.part(slot, 0..bytes),
             None => self.in_file(page.0, 1).map_or(&[][..], |page| &page[..bytes]),
@@ -330,10 +334,10 @@ impl Shared {
             return Err(self.stale(number, run.checksum, u32_at(bytes, 0)));
         }
         if !self.is_verified(number) {
-            // The sum is over all of the run: which of its pages is damaged is not known.
+            // The checksum covers the whole run, so the corrupt page is unknown.
             self.verify(number, bytes).map_err(|e| match e {
                 Error::Damaged { page, reason, .. } => {
-                    self.damaged(page, format!("value in {} pages from here on: {reason}", run.pages()))
+                    self.corrupt(page, format!("value in {} pages from here on: {reason}", run.pages()))
                 }
                 other => other,
             })?;
@@ -341,20 +345,20 @@ impl Shared {
         }
         if u32_at(bytes, 4) != run.len {
             let reason = format!("run of {} bytes where {} were expected", u32_at(bytes, 4), run.len);
-            return Err(self.damaged(number.into(), reason));
+            return Err(self.corrupt(number.into(), reason));
         }
         Ok(&bytes[value])
     }
 
-    /// Whether there can be such a value.
+    /// Rejects a run that is longer than any value can be.
     pub(crate) fn check_len(&self, run: RunRef) -> Result<(), Error> {
         if run.len as usize > crate::limits::MAX_VALUE_BYTES {
-            return Err(self.damaged(run.page.0.into(), format!("value of {} bytes", run.len)));
+            return Err(self.corrupt(run.page.0.into(), format!("value of {} bytes", run.len)));
         }
         Ok(())
     }
 
-    /// Has the system read a run of the file that will be looked at soon.
+    /// Starts an asynchronous read of a run from the file.
     pub(crate) fn prefetch(&self, run: RunRef) {
         let end = u64::from(run.page.0) + u64::from(run.pages());
         if run.page.slot().is_none() && end <= self.file_pages() {
@@ -362,15 +366,15 @@ impl Shared {
         }
     }
 
-    /// Has the system read a page of the file that will be looked at soon.
+    /// Starts an asynchronous read of a page from the file.
     pub(crate) fn prefetch_page(&self, page: Ref) {
         if page.slot().is_none() && u64::from(page.0) < self.file_pages() {
             self.map.prefetch(u64::from(page.0) * PAGE_BYTES as u64, PAGE_BYTES);
         }
     }
 
-    /// Reads and verifies a value, so that whoever looks at it next waits neither for the device nor for the sum.
-    pub(crate) fn warm(&self, value: Value<'_>) -> Result<(), Error> {
+    /// Reads and verifies a value, so that the next access waits for neither the device nor the checksum.
+    pub(crate) fn read_ahead(&self, value: Value<'_>) -> Result<(), Error> {
         if let Value::Run(run) = value
             && run.page.slot().is_none()
             && self.in_file(run.page.0, run.pages()).is_ok()
@@ -380,7 +384,7 @@ impl Shared {
         self.value(value).map(drop)
     }
 
-    /// The generation in which a run of the file was written; the run has been or will be verified on its own.
+    /// The generation in which a file run was written. This does not verify the run.
     pub(crate) fn run_generation(&self, run: RunRef) -> Result<u64, Error> {
         Ok(page::u64_at(self.in_file(run.page.0, run.pages())?, 8))
     }
@@ -389,36 +393,37 @@ impl Shared {
         let end = u64::from(number) + u64::from(pages);
         if number < 2 || end > self.file_pages() {
             let reason = format!("reference to {pages} pages here, the file has {}", self.file_pages());
-            return Err(self.damaged(number.into(), reason));
+            return Err(self.corrupt(number.into(), reason));
         }
         Ok(self.map.bytes(u64::from(number) * PAGE_BYTES as u64, pages as usize * PAGE_BYTES))
     }
 
     fn verify(&self, number: u32, bytes: &[u8]) -> Result<(), Error> {
         #[cfg(test)]
-        crate::proof::verified();
+        crate::tests::on_page_verify();
         let (computed, stored) = (page::checksum(bytes, number), u32_at(bytes, 0));
-        if computed == stored || planted(Fault::ChecksumUnchecked) {
+        fault!(EngineFault::ChecksumUnchecked, return Ok(()));
+        if computed == stored {
             return Ok(());
         }
-        let reason = format!("checksum of its bytes is {computed:08x}, the page says {stored:08x}");
-        Err(self.damaged(number.into(), reason))
+        let reason = format!("checksum of its bytes is {computed:08x}, but the page stores {stored:08x}");
+        Err(self.corrupt(number.into(), reason))
     }
 
     fn stale(&self, number: u32, expected: u32, found: u32) -> Error {
         let reason = format!("page with checksum {found:08x} where its parent expects {expected:08x}");
-        self.damaged(number.into(), reason)
+        self.corrupt(number.into(), reason)
     }
 }
 
-/// Whether a page has the kind, bucket and level that its reference says.
+/// Whether a page has the expected kind, bucket and level.
 #[inline]
-fn is_in_place(page: Page<'_>, expect: Expect) -> bool {
+fn has_expected_header(page: Page<'_>, expect: ExpectedPage) -> bool {
     let kind = if expect.level == 0 { Kind::Leaf } else { Kind::Branch };
     (page.kind(), page.bucket(), page.level()) == (kind as u8, expect.bucket, expect.level)
 }
 
-/// One bit a page; memory is taken as pages are visited.
+/// One bit per page, allocated in chunks on first use.
 #[derive(Debug)]
 struct Verified {
     chunks: Box<[OnceLock<Box<[AtomicU64]>>]>,
@@ -434,27 +439,27 @@ impl Verified {
     }
 
     fn is_set(&self, page: u32) -> bool {
-        let (chunk, word, bit) = place(page);
+        let (chunk, word, bit) = bit_of(page);
         let words = self.chunks.get(chunk).and_then(OnceLock::get);
         words.is_some_and(|words| words[word].load(Ordering::Acquire) & bit != 0)
     }
 
     fn set(&self, page: u32) {
-        let (chunk, word, bit) = place(page);
+        let (chunk, word, bit) = bit_of(page);
         let words =
             self.chunks[chunk].get_or_init(|| (0..WORDS_PER_CHUNK).map(|_| AtomicU64::new(0)).collect());
         words[word].fetch_or(bit, Ordering::Release);
     }
 
     fn clear(&self, page: u32) {
-        let (chunk, word, bit) = place(page);
+        let (chunk, word, bit) = bit_of(page);
         if let Some(words) = self.chunks.get(chunk).and_then(OnceLock::get) {
             words[word].fetch_and(!bit, Ordering::Release);
         }
     }
 }
 
-fn place(page: u32) -> (usize, usize, u64) {
+fn bit_of(page: u32) -> (usize, usize, u64) {
     let page = page as usize;
     (page / PAGES_PER_CHUNK, page % PAGES_PER_CHUNK / 64, 1 << (page % 64))
 }

@@ -1,4 +1,4 @@
-//! Which pages are free: a bitmap with summaries, used for the file and for the arena alike.
+//! The freelist: a hierarchical bitmap of free pages, used for both the file and the arena.
 
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -8,37 +8,38 @@ use super::edit::{put_u16, put_u32, seal};
 use super::page::{HEADER_BYTES, Kind, Page, u32_at, u64_at};
 use super::shared::Shared;
 
-/// A set of page numbers below a bound. Finds the lowest free one in a few steps whatever the size.
+/// The set of free page numbers below a bound. Finds the lowest one in a few steps at any size.
 #[derive(Clone, Debug)]
 pub(crate) struct Space {
-    /// Bit set = free. A level's bit says that the word below it has one set; the last level is one word or few.
+    /// In level 0 a set bit is a free page. In higher levels it marks a nonzero word of the level below. The last level
+    /// has one word or a few.
     levels: Vec<Vec<u64>>,
     pages: u64,
     free: u64,
-    /// By length: no run of so many free pages (at the last index: or more) begins below.
-    runs_from: [usize; LONGEST_NOTED + 1],
+    /// By length: the lowest page at which a free run of that length can start. The last index covers longer runs too.
+    runs_from: [usize; MAX_INDEXED_RUN + 1],
 }
 
-/// What a search for free pages came to.
+/// The result of a search for a free run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Search {
-    /// The first of them.
+    /// The first page of the run.
     Found(u32),
-    /// There are none.
+    /// No run is long enough.
     None,
-    /// There are none below, and further up was not looked.
-    Until(u32),
+    /// The budget ran out at this page. No run below it is long enough.
+    OutOfBudget(u32),
 }
 
 const FANOUT: usize = 64;
-/// Where to look for a run is remembered for lengths up to this many pages: 64 KiB and its neighbors.
-const LONGEST_NOTED: usize = 32;
+/// The longest run, in pages, with its own entry in `runs_from`. It covers 64 KiB extents and similar sizes.
+const MAX_INDEXED_RUN: usize = 32;
 
 impl Space {
     /// `pages` pages, none of them free.
     pub(crate) fn new(pages: u64) -> Self {
         let mut space =
-            Space { levels: vec![Vec::new()], pages: 0, free: 0, runs_from: [0; LONGEST_NOTED + 1] };
+            Space { levels: vec![Vec::new()], pages: 0, free: 0, runs_from: [0; MAX_INDEXED_RUN + 1] };
         space.extend(pages);
         space
     }
@@ -48,7 +49,6 @@ impl Space {
         self.pages
     }
 
-    /// Free pages.
     pub(crate) fn free_pages(&self) -> u64 {
         self.free
     }
@@ -60,7 +60,7 @@ impl Space {
         let mut level = 0;
         loop {
             if self.levels.len() == level {
-                // A new top summarises what is there already.
+                // A new top level summarizes the existing one.
                 let below = &self.levels[level - 1];
                 let top = below.chunks(FANOUT).map(|words| {
                     words.iter().enumerate().fold(0, |bits, (i, word)| bits | u64::from(*word != 0) << i)
@@ -83,12 +83,12 @@ impl Space {
         word >> (page as usize % FANOUT) & 1 == 1
     }
 
-    /// Gives pages back. Panics when one of them is free already: nothing may be freed twice.
+    /// Frees pages. Panics on a double free.
     pub(crate) fn free(&mut self, first: u32, pages: u32) {
-        self.try_free(first, pages).unwrap_or_else(|page| panic!("page {page} is freed once"));
+        self.try_free(first, pages).unwrap_or_else(|page| panic!("page {page} is freed only once"));
     }
 
-    /// Gives pages back, unless one of them (the answer) is free already or beyond the bound; then nothing changes.
+    /// Frees pages. If one is already free or beyond the bound, returns that page and changes nothing.
     pub(crate) fn try_free(&mut self, first: u32, pages: u32) -> Result<(), u32> {
         let twice = |page: &u32| u64::from(*page) >= self.pages || self.is_free(*page);
         if let Some(page) = (first..first + pages).find(twice) {
@@ -107,21 +107,21 @@ impl Space {
             }
         }
         self.free += u64::from(pages);
-        self.note_run(first as usize, pages as usize);
+        self.index_run(first as usize, pages as usize);
         Ok(())
     }
 
-    /// Pages have become free: runs of the lengths they complete may begin here now.
-    fn note_run(&mut self, first: usize, pages: usize) {
-        let start = self.run_start(first, first.saturating_sub(LONGEST_NOTED));
-        let end = self.run_end(first + pages, first + pages + LONGEST_NOTED);
-        let longest = (end - start).min(LONGEST_NOTED);
-        for from in &mut self.runs_from[..=longest] {
+    /// Updates `runs_from` for the free run that the newly freed pages are part of.
+    fn index_run(&mut self, first: usize, pages: usize) {
+        let start = self.run_start(first, first.saturating_sub(MAX_INDEXED_RUN));
+        let end = self.run_end(first + pages, first + pages + MAX_INDEXED_RUN);
+        let max_len = (end - start).min(MAX_INDEXED_RUN);
+        for from in &mut self.runs_from[..=max_len] {
             *from = start.min(*from);
         }
     }
 
-    /// Makes every page free here that is free in `other`, unless one of them (the answer) is free in both.
+    /// Frees every page that is free in `other`. If a page is free in both, returns that page and changes nothing.
     pub(crate) fn try_free_all(&mut self, other: &Space) -> Result<(), u64> {
         for (index, (word, more)) in self.levels[0].iter().zip(&other.levels[0]).enumerate() {
             let both = word & more;
@@ -135,11 +135,11 @@ impl Space {
             }
         }
         self.free += other.free;
-        self.runs_from = [0; LONGEST_NOTED + 1];
+        self.runs_from = [0; MAX_INDEXED_RUN + 1];
         Ok(())
     }
 
-    /// Takes pages that are free.
+    /// Allocates the given pages, which must be free.
     pub(crate) fn take(&mut self, first: u32, pages: u32) {
         for page in first..first + pages {
             let mut at = page as usize;
@@ -155,20 +155,20 @@ impl Space {
         self.free -= u64::from(pages);
     }
 
-    /// Takes the lowest free page.
+    /// Allocates the lowest free page.
     pub(crate) fn alloc(&mut self) -> Option<u32> {
         let page = u32::try_from(self.next_free(0)?).expect("pages have 31 bits");
         self.take(page, 1);
         Some(page)
     }
 
-    /// Takes the lowest run of free pages that is long enough.
+    /// Allocates the lowest free run that is long enough.
     pub(crate) fn alloc_run(&mut self, pages: u32) -> Option<u32> {
         let wanted = pages as usize;
-        let start = self.find_run(self.runs_from[wanted.min(LONGEST_NOTED)], wanted);
-        // The next search for as many goes on from here.
+        let start = self.find_run(self.runs_from[wanted.min(MAX_INDEXED_RUN)], wanted);
+        // The next search for this length or more resumes here.
         let seen = start.unwrap_or_else(|| usize::try_from(self.pages).expect("pages have 31 bits"));
-        if wanted <= LONGEST_NOTED {
+        if wanted <= MAX_INDEXED_RUN {
             for from in &mut self.runs_from[wanted..] {
                 *from = seen.max(*from);
             }
@@ -178,29 +178,29 @@ impl Space {
         Some(first)
     }
 
-    /// The lowest run of free pages that is long enough; the caller knows that none begins below `from`. Looks at no
-    /// more runs than `looks`, which gets less.
-    pub(crate) fn lowest_run(&self, pages: u32, from: u32, looks: &mut usize) -> Search {
-        let from = self.runs_from[(pages as usize).min(LONGEST_NOTED)].max(from as usize);
-        self.search(from, pages as usize, looks)
+    /// Finds the lowest free run that is long enough, given that none starts below `from`. Each run examined decrements
+    /// `hole_budget`, and the search stops at zero.
+    pub(crate) fn lowest_run(&self, pages: u32, from: u32, hole_budget: &mut usize) -> Search {
+        let from = self.runs_from[(pages as usize).min(MAX_INDEXED_RUN)].max(from as usize);
+        self.search(from, pages as usize, hole_budget)
     }
 
     fn find_run(&self, from: usize, wanted: usize) -> Option<usize> {
         match self.search(from, wanted, &mut usize::MAX.clone()) {
             Search::Found(start) => Some(start as usize),
             Search::None => None,
-            Search::Until(_) => unreachable!("there are fewer runs than looks"),
+            Search::OutOfBudget(_) => unreachable!("the budget is unlimited"),
         }
     }
 
-    fn search(&self, from: usize, wanted: usize, looks: &mut usize) -> Search {
+    fn search(&self, from: usize, wanted: usize, hole_budget: &mut usize) -> Search {
         let page = |at: usize| u32::try_from(at).expect("pages have 31 bits");
         let Some(mut start) = self.next_free(from) else { return Search::None };
         loop {
-            if *looks == 0 {
-                return Search::Until(page(start));
+            if *hole_budget == 0 {
+                return Search::OutOfBudget(page(start));
             }
-            *looks -= 1;
+            *hole_budget -= 1;
             let end = self.run_end(start, start + wanted);
             if end - start >= wanted {
                 return Search::Found(page(start));
@@ -236,9 +236,9 @@ impl Space {
         }
     }
 
-    /// Lowers the bound. Panics unless everything beyond is free.
+    /// Lowers the bound. Panics unless all pages beyond it are free.
     pub(crate) fn truncate(&mut self, pages: u64) {
-        assert!(pages >= self.used_end() && pages <= self.pages, "only free pages are cut off");
+        assert!(pages >= self.used_end() && pages <= self.pages, "only free pages are truncated");
         self.free -= self.pages - pages;
         self.pages = pages;
         let mut bits = usize::try_from(pages).expect("pages have 31 bits");
@@ -248,7 +248,7 @@ impl Space {
             if let Some(last) = self.levels[level].last_mut().filter(|_| !bits.is_multiple_of(FANOUT)) {
                 *last &= (1 << (bits % FANOUT)) - 1;
             }
-            // The word may have become empty, which the level above says with its highest bit.
+            // If the last word became zero, clear its bit in the level above.
             if let (Some(0), Some(above)) =
                 (self.levels[level].last().copied(), self.levels.get_mut(level + 1))
             {
@@ -292,10 +292,10 @@ impl Space {
         at.min(limit)
     }
 
-    /// The first run of free pages from `from` on, or the first `most` pages of it.
-    pub(crate) fn first_run(&self, from: u32, most: u32) -> Option<(u32, u32)> {
+    /// The first free run at or after `from`, limited to `max` pages.
+    pub(crate) fn first_run(&self, from: u32, max: u32) -> Option<(u32, u32)> {
         let start = self.next_free(from as usize)?;
-        let end = self.run_end(start, start + most as usize);
+        let end = self.run_end(start, start + max as usize);
         Some((start as u32, (end - start) as u32))
     }
 
@@ -310,24 +310,24 @@ impl Space {
     }
 }
 
-/// Where the free map's topmost page is.
+/// A reference to the root page of the free map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MapRoot {
     pub(crate) page: u32,
     pub(crate) checksum: u32,
-    /// 0: the root is a bitmap; else directories above bitmaps.
+    /// 0 if the root is a bitmap; otherwise the number of directory levels above the bitmaps.
     pub(crate) level: u8,
 }
 
 /// Bytes of bitmap or directory in a page.
 const BODY_BYTES: usize = PAGE_BYTES - HEADER_BYTES;
-/// Pages one bitmap page tells about.
+/// The number of pages that one bitmap page covers.
 pub(crate) const PAGES_PER_BITMAP: u64 = BODY_BYTES as u64 * 8;
 const ENTRIES_PER_DIRECTORY: usize = BODY_BYTES / 8;
-/// Bucket number of free map pages: none.
+/// The bucket number in the header of free map pages.
 const NO_BUCKET: u8 = 0xff;
 
-/// Pages a free map over `pages` pages takes.
+/// The size in pages of a free map that covers `pages` pages.
 pub(crate) fn map_pages(pages: u64) -> u64 {
     let mut level = pages.div_ceil(PAGES_PER_BITMAP).max(1);
     let mut sum = level;
@@ -338,16 +338,16 @@ pub(crate) fn map_pages(pages: u64) -> u64 {
     sum
 }
 
-/// Writes the free map into `places` (as many as [`map_pages`] says) through `write`; bitmaps first, root last.
+/// Writes the free map to `locations`, whose length is [`map_pages`]: bitmaps first, root last.
 pub(crate) fn write_map(
     space: &Space,
-    places: &[u32],
+    locations: &[u32],
     generation: u64,
     mut write: impl FnMut(u32, &PageBytes) -> Result<(), Error>,
 ) -> Result<MapRoot, Error> {
-    let mut places = places.iter().copied();
+    let mut locations = locations.iter().copied();
     let mut put = |level: u8, body: &[u8]| {
-        let page = places.next().expect("as many places as pages");
+        let page = locations.next().expect("there is a location for every page");
         let mut bytes = [0; PAGE_BYTES];
         bytes[4] = Kind::FreeMap as u8;
         bytes[5] = NO_BUCKET;
@@ -360,7 +360,8 @@ pub(crate) fn write_map(
     };
     let bitmap: Vec<u8> = space.levels[0].iter().flat_map(|word| word.to_le_bytes()).collect();
     let mut level: Vec<MapRoot> = Vec::new();
-    let bitmaps = usize::try_from(space.pages.div_ceil(PAGES_PER_BITMAP).max(1)).expect("few");
+    let bitmaps =
+        usize::try_from(space.pages.div_ceil(PAGES_PER_BITMAP).max(1)).expect("the count fits a usize");
     let mut chunks = bitmap.chunks(BODY_BYTES);
     for _ in 0..bitmaps {
         level.push(put(0, chunks.next().unwrap_or_default())?);
@@ -381,14 +382,14 @@ pub(crate) fn write_map(
     Ok(level[0])
 }
 
-/// Reads a free map over `pages` pages. Returns the pages it is kept in, too.
+/// Reads a free map that covers `pages` pages. Also returns the pages that store the map.
 pub(crate) fn read_map(shared: &Shared, root: MapRoot, pages: u64) -> Result<(Space, Vec<u32>), Error> {
     let mut space = Space::new(pages);
-    let mut kept_in = Vec::new();
+    let mut stored_in = Vec::new();
     let mut words = Vec::new();
-    read_node(shared, root, map_pages(pages), &mut kept_in, &mut words)?;
-    if kept_in.len() as u64 != map_pages(pages) {
-        return Err(Error::damaged(root.page.into(), "free map does not cover the file"));
+    read_node(shared, root, map_pages(pages), &mut stored_in, &mut words)?;
+    if stored_in.len() as u64 != map_pages(pages) {
+        return Err(Error::corrupt(root.page.into(), "free map does not cover the file"));
     }
     words.resize(space.levels[0].len(), 0);
     for (index, word) in words.iter().enumerate() {
@@ -397,39 +398,39 @@ pub(crate) fn read_map(shared: &Shared, root: MapRoot, pages: u64) -> Result<(Sp
             let page = index as u64 * 64 + u64::from(bits.trailing_zeros());
             bits &= bits - 1;
             if page < 2 || page >= pages {
-                return Err(Error::damaged(
+                return Err(Error::corrupt(
                     root.page.into(),
-                    format!("free map names page {page} of {pages}"),
+                    format!("free map lists page {page} of {pages}"),
                 ));
             }
             space.free(page as u32, 1);
         }
     }
-    // A page that is named twice would be given back twice.
-    let mut sorted = kept_in.clone();
+    // A page that is listed twice would be freed twice.
+    let mut sorted = stored_in.clone();
     sorted.sort_unstable();
     if let Some(twice) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(Error::damaged(u64::from(twice[0]), "page of the free map is named twice by it"));
+        return Err(Error::corrupt(u64::from(twice[0]), "the free map refers to one of its own pages twice"));
     }
-    for page in &kept_in {
+    for page in &stored_in {
         if space.is_free(*page) {
-            return Err(Error::damaged(u64::from(*page), "page of the free map is free by its own account"));
+            return Err(Error::corrupt(u64::from(*page), "the free map lists one of its own pages as free"));
         }
     }
-    Ok((space, kept_in))
+    Ok((space, stored_in))
 }
 
 fn read_node(
     shared: &Shared,
     node: MapRoot,
-    most: u64,
-    kept_in: &mut Vec<u32>,
+    max: u64,
+    stored_in: &mut Vec<u32>,
     words: &mut Vec<u64>,
 ) -> Result<(), Error> {
-    if kept_in.len() as u64 >= most {
-        return Err(Error::damaged(node.page.into(), "free map has too many pages"));
+    if stored_in.len() as u64 >= max {
+        return Err(Error::corrupt(node.page.into(), "free map has too many pages"));
     }
-    kept_in.push(node.page);
+    stored_in.push(node.page);
     let bytes = shared.file_page(node.page, node.checksum)?;
     let page = Page::new(bytes);
     let len = page.len();
@@ -438,7 +439,7 @@ fn read_node(
         || len > BODY_BYTES
         || !len.is_multiple_of(8)
     {
-        return Err(Error::damaged(node.page.into(), "not the page of the free map that was expected"));
+        return Err(Error::corrupt(node.page.into(), "unexpected header in a page of the free map"));
     }
     let body = &bytes[HEADER_BYTES..HEADER_BYTES + len];
     for entry in body.chunks_exact(8) {
@@ -446,7 +447,7 @@ fn read_node(
             words.push(u64_at(entry, 0));
         } else {
             let child = MapRoot { page: u32_at(entry, 0), checksum: u32_at(entry, 4), level: node.level - 1 };
-            read_node(shared, child, most, kept_in, words)?;
+            read_node(shared, child, max, stored_in, words)?;
         }
     }
     Ok(())
@@ -458,7 +459,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     #[test]
-    fn takes_the_lowest_and_whole_runs() {
+    fn allocates_the_lowest_page_or_run_that_fits() {
         let mut space = Space::new(100_000);
         space.free(5, 3);
         space.free(70, 200);
@@ -471,7 +472,7 @@ mod tests {
         assert_eq!(space.free_pages(), 196 + 803);
     }
 
-    /// The lowest run by looking at every page.
+    /// Finds the lowest run by brute force.
     fn lowest_run(model: &std::collections::BTreeSet<u32>, pages: u32) -> Option<u32> {
         model.iter().copied().find(|first| (*first..first + pages).all(|page| model.contains(&page)))
     }
@@ -487,7 +488,7 @@ mod tests {
                 10 => {
                     let used_end = used.iter().max().map_or(0, |page| u64::from(*page) + 1);
                     assert_eq!(space.used_end(), used_end, "seed {seed} step {step}");
-                    // Never all of it: the largest runs need room.
+                    // Truncate rarely, so that the largest runs still find space.
                     if step % 40 == 0 {
                         let pages = random.random_range(used_end..=space.pages());
                         space.truncate(pages);

@@ -1,57 +1,57 @@
-//! Taking over what a checkpoint wrote, a slice at a time while the writer goes on.
+//! The swap: after a checkpoint, references to arena pages are replaced by references to their copies in the file.
 //!
-//! A checkpoint has put copies of arena pages into the file. The swap walks the working state by key, bucket after
-//! bucket, and makes references to such pages lead into the file. Between two slices anything may happen to the
-//! tree; what holds is
+//! The swap walks the working state in key order, bucket by bucket, in slices. A *placed* page is an arena page that
+//! the checkpoint has written. The tree may change freely between two slices. The invariant is:
 //!
-//! > every reference to a placed page covers keys that end beyond the position.
+//! > every reference to a placed page covers a key range that ends after the walk's position.
 //!
-//! It holds behind the walk, because a reference is swapped when the walk passes it, or because it was looked at and
-//! leads elsewhere. It goes on holding, because no change moves the end of what a reference covers to the left, and
-//! none makes a new reference to a placed page but by moving one with its separator: a split moves references to a
-//! new page, a merge into an older one, and the removal of a neighbor only widens what is left. So the walk goes on at
-//! the position's key, whatever page that is in by now, looks at what is on the way down, too, and at everything to
-//! the right.
+//! The walk establishes this, because it swaps every such reference that it passes. Changes preserve it, because no
+//! change moves the end of a reference's range to the left, and a new reference to a placed page only arises by moving
+//! one together with its separator. A split moves references to a new page, a merge moves them to an existing page, and
+//! the removal of a sibling only widens a range. So the walk resumes at the position's key, whichever page now holds
+//! it, and checks the path to that key and everything to its right.
 //!
-//! A placed branch goes as a whole: its copy in the file refers to the copies of what is below.
+//! A placed branch is swapped as a whole, because its copy in the file refers to the copies of its children.
 //!
-//! When the walk is through, nobody but views refers to a placed slot. Those that the writer had let go of on its own
-//! were changed meanwhile: their copies in the file belong to the durable state alone. Until then the checkpoint's
-//! view stays pinned, so that no placed slot is used for something else.
+//! After the walk, only views refer to placed slots. A slot that the writer has already retired was changed in the
+//! meantime, so only the durable state refers to its copy in the file. The checkpoint's view stays pinned until the
+//! end, so that no placed slot is reused.
 
 use std::sync::Arc;
+
+use mutants::fault;
 
 use crate::error::Error;
 
 use super::Tree;
-use super::checkpoint::{CheckpointDone, Placed};
+use super::checkpoint::{CheckpointDone, Placement};
 use super::edit::{entry, set_child, set_run};
 use super::meta::Root;
 use super::page::{Child, Ref, RunRef};
 use super::read::ReadTxn;
-use super::shared::Expect;
+use super::shared::ExpectedPage;
 
-/// What is left of a checkpoint to take over.
+/// A swap in progress.
 pub(crate) struct Swap {
-    /// The checkpoint's view: keeps placed slots from being taken for something else.
+    /// The checkpoint's view, which keeps placed slots from being reused.
     txn: ReadTxn,
-    /// Where each slot went, by slot: page (0: nowhere) and checksum.
-    places: Vec<(u32, u32)>,
-    /// What has not been let go of yet.
-    placed: Vec<Placed>,
+    /// By arena slot: the file page (0 if not written) and its checksum.
+    locations: Vec<(u32, u32)>,
+    /// The placed pages that are not yet retired.
+    placed: Vec<Placement>,
     bucket: usize,
-    /// Keys below are done in this bucket.
+    /// The key at which the walk resumes in `bucket`.
     position: Option<Vec<u8>>,
 }
 
 impl Swap {
-    fn place_of(&self, slot: u32) -> Option<(Ref, u32)> {
-        let (page, checksum) = self.places.get(slot as usize).copied()?;
+    fn location_of(&self, slot: u32) -> Option<(Ref, u32)> {
+        let (page, checksum) = self.locations.get(slot as usize).copied()?;
         (page != 0).then_some((Ref(page), checksum))
     }
 }
 
-/// A reference after a visit, and where to go on if the slice ended in there.
+/// The new reference to a visited page, and the resume key if the slice ended in its subtree.
 struct Visited {
     page: Ref,
     checksum: u32,
@@ -59,26 +59,26 @@ struct Visited {
 }
 
 impl Tree {
-    /// Whether it is a checkpoint of this tree.
+    /// Whether this tree started the checkpoint.
     pub(crate) fn has_begun(&self, done: &CheckpointDone) -> bool {
         Arc::ptr_eq(&done.txn.view.shared, &self.shared)
     }
 
-    /// Takes over what a checkpoint wrote; [`Tree::swap_slice`] does the rest. Its state is durable, pages that are in
-    /// no newer one become free, and the next checkpoint begins when the last slice is done.
+    /// Completes a checkpoint and starts its swap, which [`Tree::swap_slice`] continues. The state is now durable, and
+    /// the pages that it no longer contains become free. The next checkpoint can start after the last slice.
     pub(crate) fn swap_begin(&mut self, done: CheckpointDone) {
-        let CheckpointDone { txn, space, meta, map, placed, places } = done;
-        assert!(self.swap.is_none() && self.checkpoint_runs, "one checkpoint at a time");
+        let CheckpointDone { txn, space, meta, map, placed, locations } = done;
+        assert!(self.swap.is_none() && self.write_in_progress, "one checkpoint at a time");
         self.pages.return_space(space, meta.generation);
         self.durable_epoch = txn.view.epoch;
         self.durable = meta;
         self.checkpoint_wanted = false;
         self.durable_map = map;
-        self.swap = Some(Swap { txn, places, placed, bucket: 0, position: None });
+        self.swap = Some(Swap { txn, locations, placed, bucket: 0, position: None });
     }
 
-    /// Looks at up to `max_pages` pages for references to swap, or lets go of as many that were; whether there is
-    /// more. Whoever publishes afterwards shows readers the same contents.
+    /// Swaps references in up to `max_pages` pages, or retires swapped slots at a similar cost. Returns whether work
+    /// remains. The contents of the tree do not change.
     pub(crate) fn swap_slice(&mut self, max_pages: usize) -> Result<bool, Error> {
         let Some(mut swap) = self.swap.take() else { return Ok(false) };
         let mut budget = max_pages.max(1);
@@ -86,14 +86,14 @@ impl Tree {
             self.swap_bucket(&mut swap, &mut budget)?;
         }
         if swap.bucket == self.roots.len() {
-            self.let_go(&mut swap, budget);
+            self.retire_placed(&mut swap, budget);
         }
         if swap.bucket < self.roots.len() || !swap.placed.is_empty() {
             self.swap = Some(swap);
             return Ok(true);
         }
         self.swapped_epoch = self.pages.epoch();
-        self.checkpoint_runs = false;
+        self.write_in_progress = false;
         drop(swap);
         self.pages.sweep();
         self.pages.release(super::epochs::RELEASE_SLOTS_AT_PUBLISH);
@@ -119,8 +119,8 @@ impl Tree {
         Ok(())
     }
 
-    /// The file's place of what is in `slot`, or `slot` itself (or its private copy) with references to placed pages
-    /// swapped, from the one that covers `from` on. The depth is the tree's.
+    /// Returns the file location of `slot` if it is placed. Otherwise swaps the references in its subtree from the key
+    /// `from` on, and returns `slot` or its private copy. The recursion is as deep as the tree.
     fn swap_below(
         &mut self,
         slot: u32,
@@ -128,7 +128,7 @@ impl Tree {
         from: Option<&[u8]>,
         budget: &mut usize,
     ) -> Result<Visited, Error> {
-        if let Some((page, checksum)) = swap.place_of(slot) {
+        if let Some((page, checksum)) = swap.location_of(slot) {
             return Ok(Visited { page, checksum, stopped_at: None });
         }
         *budget = budget.saturating_sub(1);
@@ -137,7 +137,7 @@ impl Tree {
         if page.is_leaf() {
             for index in 0..page.len() {
                 let Some(run) = self.arena_page(slot).run(index) else { continue };
-                let Some((page, checksum)) = run.page.slot().and_then(|slot| swap.place_of(slot)) else {
+                let Some((page, checksum)) = run.page.slot().and_then(|slot| swap.location_of(slot)) else {
                     continue;
                 };
                 slot = self.private_copy(slot)?;
@@ -146,17 +146,12 @@ impl Tree {
             return Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None });
         }
         let first = from.map_or(0, |key| page.child_for(key));
-        #[cfg(test)]
-        let first = if self.options.planted == super::Planted::SwapSkips && from.is_some() {
-            (first + 1).min(page.len() - 1)
-        } else {
-            first
-        };
+        fault!(EngineFault::SwapSkips, let first = from.map_or(0, |_| (first + 1).min(page.len() - 1)));
         for index in first..page.len() {
             let child = self.arena_page(slot).child(index);
             let mut stopped_at = None;
             if let Some(below) = child.page.slot() {
-                // Only the first one can be behind the position in part.
+                // Only the first child can be partly before the position.
                 let from = from.filter(|_| index == first);
                 let visited = self.swap_below(below, swap, from, budget)?;
                 let Visited { page, checksum, .. } = visited;
@@ -177,14 +172,14 @@ impl Tree {
         Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None })
     }
 
-    fn let_go(&mut self, swap: &mut Swap, most: usize) {
+    fn retire_placed(&mut self, swap: &mut Swap, max: usize) {
         let epoch = swap.txn.view.epoch;
-        // Cheaper than looking at a page.
-        let from = swap.placed.len().saturating_sub(most.saturating_mul(8));
+        // Retiring a slot is cheaper than visiting a page.
+        let from = swap.placed.len().saturating_sub(max.saturating_mul(8));
         for placed in swap.placed.drain(from..) {
             if self.pages.is_retired(placed.slot) {
-                // Changed meanwhile: the file's copy belongs to the durable state alone.
-                self.pages.retire_unseen(placed.page, placed.pages, epoch);
+                // The page was changed in the meantime, so only the durable state refers to its copy.
+                self.pages.retire_unreferenced(placed.page, placed.pages, epoch);
             } else {
                 self.pages.retire_slots(placed.slot, placed.pages);
             }
@@ -192,7 +187,7 @@ impl Tree {
     }
 
     fn private_copy(&mut self, slot: u32) -> Result<u32, Error> {
-        // Neither checksum nor level is looked at for a page of the arena that is only copied.
-        self.privately(Expect { page: Ref::arena(slot), checksum: 0, bucket: 0, level: 0 })
+        // Copying an arena page ignores checksum, bucket and level.
+        self.copy_on_write(ExpectedPage { page: Ref::arena(slot), checksum: 0, bucket: 0, level: 0 })
     }
 }

@@ -1,27 +1,28 @@
-//! The single writer.
+//! The writer: opening a tree, puts and deletes.
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mutants::fault;
+
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, PAGE_BYTES};
 use crate::mmap::{Arena, PageBuffer};
-use crate::planted::{Fault, planted};
 use crate::schema::{BUCKETS, Bucket};
 
-use super::checkpoint::Home;
+use super::checkpoint::ReturnSlot;
 use super::cursor::Cursor;
 use super::defragment::Defragmenter;
 use super::descent::Descent;
 use super::early_values::EarlyValues;
 use super::edit::{self, Entry, Shape, build, entry, put_u32, run_bytes, set_child};
 use super::epochs::Epochs;
-use super::meta::{self, Found, Meta, Root, Roots};
+use super::meta::{self, FileState, Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
 use super::read::{BucketView, View};
-use super::shared::{Expect, Shared};
+use super::shared::{ExpectedPage, Shared};
 use super::space::{Space, read_map};
 use super::swap::Swap;
 use super::tail::OpenValue;
@@ -36,38 +37,37 @@ pub(crate) struct Tree {
     pub(super) roots: Roots,
     pub(super) meta: UserMeta,
     pub(super) durable: Meta,
-    /// The pages the free map of the last completed checkpoint is kept in.
+    /// The pages that store the free map of the last completed checkpoint.
     pub(super) durable_map: Vec<u32>,
     /// The epoch of the last completed checkpoint.
     pub(super) durable_epoch: u64,
-    /// The epoch in which references were last swapped. Older views refer to memory where the working state refers
-    /// to the file: a checkpoint of one would write those pages again.
+    /// The epoch of the last swap. Older views still refer to arena pages that are now in the file, so a checkpoint of
+    /// such a view would write them again.
     pub(super) swapped_epoch: u64,
-    /// From the beginning of a checkpoint to the end of its swap, or until it was given up; and while values are written
-    /// early.
-    pub(super) checkpoint_runs: bool,
-    /// Where a checkpoint that comes to nothing leaves the free pages.
-    pub(super) home: Home,
+    /// Set from the start of a checkpoint to the end of its swap or its abort, and during an early write.
+    pub(super) write_in_progress: bool,
+    /// Where an aborted background write leaves the free pages.
+    pub(super) return_slot: ReturnSlot,
     pub(super) early: EarlyValues,
     pub(super) swap: Option<Swap>,
     pub(super) defragmenter: Option<Defragmenter>,
-    /// Slices of defragmentation look at nothing that was not read beforehand.
-    pub(super) stays_warm: bool,
-    /// Counts what is read beforehand for: what was read for something earlier says nothing.
-    pub(super) warm_rounds: u64,
-    /// A checkpoint is to be taken though nothing is new.
+    /// Defragmentation slices only visit pages that were read ahead.
+    pub(super) requires_read_ahead: bool,
+    /// Numbers the defragmentation rounds, so that read-ahead for an earlier round is ignored.
+    pub(super) defragment_rounds: u64,
+    /// The next checkpoint starts even if nothing has changed.
     pub(super) checkpoint_wanted: bool,
-    /// What was wrong with the other meta page when the tree was opened.
+    /// Why the other meta page was invalid when the tree was opened.
     pub(super) other_meta: Option<String>,
     /// The value that is still growing.
     pub(super) open: Option<OpenValue>,
-    /// Branches from the root to the leaf in hand; kept between calls for its memory.
+    /// The branches from the root to the current leaf. A field, so that the allocation is reused.
     pub(super) path: Vec<Step>,
-    /// Counts what was set and removed, by bucket.
+    /// By bucket: the number of puts and deletes.
     pub(super) changes: [u64; BUCKETS],
 }
 
-/// A private branch and the child that was taken.
+/// A private branch on the path, and the index of the child that was followed.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
     pub(super) slot: u32,
@@ -75,31 +75,35 @@ pub(super) struct Step {
 }
 
 impl Tree {
-    /// Opens the newest durable state, or creates an empty one in an empty file. Writes nothing to a file that
-    /// holds a state, but syncs it: whoever wrote it may have been killed between a meta page and its sync, and pages
-    /// that the state of that page does not contain are overwritten from here on.
+    /// Opens the newest durable state, or initializes an empty file. An existing file is synced but not written. The
+    /// sync is needed because the previous process may have died between writing a meta page and syncing it, and this
+    /// process will overwrite the pages that are free in that state.
     pub(crate) fn open(file: Arc<dyn File>, options: TreeOptions) -> Result<Tree, Error> {
         let name = file.describe();
-        Tree::open_named(file, options).map_err(|e| e.of_file(&name))
+        Tree::open_named(file, options).map_err(|e| e.with_file_name(&name))
     }
 
     fn open_named(file: Arc<dyn File>, options: TreeOptions) -> Result<Tree, Error> {
         let len = file.len().map_err(|e| Error::io("length", 0, e))?;
-        if len > 0 && !planted(Fault::OpensUnsynced) {
+        let needs_sync = len > 0;
+        fault!(EngineFault::OpensUnsynced, let needs_sync = false);
+        if needs_sync {
             file.sync().map_err(|e| Error::io("sync", 0, e))?;
         }
-        let map = super::map_with_room(&*file, options.reserve_bytes, len)?;
-        let metas = meta::on_device(&*file, &map, len)?;
-        let found = meta::find(len, |slot| metas[slot as usize])?;
-        let reserve = super::reserve_for_changes(options.memory_bytes);
+        let map = super::map_for_growth(&*file, options.reserve_bytes, len)?;
+        let metas = meta::read_from_device(&*file, &map, len)?;
+        let found = meta::select(len, |slot| metas[slot as usize])?;
+        let reserve = super::arena_reserve_bytes(options.memory_bytes);
         let (arena, writer) = Arena::reserve(reserve).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
         let shared = Shared::new(map, arena, len / PAGE_BYTES as u64, file.describe());
         let shared = Arc::new(shared.with_device(&file));
         let (durable, other_meta) = match found {
-            Found::New => (create(&*file, &shared)?, None),
-            Found::State(meta, other) => (*meta, other.map(|e| e.of_file(shared.name()).to_string())),
+            FileState::New => (create(&*file, &shared)?, None),
+            FileState::Existing(meta, other) => {
+                (*meta, other.map(|e| e.with_file_name(shared.name()).to_string()))
+            }
         };
-        // Of the other page it is known what it holds, if it could be read.
+        // The other meta page, if it is valid, holds the previous generation.
         let known = [(0, true), (1, other_meta.is_none() && durable.generation > 0)];
         for (back, _) in known.into_iter().filter(|(_, known)| *known) {
             let generation = durable.generation - back;
@@ -112,8 +116,7 @@ impl Tree {
         let (roots, meta) = (durable.roots, durable.user);
         let view = Arc::new(View { shared: Arc::clone(&shared), epoch: 0, roots, meta, open: None });
         let pages = Epochs::new(writer, shared.arena().slots(), view, space);
-        #[cfg(test)]
-        let pages = pages.plant(options.planted);
+
         Ok(Tree {
             shared,
             file,
@@ -125,13 +128,13 @@ impl Tree {
             durable_map,
             durable_epoch: 0,
             swapped_epoch: 0,
-            checkpoint_runs: false,
-            home: Home::default(),
+            write_in_progress: false,
+            return_slot: ReturnSlot::default(),
             early: EarlyValues::default(),
             swap: None,
             defragmenter: None,
-            stays_warm: false,
-            warm_rounds: 0,
+            requires_read_ahead: false,
+            defragment_rounds: 0,
             checkpoint_wanted: false,
             other_meta,
             open: None,
@@ -140,7 +143,7 @@ impl Tree {
         })
     }
 
-    /// The value of `key`, own unpublished changes included.
+    /// The value of `key` in the working state.
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
         self.bucket(bucket).get(key)
     }
@@ -155,7 +158,7 @@ impl Tree {
         self.bucket(bucket).count(from, to)
     }
 
-    /// Sets `key`. Seen by nobody else before [`Tree::publish`].
+    /// Sets `key`. Readers see the change after [`Tree::publish`].
     pub(crate) fn put(
         &mut self,
         bucket: Bucket,
@@ -163,28 +166,28 @@ impl Tree {
         value: &[u8],
         weight: Weight,
     ) -> Result<(), Error> {
-        self.put_on(&Descent::unknown(bucket, key), value, weight)
+        self.put_with(&Descent::unknown(bucket, key), value, weight)
     }
 
-    pub(super) fn put_on(
+    pub(super) fn put_with(
         &mut self,
         descent: &Descent<'_>,
         value: &[u8],
         weight: Weight,
     ) -> Result<(), Error> {
-        self.check()?;
+        self.check_usable()?;
         check_limit("key length", descent.key.len(), MAX_KEY_BYTES)?;
         check_limit("value length", value.len(), MAX_VALUE_BYTES)?;
         if descent.key.len() + value.len() > MAX_INLINE_BYTES {
             let run = self.write_run(value)?;
-            self.note_whole(descent.bucket, descent.key.to_vec(), run);
+            self.queue_early_write(descent.bucket, descent.key.to_vec(), run);
             return self.put_cell(descent, VALUE_IN_RUN, &run_bytes(run), weight);
         }
         let word = u16::try_from(value.len()).expect("inline values are short");
         self.put_cell(descent, word, value, weight)
     }
 
-    /// Sets `key` to a run of the arena that belongs to nothing yet.
+    /// Sets `key` to an arena run that no entry refers to yet.
     pub(super) fn put_run(
         &mut self,
         bucket: Bucket,
@@ -195,7 +198,7 @@ impl Tree {
         self.put_cell(&Descent::unknown(bucket, key), VALUE_IN_RUN, &run_bytes(run), weight)
     }
 
-    /// Sets a key to a leaf cell's value word and the bytes that go with it.
+    /// Writes the leaf cell of a key: its value word and its value bytes.
     fn put_cell(
         &mut self,
         descent: &Descent<'_>,
@@ -207,11 +210,11 @@ impl Tree {
             word |= VALUE_DEAD;
         }
         let fixed = word.to_le_bytes();
-        let leaf = self.descend_on(descent)?;
+        let leaf = self.descend_with(descent)?;
         let Descent { bucket, key, .. } = *descent;
         self.changes[usize::from(bucket.0)] += 1;
         let page = self.arena_page(leaf);
-        let (found, last) = (descent.place_in(page), page.len());
+        let (found, last) = (descent.index_in(page), page.len());
         let added = i64::from(weight == Weight::Live);
         let (index, fitted, delta) = match found {
             Ok(index) => {
@@ -228,31 +231,31 @@ impl Tree {
         if fitted {
             return Ok(());
         }
-        // Append-only buckets grow at the right edge: the page left behind stays full.
+        // An append-only bucket grows at its right edge, so a split there leaves the left page full.
         let ascending = found == Err(last) && self.at_right_edge();
         let new = Entry { prefix: &[], suffix: key, fixed: &fixed, value };
         let split = self.rebuild(leaf, index, found.is_ok(), new, ascending)?;
-        self.grow(bucket, split, ascending)
+        self.propagate_split(bucket, split, ascending)
     }
 
-    /// Removes `key`; whether it was there.
+    /// Removes `key`. Returns whether it existed.
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<bool, Error> {
-        self.check()?;
+        self.check_usable()?;
         if self.bucket(bucket).weight(key)?.is_none() {
             return Ok(false);
         }
         let leaf = self.descend(bucket, key)?;
         self.changes[usize::from(bucket.0)] += 1;
         let page = self.arena_page(leaf);
-        let index = page.search(key).expect("the key was there a moment ago");
-        let counts = page.weight(index) == Weight::Live && !planted(Fault::CountDrifts);
-        let delta = -i64::from(counts);
+        let index = page.search(key).expect("the key was just found");
+        let delta = -i64::from(page.weight(index) == Weight::Live);
+        fault!(EngineFault::CountDrifts, let delta = 0);
         if let Some(run) = page.run(index) {
             self.retire_run(run)?;
         }
         edit::remove(self.pages.page_mut(leaf), index);
         self.add_to_counts(bucket, delta);
-        self.shrink(bucket, leaf)?;
+        self.rebalance(bucket, leaf)?;
         Ok(true)
     }
 
@@ -260,13 +263,14 @@ impl Tree {
         BucketView { shared: &self.shared, bucket, root: self.roots[usize::from(bucket.0)] }
     }
 
-    /// A page of the arena; borrowed from the whole tree, so that nothing is written meanwhile.
+    /// An arena page. It borrows the whole tree, which prevents writes while it is in use.
     pub(super) fn arena_page(&self, slot: u32) -> Page<'_> {
         Page::new(self.shared.arena().page(slot))
     }
 
-    /// A copy of the page that only the writer knows of, unless it is one. The caller stores the reference.
-    pub(super) fn privately(&mut self, expect: Expect) -> Result<u32, Error> {
+    /// Returns the slot of a private, writable copy of a page, and copies only if needed. The caller updates the
+    /// reference.
+    pub(super) fn copy_on_write(&mut self, expect: ExpectedPage) -> Result<u32, Error> {
         if let Some(slot) = expect.page.slot() {
             if self.pages.is_private(slot) {
                 return Ok(slot);
@@ -276,7 +280,7 @@ impl Tree {
             self.pages.retire_slots(slot, 1);
             return Ok(copy);
         }
-        self.shared.ask_for(expect.page, PAGE_BYTES);
+        self.shared.cpu_prefetch(expect.page, PAGE_BYTES);
         let page = self.shared.page(expect)?;
         let copy = self.pages.alloc(1)?;
         self.pages.page_mut(copy).copy_from_slice(page.bytes());
@@ -284,30 +288,30 @@ impl Tree {
         Ok(copy)
     }
 
-    /// Goes to the leaf for `key` and makes everything on the way private. Fills `path`.
+    /// Descends to the leaf for `key`, makes every page on the path private, and fills `path`.
     pub(super) fn descend(&mut self, bucket: Bucket, key: &[u8]) -> Result<u32, Error> {
-        self.descend_on(&Descent::unknown(bucket, key))
+        self.descend_with(&Descent::unknown(bucket, key))
     }
 
-    fn descend_on(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
+    fn descend_with(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
         let bucket = descent.bucket;
         self.path.clear();
         let root = self.roots[usize::from(bucket.0)];
         let mut slot = if root.page.is_none() {
             let slot = self.pages.alloc(1)?;
             let built = build(self.pages.page_mut(slot), Shape::at(bucket.0, 0), &[], 0);
-            assert!(built, "nothing fits in a page");
+            assert!(built, "an empty leaf fits in a page");
             slot
         } else {
             let Root { page, checksum, level, .. } = root;
-            self.privately(Expect { page, checksum, bucket: bucket.0, level })?
+            self.copy_on_write(ExpectedPage { page, checksum, bucket: bucket.0, level })?
         };
         self.roots[usize::from(bucket.0)] = Root { page: Ref::arena(slot), checksum: 0, ..root };
         for level in (0..root.level).rev() {
             let page = self.arena_page(slot);
             let index = descent.child_of(page);
             let Child { page, checksum, count } = page.child(index);
-            let below = self.privately(Expect { page, checksum, bucket: bucket.0, level })?;
+            let below = self.copy_on_write(ExpectedPage { page, checksum, bucket: bucket.0, level })?;
             let child = Child { page: Ref::arena(below), checksum: 0, count };
             if page != child.page {
                 set_child(self.pages.page_mut(slot), index, child);
@@ -318,8 +322,8 @@ impl Tree {
         Ok(slot)
     }
 
-    /// The first key behind the leaf that the last descent has led to; none behind the last one.
-    pub(super) fn behind_path(&self) -> Option<Vec<u8>> {
+    /// The separator after the leaf of the last descent; `None` for the rightmost leaf.
+    pub(super) fn key_after_path(&self) -> Option<Vec<u8>> {
         self.path.iter().rev().find_map(|step| {
             let page = self.arena_page(step.slot);
             (step.index + 1 < page.len()).then(|| entry(page, step.index + 1).key())
@@ -353,7 +357,7 @@ impl Tree {
 
     pub(super) fn retire_run(&mut self, run: RunRef) -> Result<(), Error> {
         match run.page.slot() {
-            Some(slot) if self.keeps_flying(slot) => {}
+            Some(slot) if self.defer_retire(slot) => {}
             Some(slot) => self.pages.retire_slots(slot, run.pages()),
             None => {
                 let generation = self.shared.run_generation(run)?;

@@ -1,40 +1,44 @@
-//! Memory is given back in the system's pages, whatever their size, and takes nothing along.
+//! Memory is released in whole OS pages of any size, without affecting other slots.
 
 use super::*;
 
 const SYSTEM_PAGES: [usize; 4] = [4 << 10, 8 << 10, 16 << 10, 64 << 10];
 
 #[test]
-fn only_whole_pages_of_the_system_and_all_of_them() {
+fn aligned_range_covers_exactly_the_whole_os_pages() {
     for system in SYSTEM_PAGES {
         for (first, end) in (0..40).flat_map(|first| (first..80).map(move |end| (first, end))) {
             let bytes = first * PAGE_BYTES..end * PAGE_BYTES;
-            let whole = whole_pages(bytes.clone(), system);
+            let aligned = aligned_range(bytes.clone(), system);
             let inside = |at: usize| bytes.start <= at && at + system <= bytes.end;
             let expected: Vec<_> = (0..80 * PAGE_BYTES).step_by(system).filter(|at| inside(*at)).collect();
-            assert_eq!(whole.clone().step_by(system).collect::<Vec<_>>(), expected, "{bytes:?} of {system}");
-            assert!(whole.len().is_multiple_of(system) && whole.start.is_multiple_of(system));
+            assert_eq!(
+                aligned.clone().step_by(system).collect::<Vec<_>>(),
+                expected,
+                "{bytes:?} of {system}"
+            );
+            assert!(aligned.len().is_multiple_of(system) && aligned.start.is_multiple_of(system));
         }
     }
 }
 
-/// Slots that a page of the system shares with one in use keep what is in them; the others are given back.
+/// Free slots that share an OS page with a slot in use keep their contents. The others are released.
 #[test]
-fn neighbors_of_what_is_given_back_stay() {
+fn release_keeps_neighboring_slots() {
     for system in SYSTEM_PAGES.into_iter().filter(|page| page.is_multiple_of(rustix::param::page_size())) {
         let map = MmapRaw::from(MmapOptions::new().len(1 << 20).map_anon().unwrap());
-        let arena = Arc::new(Arena { map, charge: Charge::Written, system_page: system });
+        let arena = Arc::new(Arena { map, accounting: Accounting::Written, system_page: system });
         let mut writer = ArenaWriter { arena: Arc::clone(&arena), writable: 0, births: Vec::new(), epoch: 1 };
         writer.take(0, 128);
         writer.run_mut(0, 128).fill(7);
         writer.free(5, 100);
         writer.release(5, 100).unwrap();
         let per_page = u32::try_from(system / PAGE_BYTES).unwrap();
-        let given = 5u32.next_multiple_of(per_page)..105 / per_page * per_page;
-        assert!(given.len() >= 64, "{given:?}");
+        let input = 5u32.next_multiple_of(per_page)..105 / per_page * per_page;
+        assert!(input.len() >= 64, "{input:?}");
         for slot in 0..128 {
             let page = arena.page(slot);
-            if given.contains(&slot) {
+            if input.contains(&slot) {
                 assert!(page.iter().all(|byte| *byte == 0), "slot {slot} of pages of {system}");
             } else {
                 assert!(page.iter().all(|byte| *byte != 0), "slot {slot} of pages of {system}");
@@ -44,8 +48,8 @@ fn neighbors_of_what_is_given_back_stay() {
     }
 }
 
-/// Bytes of the arena that the system has promised: what may be written to.
-fn promised(arena: &Arena) -> usize {
+/// The writable bytes of the arena, which strict accounting counts as committed.
+fn committed(arena: &Arena) -> usize {
     let (start, end) = (arena.map.as_ptr() as usize, arena.map.as_ptr() as usize + arena.map.len());
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
     let lines = maps.lines().filter_map(|line| {
@@ -58,14 +62,14 @@ fn promised(arena: &Arena) -> usize {
     lines.sum()
 }
 
-/// As where `vm.overcommit_memory` is 2.
+/// Simulates `vm.overcommit_memory` = 2.
 #[test]
-fn what_counts_as_used_is_made_writable_as_it_is_needed() {
-    let (arena, mut writer) = Arena::reserve_as(Charge::Writable, 8 << 30).unwrap();
-    assert_eq!((arena.map.len(), promised(&arena)), (8 << 30, 0));
+fn strict_accounting_commits_memory_on_demand() {
+    let (arena, mut writer) = Arena::reserve_as(Accounting::Writable, 8 << 30).unwrap();
+    assert_eq!((arena.map.len(), committed(&arena)), (8 << 30, 0));
     for slots in [1024, 1024, 2048, 5000] {
         writer.grow(slots).unwrap();
-        assert_eq!(promised(&arena), slots as usize * PAGE_BYTES);
+        assert_eq!(committed(&arena), slots as usize * PAGE_BYTES);
     }
     writer.take(0, 5000);
     writer.run_mut(0, 5000).fill(7);

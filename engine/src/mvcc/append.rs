@@ -1,19 +1,20 @@
-//! Where new records go: to the end of the open extent.
+//! Appending records to the open extent.
+
+use mutants::fault;
 
 use super::contents::inconsistent;
-use super::extent::{self, AS_APPENDED, HEAD_BYTES, PLACE_BYTES, Spot};
-use super::planted::{Fault, planted};
+use super::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Location};
 use super::{Revision, Store, records};
 use crate::error::Error;
-use crate::limits::{EXTENT_LEAST_BYTES, EXTENT_MOST_BYTES, EXTENT_MOST_RECORDS, PAGE_BYTES};
+use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
 use crate::schema;
 
-/// Pages of a run in which an extent grows: room for it, for its directory once more, and for rounding up. Only
-/// pages that are written take memory.
+/// The size in pages of the run of an open extent: the largest extent, a second copy of its directory, and one page for
+/// rounding. Only written pages use memory.
 const TAIL_PAGES: usize =
-    EXTENT_MOST_BYTES / PAGE_BYTES + (EXTENT_MOST_RECORDS * PLACE_BYTES).div_ceil(PAGE_BYTES) + 1;
+    EXTENT_MAX_BYTES / PAGE_BYTES + (EXTENT_MAX_RECORDS * DIR_ENTRY_BYTES).div_ceil(PAGE_BYTES) + 1;
 
-/// What the writer knows of the open extent. Its bytes are the tree's open value.
+/// The writer's summary of the open extent. The bytes are in the tree's open value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tail {
     pub(crate) first: Revision,
@@ -23,49 +24,50 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Whether one more record is put here. Its place could always be said when it is.
-    fn takes(&self, revision: Revision, bytes: usize) -> bool {
+    /// Whether the next record belongs in this extent. If so, its directory entry can be encoded.
+    fn accepts(&self, revision: Revision, bytes: usize) -> bool {
         !extent::closes_before(self.count, self.bytes, bytes)
-            && extent::place(self.first, revision, self.bytes).is_some()
+            && extent::dir_entry(self.first, revision, self.bytes).is_some()
     }
 }
 
 impl Store {
-    /// Adds a record to history; `revision` is beyond every other. Returns where in its extent it is now.
-    pub(crate) fn append_record(&mut self, revision: Revision, bytes: &[u8]) -> Result<Spot, Error> {
-        if self.tail.is_some_and(|tail| !tail.takes(revision, bytes.len())) {
+    /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
+    pub(crate) fn append_record(&mut self, revision: Revision, bytes: &[u8]) -> Result<Location, Error> {
+        if self.tail.is_some_and(|tail| !tail.accepts(revision, bytes.len())) {
             self.close_tail()?;
         }
         let mut tail = match self.tail {
             Some(tail) => tail,
             None => self.open_tail(revision, bytes.len())?,
         };
-        let place = extent::place(tail.first, revision, tail.bytes).expect("the extent takes the record");
-        self.tree.extend_open(bytes, &place.to_le_bytes())?;
-        let offset = u16::try_from(tail.bytes).expect("the record's place was said");
+        let entry =
+            extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
+        self.tree.extend_open(bytes, &entry.to_le_bytes())?;
+        let offset = u16::try_from(tail.bytes).expect("the offset fits a directory entry");
         let len = u32::try_from(bytes.len()).expect("records are below 4 GiB");
         tail.count += 1;
         tail.bytes += bytes.len();
         tail.last = revision;
         self.appended += bytes.len() as u64;
         self.tail = Some(tail);
-        Ok(Spot { offset, len })
+        Ok(Location { offset, len })
     }
 
-    /// Puts the open extent into the tree, where it replaces the shorter one it continued.
+    /// Puts the open extent into the tree. If it continues a shorter extent, it replaces that one.
     pub(super) fn close_tail(&mut self) -> Result<(), Error> {
         let Some(tail) = self.tail.take() else { return Ok(()) };
-        let span = u32::try_from(tail.last.main - tail.first.main).expect("the last record's place was said");
+        let span = u32::try_from(tail.last.main - tail.first.main).expect("the span fits a directory entry");
         self.tree.close_open(schema::REVISIONS, &extent::head(tail.count, span))
     }
 
-    /// Begins an extent for a record, or continues the last one in a copy.
+    /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
     fn open_tail(&mut self, revision: Revision, bytes: usize) -> Result<Tail, Error> {
         if let Some(tail) = self.continue_last(revision, bytes)? {
             return Ok(tail);
         }
-        // Room for the record alone, its place twice, and rounding up.
-        let alone = extent::run_bytes(1, bytes) + PLACE_BYTES + PAGE_BYTES;
+        // Space for the record, two copies of its directory entry, and rounding.
+        let alone = extent::run_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
         let pages =
             u32::try_from(alone.div_ceil(PAGE_BYTES).max(TAIL_PAGES)).expect("records are below 4 GiB");
         self.tree.open_at(revision.to_key(), pages, HEAD_BYTES, AS_APPENDED)?;
@@ -75,26 +77,26 @@ impl Store {
     fn continue_last(&mut self, revision: Revision, bytes: usize) -> Result<Option<Tail>, Error> {
         let bucket = self.tree.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(revision.to_number())? else { return Ok(None) };
-        if found.value().len() >= EXTENT_LEAST_BYTES {
+        if found.value().len() >= EXTENT_MIN_BYTES {
             return Ok(None);
         }
         let (extent, weight) = (records::extent(bucket, found)?, found.weight());
         let first = extent.first;
-        let garbled = || inconsistent(format_args!("the extent of {first:?} is garbled"));
-        let last = extent.last().ok_or_else(garbled)?;
+        let malformed = || inconsistent(format_args!("the extent of {first:?} is malformed"));
+        let last = extent.last().ok_or_else(malformed)?;
         if last >= revision {
-            return Err(inconsistent(format_args!("{last:?} is in the way of {revision:?}")));
+            return Err(inconsistent(format_args!("{revision:?} is not after the last record {last:?}")));
         }
         let (records, directory) = extent.parts();
         let tail = Tail { first, last, count: extent.len(), bytes: records.len() };
-        // What compaction knows of an extent would not fit its continuation.
+        // The extent's entry in `dropped` would not match the longer extent.
         let known = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
-        if known || !tail.takes(revision, bytes) {
+        if known || !tail.accepts(revision, bytes) {
             return Ok(None);
         }
         let (records, directory) = (records.to_vec(), directory.to_vec());
-        let weight = if planted(Fault::ContinuedAsAppended) { AS_APPENDED } else { weight };
-        // The old records stay where they were, and so does what is known of their places.
+        fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
+        // The old records keep their offsets, so the extent keeps its weight.
         self.tree.open_at(first.to_key(), TAIL_PAGES as u32, HEAD_BYTES, weight)?;
         self.tree.extend_open(&records, &directory)?;
         Ok(Some(tail))

@@ -1,43 +1,42 @@
-//! Proof that heads, records and leases agree with each other. The tree's own check proves that the pages do.
+//! The audit checks that heads, records and leases are consistent. The tree's check covers the pages.
 
 use super::Revision;
-use super::contents::{Contents, decode_head, shown};
+use super::contents::{Contents, decode_head, display_key};
 use super::long_keys::is_long;
 use super::record::{KeyValue, Record};
-use super::records::{Finder, Lead, decode_dropped, revision_of};
+use super::records::{Located, RecordFinder, decode_dropped, revision_of};
 use super::write::lease_entry;
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::schema;
 
-/// Enough to see what is wrong.
-const MOST_FINDINGS: usize = 100;
+const MAX_FINDINGS: usize = 100;
 
 impl Contents<'_> {
-    /// Looks at every head, record and lease entry, and says what contradicts what; empty when all agree.
+    /// Checks every head, record and lease entry. Returns the inconsistencies found.
     pub fn audit(&self) -> Result<Vec<String>, Error> {
         let mut findings = Vec::new();
         let leased = self.audit_heads(&mut findings)?;
         self.audit_records(&mut findings)?;
         self.audit_dropped(&mut findings)?;
         self.audit_leases(leased, &mut findings)?;
-        findings.truncate(MOST_FINDINGS);
+        findings.truncate(MAX_FINDINGS);
         Ok(findings)
     }
 
-    /// Every head is what its newest record says. Returns how many keys have a lease.
+    /// Checks that every head matches its newest record. Returns the number of keys with a lease.
     fn audit_heads(&self, findings: &mut Vec<String>) -> Result<usize, Error> {
         let mut leased = 0;
-        let finder = Finder::for_many(self)?;
+        let finder = RecordFinder::for_many(self)?;
         let mut cursor = self.cursor(schema::KEYS);
         let mut found = cursor.first()?;
         let (mut before, mut scratch): (&[u8], _) = (&[], Vec::new());
-        while found && findings.len() < MOST_FINDINGS {
+        while found && findings.len() < MAX_FINDINGS {
             let entry = cursor.key();
             let long = if is_long(entry) { Some(self.long_key(entry, cursor.value()?)?) } else { None };
             let key = long.unwrap_or(entry);
             let stored = decode_head(key, cursor.value()?)?;
-            let (head, revision, name) = (stored.head, stored.revision(), shown(key));
+            let (head, revision, name) = (stored.head, stored.revision(), display_key(key));
             if let Some(key) = long {
                 if key <= before {
                     findings.push(format!("label of \"{name}\" is not in the order of keys"));
@@ -51,26 +50,26 @@ impl Contents<'_> {
                     && (kv.version, kv.lease) == (head.version, head.lease)
             });
             if !same || record.is_tombstone() != stored.deleted {
-                findings.push(format!("head of \"{name}\" is {stored:?}, its record says {kv:?}"));
+                findings.push(format!("head of \"{name}\" is {stored:?}, but its record is {kv:?}"));
             }
-            let misled = match finder.lead(revision, stored.spot) {
-                Ok(Lead::Record(bytes)) => Record::parse(revision, bytes)
+            let misplaced_record = match finder.locate(revision, stored.location) {
+                Ok(Located::Record(bytes)) => Record::parse(revision, bytes)
                     .is_none_or(|there| !std::ptr::eq(there.event(), record.event())),
-                Ok(Lead::Open(_) | Lead::Extent(..)) => false,
+                Ok(Located::Open(_) | Located::Extent(..)) => false,
                 Err(Error::Inconsistent { .. }) => true,
                 Err(error) => return Err(error),
             };
-            if misled {
-                findings.push(format!("head of \"{name}\" looks for its record elsewhere: {stored:?}"));
+            if misplaced_record {
+                findings.push(format!("head of \"{name}\" has the wrong record location: {stored:?}"));
             }
             if (cursor.weight() == Weight::Dead) != stored.deleted || head.modified > self.revision() {
-                findings.push(format!("head of \"{name}\" weighs {:?}: {stored:?}", cursor.weight()));
+                findings.push(format!("head of \"{name}\" has the weight {:?}: {stored:?}", cursor.weight()));
             }
             if head.lease != 0 {
                 leased += 1;
                 let (bucket, entry) = lease_entry(&mut scratch, key, &head);
                 if self.lookup(bucket, entry)?.is_none() {
-                    findings.push(format!("lease {} does not know its key \"{name}\"", head.lease));
+                    findings.push(format!("lease {} has no entry for its key \"{name}\"", head.lease));
                 }
             }
             found = cursor.next()?;
@@ -78,10 +77,10 @@ impl Contents<'_> {
         Ok(leased)
     }
 
-    /// Every record has a head that is not older, and what it names as the one before is of the same key.
+    /// Checks that every record has a head that is not older, and that its previous record has the same key.
     fn audit_records(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut records = self.records(Revision::new(0, 0));
-        while findings.len() < MOST_FINDINGS {
+        while findings.len() < MAX_FINDINGS {
             let Some(record) = records.try_next()? else { break };
             let revision = record.revision;
             let key = record.key().unwrap_or_default();
@@ -90,17 +89,17 @@ impl Contents<'_> {
                 None => None,
             };
             if newest.is_none_or(|newest| newest < revision) {
-                findings.push(format!("{revision:?} of \"{}\" has head {newest:?}", shown(key)));
+                findings.push(format!("{revision:?} of \"{}\" has head {newest:?}", display_key(key)));
             }
             match record.previous() {
                 None => {}
-                Some(Err(_)) => findings.push(format!("{revision:?} has a link that leads nowhere")),
+                Some(Err(_)) => findings.push(format!("{revision:?} has an invalid link")),
                 Some(Ok(previous)) => match self.find_record(previous)? {
                     Some(before) if before.key() != Some(key) => {
                         findings.push(format!("{revision:?} is linked to {previous:?} of another key"));
                     }
                     None if previous.main > self.compact_revision() => {
-                        findings.push(format!("{previous:?}, the one before {revision:?}, is missing"));
+                        findings.push(format!("{previous:?}, the predecessor of {revision:?}, is missing"));
                     }
                     _ => {}
                 },
@@ -109,12 +108,12 @@ impl Contents<'_> {
         Ok(())
     }
 
-    /// What was dropped belongs to an extent that still has something else, and adds up.
+    /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
     fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut bytes = 0;
         let mut cursor = self.cursor(schema::DROPPED);
         let mut found = cursor.first()?;
-        while found && findings.len() < MOST_FINDINGS {
+        while found && findings.len() < MAX_FINDINGS {
             let first = revision_of(cursor.key())?;
             let dropped = decode_dropped(first, cursor.value()?)?;
             bytes += u64::from(dropped.bytes);
@@ -127,17 +126,18 @@ impl Contents<'_> {
                 || extent.is_none_or(|extent| extent.len() == dropped.records as usize)
             {
                 findings
-                    .push(format!("of the extent of {first:?} was dropped {dropped:?}, there is {sum:?}"));
+                    .push(format!("the extent of {first:?} has {dropped:?}, but its records sum to {sum:?}"));
             }
             found = cursor.next()?;
         }
         if findings.is_empty() && bytes != self.dropped_bytes() {
-            findings.push(format!("{bytes} bytes were dropped, the state says {}", self.dropped_bytes()));
+            findings
+                .push(format!("{bytes} bytes were dropped, but the state stores {}", self.dropped_bytes()));
         }
         Ok(())
     }
 
-    /// There are no more lease entries than keys with a lease.
+    /// Checks that the number of lease entries equals the number of keys with a lease.
     fn audit_leases(&self, leased: usize, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut entries = 0;
         for bucket in [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS] {
@@ -149,7 +149,7 @@ impl Contents<'_> {
             }
         }
         if findings.is_empty() && entries != leased {
-            findings.push(format!("{entries} keys are attached to leases, {leased} say so"));
+            findings.push(format!("{entries} lease entries, but {leased} keys with a lease"));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
-//! What a restore with `--bump-revision` leaves in etcd's history: a record without key and value.
+//! The empty record that a restore with `--bump-revision` leaves in etcd's history.
 //!
-//! No request finds it, but etcd takes it for a living key, so it is in every hash and every snapshot until the next such
-//! restore. Here only its revision is kept. History is always compacted at least that far.
+//! No request returns this record, but etcd treats it as a live key. So it is part of every hash and snapshot until the
+//! next such restore. Graven stores only its revision. The history is always compacted at least up to it.
 
 use super::contents::{Contents, inconsistent};
 use super::{Revision, Store, SystemBucket};
@@ -10,7 +10,7 @@ use crate::error::Error;
 const KEY: &[u8] = b"bump";
 
 impl Store {
-    /// Raises the revision to this one, as that restore does. The caller compacts there.
+    /// Raises the revision like a restore with `--bump-revision`. The caller must compact at `revision`.
     pub fn bump_revision(&mut self, revision: i64) -> Result<(), Error> {
         self.raise_revision(revision);
         self.system_put(SystemBucket::Meta, KEY, &revision.to_be_bytes())
@@ -18,11 +18,11 @@ impl Store {
 }
 
 impl Contents<'_> {
-    /// Where etcd has the empty record of the last [`Store::bump_revision`].
+    /// The revision of the empty record of the last [`Store::bump_revision`].
     pub(super) fn bump(&self) -> Result<Option<Revision>, Error> {
         let Some(stored) = self.system_get(SystemBucket::Meta, KEY)? else { return Ok(None) };
         let main =
-            stored.try_into().map_err(|_| inconsistent(format_args!("the bumped revision is garbled")))?;
+            stored.try_into().map_err(|_| inconsistent(format_args!("the bumped revision is malformed")))?;
         Ok(Some(Revision::new(i64::from_be_bytes(main), 0)))
     }
 }

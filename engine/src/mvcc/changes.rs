@@ -1,21 +1,20 @@
-//! Stored changes in the order of history, for a watcher that catches up.
+//! Stored changes in revision order, for a watcher that catches up.
 
 use super::contents::{Contents, inconsistent};
 use super::records::Records;
 use super::{ChangeKind, Revision};
 use crate::error::Error;
 
-/// A change as it is stored.
+/// A change read from the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredChange<'v> {
-    /// When.
+    /// The revision of the change.
     pub revision: Revision,
-    /// What.
+    /// Put or delete.
     pub kind: ChangeKind,
-    /// Which key.
+    /// The changed key.
     pub key: &'v [u8],
-    /// The `mvccpb.KeyValue` of the event, encoded: the stored one for a put, key and mod revision for a
-    /// deletion.
+    /// The encoded `mvccpb.KeyValue` of the event: the stored one for a put, key and mod revision for a deletion.
     pub record: &'v [u8],
 }
 

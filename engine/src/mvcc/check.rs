@@ -1,4 +1,4 @@
-//! Proof that a store's file is whole: the tree's own check, and the inside of what the tree holds for it.
+//! Consistency check of a store's file: the tree's check, plus the format of extents and `dropped` entries.
 
 use std::cell::Cell;
 
@@ -9,25 +9,24 @@ use crate::error::Error;
 use crate::file::File;
 use crate::schema::{self, Bucket};
 
-/// Walks the newest state of a database. Errors are for files that can't be looked into at all; everything that
-/// can be told of a page is in the report's findings. Writes nothing. What heads, records and leases say of each
-/// other is for [`super::Contents::audit`].
+/// Checks the newest state of a database, read-only. Corrupt pages become findings in the report. An error means that
+/// the file cannot be inspected at all. [`super::Contents::audit`] checks heads, records and leases against each other.
 pub fn check(file: &dyn File) -> Result<Report, Error> {
     walk(file, &Cell::default())
 }
 
-/// How the history is kept.
+/// Statistics of the stored history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Runs of pages that records share.
+    /// Number of extents: groups of records that are stored together.
     pub extents: u64,
-    /// Records in them, dropped ones included.
+    /// Number of records, including dropped ones.
     pub records: u64,
-    /// Records that compaction has dropped and whose extent is still there.
+    /// Records that compaction has dropped but that still occupy an extent.
     pub dropped_records: u64,
 }
 
-/// As [`check`], counting on the way.
+/// Like [`check`], and also fills in `history`.
 pub(super) fn walk(file: &dyn File, history: &Cell<History>) -> Result<Report, Error> {
     btree::check_with(file, &|bucket, key, value| {
         let mut counted = history.get();
@@ -39,12 +38,12 @@ pub(super) fn walk(file: &dyn File, history: &Cell<History>) -> Result<Report, E
 
 fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Result<(), String> {
     let revision =
-        || Revision::from_key(key).ok_or_else(|| format!("\"{}\" is no revision", key.escape_ascii()));
+        || Revision::from_key(key).ok_or_else(|| format!("\"{}\" is not a revision", key.escape_ascii()));
     match bucket {
         schema::REVISIONS => {
             let first = revision()?;
             let extent =
-                Extent::parse(first, value).ok_or_else(|| format!("the extent of {first:?} is garbled"))?;
+                Extent::parse(first, value).ok_or_else(|| format!("the extent of {first:?} is malformed"))?;
             history.extents += 1;
             history.records += extent.len() as u64;
             extent.check()
@@ -52,7 +51,7 @@ fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Res
         schema::DROPPED => {
             let first = revision()?;
             let dropped = Dropped::decode(value)
-                .ok_or_else(|| format!("what was dropped of the extent of {first:?} is garbled"))?;
+                .ok_or_else(|| format!("the dropped records of the extent of {first:?} are malformed"))?;
             history.dropped_records += u64::from(dropped.records);
             Ok(())
         }

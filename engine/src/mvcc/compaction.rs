@@ -1,65 +1,63 @@
-//! Forgetting history: at once for readers, in slices for the disk.
+//! Compaction: immediate for readers, incremental on disk.
 //!
-//! Compaction at C keeps of every key the newest record at or below C, and not even that when it is a
-//! tombstone older than C. Everything else at or below C goes. With P the compaction before, what goes can
-//! be found by looking at the records in (P, C] alone:
+//! Compaction at C keeps each key's newest record at or below C, unless that is a tombstone older than C. All other
+//! records at or below C are *obsolete*. If P is the previous compact revision, a scan of the records in (P, C] finds
+//! them all:
 //!
-//! - the predecessor of each of them is not the newest at C any more;
-//! - a tombstone among them below C has no use, and neither has its key's head if nothing came after;
-//! - a tombstone exactly at P was kept by the compaction before and is older than C now.
+//! - the previous record of each scanned record is obsolete;
+//! - a scanned tombstone below C is obsolete, and so is its key's head if the key has no later record;
+//! - a tombstone exactly at P was kept by the previous compaction and is now older than C.
 //!
-//! Records are visited in order, so when one is visited, of its key's older records only the direct
-//! predecessor can still be there. Where the scan stands is part of the state in the meta page: after a
-//! crash it goes on from the last checkpoint, where the tree and the scan agree. Visiting a record twice
-//! does nothing the second time.
+//! The scan is in revision order, so of a key's older records only the direct predecessor can still exist. The scan
+//! position is part of the state in the meta page. After a crash, the scan resumes from the last checkpoint, where it
+//! matches the tree. Visiting a record again has no effect.
 
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use super::contents::{decode_head, inconsistent};
-use super::planted::{Fault, planted};
-use super::{Observed, Revision, Store};
+use super::{Revision, Store, StoreEvent};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::schema;
 
-/// Why a compaction is refused.
+/// Why a compaction is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
-    /// At or below the compact revision already.
+    /// The revision is at or below the compact revision.
     #[error("required revision has been compacted")]
     Compacted,
-    /// Beyond the current revision.
+    /// The revision is above the current revision.
     #[error("required revision is a future revision")]
     Future,
 }
 
-/// What one slice of physical compaction did.
+/// The result of one slice of compaction or repacking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slice {
     /// Records dropped.
     pub removed: usize,
-    /// Nothing is left to look at.
+    /// No work remains.
     pub done: bool,
 }
 
-/// An extent is packed anew when more than this part of it was dropped: then no more is copied than was dropped.
+/// An extent is repacked when more than this percentage was dropped. So repacking copies no more than was dropped.
 pub(super) const DEAD_PERCENT: u8 = 50;
-/// Looking at a record costs about as much as copying so many bytes.
+/// Scanning a record costs about as much as copying this many bytes.
 const RECORD_BYTES: usize = 256;
-/// Copied in one slice at most, and one extent more: some 100 us.
-const MOST_BYTES: usize = 256 << 10;
+/// The bytes copied per slice, plus at most one extent: about 100 us.
+const MAX_SLICE_BYTES: usize = 256 << 10;
 
-/// What looking at a slice of records has found, so that the tree can be changed.
+/// The result of scanning one slice, which is applied to the tree afterwards.
 #[derive(Default)]
-struct Found {
+struct ScanResult {
     visited: usize,
-    useless: Vec<Revision>,
-    /// Tombstones among them, and the entries of their keys, which may go with them.
+    obsolete: Vec<Revision>,
+    /// The obsolete tombstones with their keys in the bucket `keys`, whose heads may be obsolete too.
     entries: Vec<(Revision, Vec<u8>)>,
 }
 
 impl Store {
-    /// Makes `revision` the oldest that can be read. The records this makes useless go in slices.
+    /// Makes `revision` the oldest readable revision. [`Store::compact_slice`] drops the obsolete records.
     pub fn compact(&mut self, revision: i64) -> Result<(), CompactError> {
         if revision <= self.state.compact {
             return Err(CompactError::Compacted);
@@ -67,60 +65,58 @@ impl Store {
         if revision > self.state.revision {
             return Err(CompactError::Future);
         }
-        // Tombstones exactly at the old compact revision were spared and have to be looked at again.
-        let spared = match self.state.compact {
-            compact if planted(Fault::SparedTombstones) => Revision::new(compact + 1, 0),
-            compact => Revision::new(compact.max(0), 0),
-        };
-        self.state.scan = self.state.scan.min(spared);
-        // It begins anew when the scan has ended.
+        // Tombstones exactly at the old compact revision were kept and must be scanned again.
+        let kept_tombstones = Revision::new(self.state.compact.max(0), 0);
+        fault!(EngineFault::SkipsKeptTombstones, let kept_tombstones = Revision::new(self.state.compact + 1, 0));
+        self.state.scan = self.state.scan.min(kept_tombstones);
+        // The sweep restarts when the scan has ended.
         self.state.sweep = Revision::END;
         self.state.compact = revision;
-        self.tell(Observed::Compaction(revision));
-        self.warm.scan.begin_anew();
-        self.warm.sweep.begin_anew();
+        self.notify(StoreEvent::Compaction(revision));
+        self.read_ahead.scan.restart();
+        self.read_ahead.sweep.restart();
         Ok(())
     }
 
-    /// True while records are left that the compact revision has made useless.
+    /// Whether the last compaction still has records to drop or extents to repack.
     pub fn compaction_pending(&self) -> bool {
         self.state.compaction_pending()
     }
 
-    /// Whether all that is left of it is to pack extents anew.
-    pub fn compaction_packs(&self) -> bool {
+    /// Whether only the repacking of extents remains of the last compaction.
+    pub fn compaction_is_repacking(&self) -> bool {
         !self.state.scan_pending() && self.state.compaction_pending()
     }
 
-    /// Looks at up to `max_records` records and drops what compaction has made useless; when there are none left to
-    /// look at, packs extents anew that are more than half empty.
+    /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
+    /// than half empty.
     pub fn compact_slice(&mut self, max_records: usize) -> Result<Slice, Error> {
         let (mut removed, mut left) = (0, max_records);
         if self.state.scan_pending() {
-            let mut found = Found::default();
+            let mut found = ScanResult::default();
             let scan = self.visit(max_records, &mut found)?;
             left -= found.visited;
             removed = self.drop_records(found)?;
-            // Only now: a scan that failed half-way has not been there.
+            // Advance only now, so that a failed slice is scanned again.
             self.state.scan = scan;
             if !self.state.scan_pending() {
                 self.state.sweep = Revision::default();
             }
         }
         if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
-            let (bytes, to) = ((left * RECORD_BYTES).min(MOST_BYTES), self.warm.sweep.end());
+            let (bytes, to) = ((left * RECORD_BYTES).min(MAX_SLICE_BYTES), self.read_ahead.sweep.end());
             (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, bytes)?;
         }
         Ok(Slice { removed, done: !self.compaction_pending() })
     }
 
-    /// Looks at the next records of the scan; returns where it stands afterwards.
-    fn visit(&self, max_records: usize, found: &mut Found) -> Result<Revision, Error> {
+    /// Scans the next records and returns the new scan position.
+    fn visit(&self, max_records: usize, found: &mut ScanResult) -> Result<Revision, Error> {
         let compact = self.state.compact;
         let contents = self.contents();
         let mut records = contents.records(self.state.scan);
         let mut scan = self.state.scan;
-        let to = self.warm.scan.end();
+        let to = self.read_ahead.scan.end();
         for _ in 0..max_records {
             if scan >= to {
                 break;
@@ -129,15 +125,15 @@ impl Store {
                 return Ok(Revision::new(compact + 1, 0));
             };
             let revision = record.revision;
-            let garbled = || inconsistent(format_args!("the record of revision {revision:?} is garbled"));
-            found.useless.extend(record.previous().transpose().map_err(|_| garbled())?);
-            let useless = revision.main < compact
-                || planted(Fault::TombstoneAtCompact)
-                || mutated(Mutant::TombstoneCompacted);
-            if record.is_tombstone() && useless {
-                let entry = contents.entry_of(record.key().ok_or_else(garbled)?)?;
+            let malformed = || inconsistent(format_args!("the record of revision {revision:?} is malformed"));
+            found.obsolete.extend(record.previous().transpose().map_err(|_| malformed())?);
+            let obsolete = revision.main < compact;
+            fault!(EngineFault::DropsNewestTombstone, let obsolete = true);
+            fault!(Mutant::TombstoneCompacted, let obsolete = true);
+            if record.is_tombstone() && obsolete {
+                let entry = contents.tree_key_of(record.key().ok_or_else(malformed)?)?;
                 found.entries.extend(entry.map(|entry| (revision, entry)));
-                found.useless.push(revision);
+                found.obsolete.push(revision);
             }
             found.visited += 1;
             scan = Revision::new(revision.main, revision.sub + 1);
@@ -145,16 +141,16 @@ impl Store {
         Ok(scan)
     }
 
-    fn drop_records(&mut self, found: Found) -> Result<usize, Error> {
-        let mut useless = found.useless;
-        // In the order of the extents they are in.
-        useless.sort_unstable();
-        if let (Some(last), Some(tail)) = (useless.last(), self.tail)
+    fn drop_records(&mut self, found: ScanResult) -> Result<usize, Error> {
+        let mut obsolete = found.obsolete;
+        // Sorting groups the records by extent.
+        obsolete.sort_unstable();
+        if let (Some(last), Some(tail)) = (obsolete.last(), self.tail)
             && *last >= tail.first
         {
             self.close_tail()?;
         }
-        let (mut removed, mut rest) = (0, &useless[..]);
+        let (mut removed, mut rest) = (0, &obsolete[..]);
         while let Some(next) = rest.first() {
             let (dropped, done) = self.drop_in_extent(*next, rest)?;
             removed += dropped;
@@ -172,17 +168,17 @@ impl Store {
         Ok(removed)
     }
 
-    /// Drops those of `useless` that are in the same extent as `next`, the first of them. Returns how many records
-    /// that were, and how many of `useless` are done with.
-    fn drop_in_extent(&mut self, next: Revision, useless: &[Revision]) -> Result<(usize, usize), Error> {
+    /// Drops the revisions in `obsolete` that share an extent with `next`, the first of them. Returns the number of
+    /// records dropped and the number of revisions consumed.
+    fn drop_in_extent(&mut self, next: Revision, obsolete: &[Revision]) -> Result<(usize, usize), Error> {
         let contents = self.contents();
         let Some(extent) = contents.extent_of(next)? else { return Ok((0, 1)) };
         let first = extent.first;
-        let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is garbled")))?;
-        let here = useless.partition_point(|revision| *revision <= last).max(1);
+        let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?;
+        let here = obsolete.partition_point(|revision| *revision <= last).max(1);
         let mut dropped = contents.dropped(first)?.unwrap_or_default();
         let before = dropped.clone();
-        for revision in &useless[..here] {
+        for revision in &obsolete[..here] {
             if let Some(index) = extent.find(*revision) {
                 dropped.add(index, extent.record_bytes(index));
             }
@@ -192,12 +188,13 @@ impl Store {
             return Ok((0, here));
         }
         if all {
-            self.state.redrop(first, before.bytes, 0)?;
-            // The run is given back as it is: nobody looks at its records.
+            self.state.update_dropped_bytes(first, before.bytes, 0)?;
+            // The run is freed without reading its records.
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;
-        } else if !planted(Fault::BitmapLost) {
-            self.state.redrop(first, before.bytes, dropped.bytes)?;
+        } else {
+            fault!(EngineFault::BitmapLost, return Ok((removed as usize, here)));
+            self.state.update_dropped_bytes(first, before.bytes, dropped.bytes)?;
             self.tree.put(schema::DROPPED, &first.to_key(), &dropped.encode(), Weight::Live)?;
         }
         Ok((removed as usize, here))

@@ -1,33 +1,33 @@
-//! What one view, or the write under way, can see: single keys, at the latest or an older revision.
+//! Reads of single keys at any revision, in a view or in the write in progress.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
+use mutants::fault;
 
-use super::extent::Spot;
+use super::extent::Location;
 use super::head::{Newest, StoredHead};
-use super::planted::{Fault, planted};
 use super::record::{KeyValue, KeyedEvent, Record};
-use super::records::{Finder, Lead, missing, parse_extent, record_in, record_of};
+use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use super::state::State;
 use super::{Head, Revision, SystemBucket};
 use crate::btree::{BucketView, Cursor, OpenBytes, ReadTxn, Tree, Value};
 use crate::error::Error;
 use crate::schema::{self, Bucket};
 
-/// Bytes of a key that messages show.
-const SHOWN_BYTES: usize = 256;
+/// The maximum number of key bytes in a message.
+const MAX_DISPLAY_BYTES: usize = 256;
 
 /// Why a revision can't be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionError {
-    /// Below the compact revision: history is gone.
+    /// The revision is below the compact revision.
     #[error("required revision has been compacted (compact revision {compact_revision})")]
     Compacted {
         /// The oldest revision that can still be read.
         compact_revision: i64,
     },
-    /// Beyond the current revision.
+    /// The revision is above the current revision.
     #[error("required revision is a future revision (current revision {current_revision})")]
     Future {
         /// The newest revision that can be read.
@@ -47,7 +47,7 @@ pub struct Contents<'v> {
     dropped_bytes: u64,
 }
 
-/// A published state, or the writer's own.
+/// A published state, or the writer's working state.
 #[derive(Clone, Copy)]
 enum Source<'v> {
     Published(&'v ReadTxn),
@@ -68,7 +68,7 @@ impl<'v> Contents<'v> {
         Contents { source, revision, compact: state.compact, dropped_bytes: state.dropped_bytes }
     }
 
-    /// The newest revision in here.
+    /// The current revision.
     pub fn revision(&self) -> i64 {
         self.revision
     }
@@ -78,7 +78,7 @@ impl<'v> Contents<'v> {
         self.compact
     }
 
-    /// The revision that a request for `at` reads (0 or less: the current one), or why it can't.
+    /// Validates `at` and returns the revision to read. 0 or less means the current revision.
     pub fn check(&self, at: i64) -> Result<i64, RevisionError> {
         match at {
             ..=0 => Ok(self.revision),
@@ -132,7 +132,7 @@ impl<'v> Contents<'v> {
         Ok(entries)
     }
 
-    /// Bytes of records that were dropped and are still in their extents.
+    /// Bytes of dropped records that still occupy their extents.
     pub(crate) fn dropped_bytes(&self) -> u64 {
         self.dropped_bytes
     }
@@ -165,7 +165,7 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// The bytes of a value of a leaf.
+    /// Reads a value of a leaf.
     #[inline]
     pub(crate) fn value(&self, value: Value<'v>) -> Result<&'v [u8], Error> {
         match value {
@@ -181,21 +181,21 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// True when `at` means the newest state, in which a dead key is simply absent.
+    /// Whether `at` means the current revision, at which dead entries can be skipped.
     pub(crate) fn is_latest(&self, at: i64) -> bool {
         at <= 0 || at >= self.revision
     }
 
-    /// What the head stored in `bytes` means at a revision.
+    /// The state of a key at revision `at`, starting from its encoded head.
     #[inline]
-    pub(crate) fn resolve(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<Found<'v>>, Error> {
-        match Found::newest(bytes, at) {
+    pub(crate) fn resolve(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
+        match KeyState::newest(bytes, at) {
             Some(found) => Ok(found),
             None => self.resolve_older(key, bytes, at),
         }
     }
 
-    fn resolve_older(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<Found<'v>>, Error> {
+    fn resolve_older(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
         let stored = decode_head(key, bytes)?;
         let Some(record) = self.record_at(&stored, at)? else { return Ok(None) };
         if record.is_tombstone() {
@@ -205,7 +205,7 @@ impl<'v> Contents<'v> {
         let kv = KeyValue::parse(record.event())
             .filter(|kv| kv.key == key && kv.modified == revision.main)
             .ok_or_else(|| {
-            inconsistent(format_args!("the record of revision {revision:?} is garbled"))
+            inconsistent(format_args!("the record of revision {revision:?} is malformed"))
         })?;
         let head = Head {
             create: kv.create,
@@ -214,60 +214,63 @@ impl<'v> Contents<'v> {
             version: kv.version,
             lease: kv.lease,
         };
-        Ok(Some(Found { head, stored: Stored::Event(record.event()) }))
+        Ok(Some(KeyState { head, stored: Stored::Event(record.event()) }))
     }
 
-    /// The key's newest record at or below `at`, for a head that is newer. `None` when there is none, or
-    /// when it was a tombstone that compaction has dropped.
+    /// The key's newest record at or below `at`, for a head that is newer than `at`. `None` if there is none, or if it
+    /// was a tombstone that compaction has dropped.
     pub(crate) fn record_at(&self, stored: &StoredHead, at: i64) -> Result<Option<Record<'v>>, Error> {
-        // The head knows the newest record of every level, and is itself the newest of level 0. Start at the
-        // highest level whose newest record does not overshoot, and leave a level when its next one would.
-        let beyond = |pointer: Revision| pointer.main + i64::from(planted(Fault::WalkTooFar)) > at;
+        fault!(EngineFault::WalkTooFar, let at = at - 1);
+        // The head points to the newest record of every level, and is itself the newest of level 0. Start at the
+        // highest level whose newest record is still after `at`. Go down a level when the next step would not be.
+        let beyond = |pointer: Revision| pointer.main > at;
         let skips = stored.skips.as_slice();
-        let (mut level, mut place) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
+        let (mut level, mut current) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
             Some(highest) => (highest + 1, skips[highest]),
             None => (0, stored.revision()),
         };
-        let mut record = self.record(place)?;
+        let mut record = self.record(current)?;
         loop {
             match record.pointer(level).transpose() {
                 Ok(Some(pointer)) if beyond(pointer) => {
-                    place = pointer;
-                    record = self.record(place)?;
+                    current = pointer;
+                    record = self.record(current)?;
                 }
                 Ok(Some(pointer)) if level == 0 => return self.record_if_kept(pointer),
                 Ok(None) if level == 0 => return Ok(None),
                 Ok(_) => level -= 1,
                 Err(_) => {
-                    return Err(inconsistent(format_args!(
-                        "revision {place:?} has a link that leads nowhere"
-                    )));
+                    return Err(inconsistent(format_args!("revision {current:?} has an invalid link")));
                 }
             }
         }
     }
 
-    /// A record that must be there.
+    /// A record that must exist.
     pub(crate) fn record(&self, revision: Revision) -> Result<Record<'v>, Error> {
         self.find_record(revision)?.ok_or_else(|| missing(revision))
     }
 
-    /// The event of a key's newest record, by what its head says.
-    fn event(&self, key: &[u8], head: &Head, spot: Spot) -> Result<&'v [u8], Error> {
-        match self.newest_event(head, spot)? {
+    /// The event of a key's newest record, found through its head.
+    fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<&'v [u8], Error> {
+        match self.newest_event(head, location)? {
             Some((event, found)) if found == key => Ok(event),
-            _ => Err(misled(head)),
+            _ => Err(misplaced_record(head)),
         }
     }
 
-    /// The event that a head leads to, and the key in it. `None` when there is no record of its revision.
-    pub(crate) fn newest_event(&self, head: &Head, spot: Spot) -> Result<Option<KeyedEvent<'v>>, Error> {
+    /// The event and the key of the record that a head points to; `None` if the record there does not match the head.
+    pub(crate) fn newest_event(
+        &self,
+        head: &Head,
+        location: Location,
+    ) -> Result<Option<KeyedEvent<'v>>, Error> {
         let revision = Revision::new(head.modified, head.sub);
-        let finder = Finder::new(self);
-        let record = match finder.lead(revision, spot)? {
-            Lead::Record(bytes) => return Ok(Record::event_of(bytes, head.modified)),
-            Lead::Open(open) => record_of(&open, revision)?,
-            Lead::Extent(first, value) => {
+        let finder = RecordFinder::new(self);
+        let record = match finder.locate(revision, location)? {
+            Located::Record(bytes) => return Ok(Record::event_of(bytes, head.modified)),
+            Located::Open(open) => record_of(&open, revision)?,
+            Located::Extent(first, value) => {
                 let extent = parse_extent(first, finder.shared().value(value)?)?;
                 record_of(&extent, revision)?
             }
@@ -293,27 +296,27 @@ impl<'v> Contents<'v> {
 }
 
 /// A key's state at a revision.
-pub(crate) struct Found<'v> {
+pub(crate) struct KeyState<'v> {
     pub(crate) head: Head,
     pub(crate) stored: Stored<'v>,
 }
 
-/// What is known of a key's record.
+/// How to get the record of a key.
 #[derive(Clone, Copy)]
 pub(crate) enum Stored<'v> {
-    /// Where it was appended, says the head.
-    At(Spot),
-    /// Its event: finding the state meant reading it.
+    /// The location from the head.
+    At(Location),
+    /// The event, which was already read to find the state.
     Event(&'v [u8]),
 }
 
-impl<'v> Found<'v> {
-    /// What a stored head means at a revision, if it says so without a look at history.
+impl<'v> KeyState<'v> {
+    /// The state at revision `at` from an encoded head alone. The outer `None` means that the history must be read.
     #[inline(always)]
-    pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<Found<'v>>> {
-        let (Newest { head, deleted, spot }, _) = Newest::decode(bytes)?;
-        let stored = Stored::At(spot);
-        (at <= 0 || head.modified <= at).then(|| (!deleted).then_some(Found { head, stored }))
+    pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<KeyState<'v>>> {
+        let (Newest { head, deleted, location }, _) = Newest::decode(bytes)?;
+        let stored = Stored::At(location);
+        (at <= 0 || head.modified <= at).then(|| (!deleted).then_some(KeyState { head, stored }))
     }
 
     pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {
@@ -321,12 +324,12 @@ impl<'v> Found<'v> {
     }
 }
 
-/// A key at a revision. The key is borrowed from whoever asked, the record from the view.
+/// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
 #[derive(Clone, Copy)]
 pub struct Item<'k, 'v> {
     /// The key.
     pub key: &'k [u8],
-    /// Everything about it but its value.
+    /// The key's revisions, version and lease.
     pub head: Head,
     contents: Contents<'v>,
     stored: Stored<'v>,
@@ -338,41 +341,41 @@ impl<'k, 'v> Item<'k, 'v> {
         Item { key, head, contents, stored }
     }
 
-    /// The stored `mvccpb.KeyValue`, encoded.
+    /// The stored, encoded `mvccpb.KeyValue`.
     #[inline]
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {
             Stored::Event(event) => Ok(event),
-            Stored::At(spot) => self.contents.event(self.key, &self.head, spot),
+            Stored::At(location) => self.contents.event(self.key, &self.head, location),
         }
     }
 
-    /// The value alone.
+    /// The value.
     pub fn value(&self) -> Result<&'v [u8], Error> {
         let kv = KeyValue::parse(self.record()?).filter(|kv| kv.key == self.key);
         let revision = self.head.modified;
         kv.map(|kv| kv.value)
-            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is garbled")))
+            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
     }
 }
 
 pub(crate) fn decode_head(key: &[u8], bytes: &[u8]) -> Result<StoredHead, Error> {
-    StoredHead::decode(bytes).ok_or_else(|| garbled_head(key))
+    StoredHead::decode(bytes).ok_or_else(|| malformed_head(key))
 }
 
-pub(crate) fn garbled_head(key: &[u8]) -> Error {
-    inconsistent(format_args!("the head of key \"{}\" is garbled", shown(key)))
+pub(crate) fn malformed_head(key: &[u8]) -> Error {
+    inconsistent(format_args!("the head of key \"{}\" is malformed", display_key(key)))
 }
 
-/// What stands where a head leads to is not its record.
-pub(crate) fn misled(head: &Head) -> Error {
+/// The error for a head that points to something other than its record.
+pub(crate) fn misplaced_record(head: &Head) -> Error {
     let revision = Revision::new(head.modified, head.sub);
-    inconsistent(format_args!("the record of revision {revision:?} is not where its head says"))
+    inconsistent(format_args!("the record of revision {revision:?} is not at the location in its head"))
 }
 
-/// A key for a message, which nobody reads to the end of a long one.
-pub(crate) fn shown(key: &[u8]) -> String {
-    match key.split_at_checked(SHOWN_BYTES) {
+/// Formats a key for a message, and shortens a long key.
+pub(crate) fn display_key(key: &[u8]) -> String {
+    match key.split_at_checked(MAX_DISPLAY_BYTES) {
         Some((start, rest)) if !rest.is_empty() => {
             format!("{}... ({} bytes)", start.escape_ascii(), key.len())
         }
@@ -382,10 +385,10 @@ pub(crate) fn shown(key: &[u8]) -> String {
 
 pub(crate) fn parse_record(revision: Revision, bytes: &[u8]) -> Result<Record<'_>, Error> {
     Record::parse(revision, bytes)
-        .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is garbled")))
+        .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))
 }
 
-/// Pages are sound, but what they hold contradicts itself.
+/// The error for intact pages with inconsistent contents.
 pub(crate) fn inconsistent(what: std::fmt::Arguments<'_>) -> Error {
     Error::inconsistent(what.to_string())
 }
@@ -394,11 +397,11 @@ pub(crate) fn inconsistent(what: std::fmt::Arguments<'_>) -> Error {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::extent::Spot;
+    use super::super::extent::Location;
     use super::super::head::StoredHead;
-    use super::{Finder, Lead, Revision, Stored};
+    use super::{Located, RecordFinder, Revision, Stored};
     use crate::btree::Weight;
-    use crate::limits::EXTENT_LEAST_BYTES;
+    use crate::limits::EXTENT_MIN_BYTES;
     use crate::{Error, KeyRange, Options, OsFile, Store, schema};
 
     fn put(store: &mut Store, key: &[u8], value: &[u8]) -> StoredHead {
@@ -415,37 +418,37 @@ mod tests {
         store.publish();
     }
 
-    /// `a` is there twice, with `b` between and `c` behind, and its head leads to wherever it must not: nobody gets
-    /// another record, or more or less than the record.
-    fn no_false_lead_is_followed(store: &mut Store, heads: [StoredHead; 3]) {
+    /// The history is `a`, `b`, `a`, `c`. Whatever wrong location the head of `a` has, a read must fail instead of
+    /// returning other bytes.
+    fn assert_wrong_locations_fail(store: &mut Store, heads: [StoredHead; 3]) {
         let [before, other, newest] = heads;
         assert_eq!(store.contents().audit().unwrap(), [""; 0]);
-        let Spot { offset, len } = newest.spot;
-        let spots = [
-            before.spot,
-            other.spot,
-            Spot { offset: offset + 1, len },
-            Spot { offset: offset + 1, len: len - 1 },
-            Spot { offset, len: len - 1 },
-            Spot { offset, len: len + 1 },
-            Spot { offset, len: 1 << 30 },
-            Spot { offset: u16::MAX, len },
-            Spot::default(),
+        let Location { offset, len } = newest.location;
+        let locations = [
+            before.location,
+            other.location,
+            Location { offset: offset + 1, len },
+            Location { offset: offset + 1, len: len - 1 },
+            Location { offset, len: len - 1 },
+            Location { offset, len: len + 1 },
+            Location { offset, len: 1 << 30 },
+            Location { offset: u16::MAX, len },
+            Location::default(),
         ];
-        for spot in spots {
+        for location in locations {
             let mut bytes = Vec::new();
-            StoredHead { spot, ..newest }.encode(&mut bytes);
+            StoredHead { location, ..newest }.encode(&mut bytes);
             store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
             let contents = store.contents();
             let alone = contents.get(b"a", 0).unwrap().unwrap().record();
-            assert!(matches!(alone, Err(Error::Inconsistent { .. })), "{spot:?}: {alone:?}");
+            assert!(matches!(alone, Err(Error::Inconsistent { .. })), "{location:?}: {alone:?}");
             let mut range = contents.range(&KeyRange::prefix(b""), 0);
             let item = range.try_next().unwrap().unwrap();
             assert_eq!(item.key, b"a");
-            assert!(matches!(item.record(), Err(Error::Inconsistent { .. })), "{spot:?} in a range");
+            assert!(matches!(item.record(), Err(Error::Inconsistent { .. })), "{location:?} in a range");
             let item = range.try_next().unwrap().unwrap();
-            assert!(item.key == b"b" && item.value().unwrap() == b"2", "the next key is what it was");
-            assert_eq!(contents.audit().unwrap().len(), 1, "{spot:?}");
+            assert!(item.key == b"b" && item.value().unwrap() == b"2", "the next key is unaffected");
+            assert_eq!(contents.audit().unwrap().len(), 1, "{location:?}");
         }
         let mut bytes = Vec::new();
         newest.encode(&mut bytes);
@@ -454,29 +457,29 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_leads_to_another_record_is_an_error() {
+    fn a_head_with_a_wrong_location_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let open =
             |name| Store::open(Arc::new(OsFile::open(&dir.path().join(name)).unwrap()), Options::default());
-        // A small extent stands in its leaf; a large one has pages of its own.
-        for (name, bytes) in [("small", 1), ("large", EXTENT_LEAST_BYTES)] {
+        // A small extent is inline in its leaf. A large one has its own pages.
+        for (name, bytes) in [("small", 1), ("large", EXTENT_MIN_BYTES)] {
             let mut store = open(name).unwrap();
             let value = vec![b'v'; bytes];
             let heads =
                 [put(&mut store, b"a", b"1"), put(&mut store, b"b", b"2"), put(&mut store, b"a", &value)];
             put(&mut store, b"c", b"4");
-            // In the open extent; closed, and taken over from memory; from the file.
-            no_false_lead_is_followed(&mut store, heads);
+            // In the open extent, then after a checkpoint, then after reopening the file.
+            assert_wrong_locations_fail(&mut store, heads);
             checkpoint(&mut store);
-            no_false_lead_is_followed(&mut store, heads);
+            assert_wrong_locations_fail(&mut store, heads);
             checkpoint(&mut store);
             drop(store);
-            no_false_lead_is_followed(&mut open(name).unwrap(), heads);
+            assert_wrong_locations_fail(&mut open(name).unwrap(), heads);
         }
     }
 
     #[test]
-    fn a_record_that_was_packed_anew_is_found_where_it_is_now() {
+    fn finds_a_repacked_record() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
@@ -493,17 +496,18 @@ mod tests {
         }
         checkpoint(&mut store);
         let contents = store.contents();
-        let mut anew = 0;
+        let mut repacked = 0;
         for key in 0..30_u8 {
             let name = [b'k', key];
             let item = contents.get(&name, 0).unwrap().unwrap();
             let expected: &[u8] = if (key + 39) % 3 == 0 { &value } else { b"small" };
             assert_eq!(item.value().unwrap(), expected);
-            let Stored::At(spot) = item.stored else { panic!("the newest one") };
-            let lead = Finder::new(&contents).lead(Revision::new(item.head.modified, item.head.sub), spot);
-            anew += usize::from(matches!(lead.unwrap(), Lead::Extent(..)));
+            let Stored::At(location) = item.stored else { panic!("the newest one") };
+            let locate = RecordFinder::new(&contents)
+                .locate(Revision::new(item.head.modified, item.head.sub), location);
+            repacked += usize::from(matches!(locate.unwrap(), Located::Extent(..)));
         }
-        assert!(anew > 0, "nothing was packed anew");
+        assert!(repacked > 0, "nothing was repacked");
         assert_eq!(contents.audit().unwrap(), [""; 0]);
     }
 }

@@ -1,38 +1,38 @@
-//! Making the file shorter, between requests.
+//! Online defragmentation of a store.
 
 use super::Store;
 use crate::btree;
 use crate::error::Error;
 
-/// What a slice of defragmentation came to.
+/// The result of one slice of defragmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defragment {
-    /// There is more to do, at any time.
+    /// More work remains, and the next slice can run at any time.
     More,
-    /// What was moved has to be published and a checkpoint to complete, swap included, before there is more to do. It
-    /// begins though nothing is new. More of the kind follow: they show which pages nobody needs any more, and one of
-    /// them cuts the file.
+    /// The caller must publish and complete a checkpoint, including its swap, before the next slice. That checkpoint
+    /// starts even if nothing has changed. Several may be needed: they free the old pages, and one of them truncates
+    /// the file.
     NeedsCheckpoint,
-    /// The file is as short as it gets: views that are held for long, and runs that fit into no hole, are left alone.
+    /// The file cannot shrink further. Pages of long-lived views, and runs that fit no hole, stay in place.
     Done {
-        /// Its length.
+        /// The new length of the file.
         file_bytes: u64,
     },
 }
 
 impl Store {
-    /// Begins to make the file shorter, from the start if that was under way already.
+    /// Starts a defragmentation, or restarts the one in progress.
     pub fn defragment_begin(&mut self) -> Result<(), Error> {
-        self.assert_whole();
+        self.assert_no_partial_write();
         self.tree.defragment_begin();
         Ok(())
     }
 
-    /// Looks at up to `max_pages` pages and 64 times as many holes, moving what lies too far back by making it dirty: at most 256 MiB between two
-    /// checkpoints, and one value at a time where values are larger than a slice. Publish afterwards. Done at once when
-    /// nothing was begun.
+    /// Visits up to `max_pages` pages and 64 times as many holes, and marks pages near the end of the file dirty so
+    /// that a checkpoint moves them. Moves at most 256 MiB between two checkpoints, and one value per slice if values
+    /// are larger than a slice. Publish afterwards. Returns `Done` if no defragmentation is in progress.
     pub fn defragment_slice(&mut self, max_pages: usize) -> Result<Defragment, Error> {
-        self.assert_whole();
+        self.assert_no_partial_write();
         Ok(match self.tree.defragment_slice(max_pages)? {
             btree::Defragment::More => Defragment::More,
             btree::Defragment::NeedsCheckpoint => Defragment::NeedsCheckpoint,

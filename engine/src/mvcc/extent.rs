@@ -1,23 +1,23 @@
-//! What the bucket `revisions` holds: records that follow each other in history, packed together.
+//! Extents, the values of the bucket `revisions`: consecutive records of the history, packed together.
 //!
 //! ```text
 //! count u32       records in here
 //! span u32        main revision of the last record - that of the first
-//! records         one behind the other (record.rs)
+//! records         back to back (record.rs)
 //! directory       for every record 8 bytes, the last record's first: one number, little endian, of
 //!                 main revision - the first record's   32 bits
 //!                 sub revision                         16 bits; of the first main revision: - the first record's
 //!                 offset of the record                 16 bits, from the first record's first byte
 //! ```
 //!
-//! The extent's key is the revision of its first record. The directory stands backwards so that it can grow from
-//! the end of the open extent while records grow from its beginning (`btree::tail`); closed, it moves behind the
-//! records as it is. Its numbers ascend with the record, so that a search compares numbers; main revisions are
-//! nearly dense, so that it begins where the record would be if they were evenly spread, which is mostly the place.
+//! An extent's key is the revision of its first record. The directory is in reverse order, so that it can grow from the
+//! end of the open extent while the records grow from the start (`btree::tail`). On close it is moved, unchanged, to
+//! just after the records. Directory entries ascend with their records, so a search compares plain numbers. Main
+//! revisions are nearly dense, so the search starts at an interpolated position, which is usually correct.
 //!
-//! An extent is closed where it fills its pages best: from 16 KiB on as soon as the next record would begin another
-//! page and less than a hundredth is left empty, at the latest before it has 64 KiB. A record that is larger is an
-//! extent of its own. What is closed by a checkpoint, and is smaller than 16 KiB, is continued in a copy.
+//! An extent is closed where it fills its pages best. From 16 KiB on, it is closed when the next record would start
+//! another page and at most 1% would stay empty. It never exceeds 64 KiB, unless it is a single larger record. An
+//! extent below 16 KiB that a checkpoint has closed is continued in a copy.
 //!
 //! Worked example: records of 5, 7 and 6 bytes at revisions 10.3, 10.4 and 12.0. The key is that of 10.3:
 //!
@@ -29,55 +29,55 @@
 //! 42  00 00 | 00 00 | 00 00 00 00                10.3 at 0
 //! ```
 //!
-//! A head says where its record was appended ([`Spot`]), so that whoever has the head need not look at the extent's
-//! first bytes and its directory. Good in an extent that is as it was appended, or is a continuation of such a one: its
-//! entry in the bucket counts. Records of one that was packed anew are elsewhere: its entry does not count, which says
-//! so in the same view.
+//! A head stores the [`Location`] at which its record was appended, so a read can skip the extent's header and
+//! directory. The location is valid in an extent that was never repacked, and in its continuation. Such an extent has
+//! the weight `Live`. A repacked extent has the weight `Dead`, so the same view shows that the locations are invalid.
 //!
-//! What compaction has dropped stays where it is until the extent is freed or packed anew. The bucket `dropped` has,
-//! under the same key, if anything was dropped at all:
+//! Dropped records stay in place until the extent is freed or repacked. For an extent with dropped records, the bucket
+//! `dropped` has this value under the same key:
 //!
 //! ```text
 //! records u32     how many were dropped
-//! bytes u32       how long they are together, their places in the directory included
+//! bytes u32       their total size, including their directory entries
 //! bits            bit i % 8 of byte i / 8 is set when record i was dropped
 //! ```
 
 use std::ops::Range;
 
+use mutants::fault;
+
 use super::Revision;
-use super::planted::{Fault, planted};
 use crate::btree::Weight;
-use crate::limits::{EXTENT_LEAST_BYTES, EXTENT_MOST_BYTES, EXTENT_MOST_RECORDS, PAGE_BYTES};
+use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
 
 /// Bytes of an extent before its records.
 pub(crate) const HEAD_BYTES: usize = 8;
-/// Bytes of a record's place in the directory.
-pub(crate) const PLACE_BYTES: usize = 8;
+/// Bytes of a directory entry.
+pub(crate) const DIR_ENTRY_BYTES: usize = 8;
 /// Bytes that the tree puts before a value in a run.
 const RUN_HEADER_BYTES: usize = 16;
 
-/// The weight of an extent whose records are where they were appended.
+/// The weight of an extent whose records are still at their original locations.
 pub(crate) const AS_APPENDED: Weight = Weight::Live;
-/// The weight of an extent whose records come from others.
-pub(crate) const PACKED_ANEW: Weight = Weight::Dead;
+/// The weight of a repacked extent.
+pub(crate) const REPACKED: Weight = Weight::Dead;
 
-/// Where in its extent a record was appended.
+/// The location in its extent at which a record was appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spot {
-    /// From the first record's first byte.
+pub(crate) struct Location {
+    /// Counted from the start of the first record.
     pub(crate) offset: u16,
     pub(crate) len: u32,
 }
 
-impl Spot {
-    /// Its bytes among the extent's records.
+impl Location {
+    /// The byte range within the extent's records.
     #[inline]
     pub(crate) fn in_records(self) -> Range<usize> {
         usize::from(self.offset)..usize::from(self.offset) + self.len as usize
     }
 
-    /// Its bytes in the extent.
+    /// The byte range within the whole extent.
     #[inline]
     pub(crate) fn in_extent(self) -> Range<usize> {
         let Range { start, end } = self.in_records();
@@ -85,92 +85,92 @@ impl Spot {
     }
 }
 
-/// An extent as a reader sees it.
+/// A read-only extent.
 #[derive(Clone, Copy)]
 pub(crate) struct Extent<'v> {
     pub(crate) first: Revision,
-    /// Main revision of the last record less that of the first.
+    /// The last record's main revision minus the first record's.
     span: u32,
     records: &'v [u8],
     directory: &'v [u8],
 }
 
 impl<'v> Extent<'v> {
-    /// `None` when the bytes are no extent. Says nothing of the directory's contents.
+    /// `None` if the header is malformed. The directory's contents are not validated.
     #[inline]
     pub(crate) fn parse(first: Revision, bytes: &'v [u8]) -> Option<Extent<'v>> {
         let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
         let word = |at: usize| u32::from_le_bytes(*head[at..].first_chunk().expect("two words"));
-        let directory = (word(0) as usize).checked_mul(PLACE_BYTES).filter(|bytes| *bytes > 0)?;
+        let directory = (word(0) as usize).checked_mul(DIR_ENTRY_BYTES).filter(|bytes| *bytes > 0)?;
         let (records, directory) = rest.split_at_checked(rest.len().checked_sub(directory)?)?;
         Some(Extent { first, span: word(4), records, directory })
     }
 
-    /// An extent that is still open, and is not empty.
+    /// The open extent, which must not be empty.
     #[inline]
     pub(crate) fn open(first: Revision, records: &'v [u8], directory: &'v [u8]) -> Extent<'v> {
-        let last = directory.first_chunk().map_or(0, |place| u64::from_le_bytes(*place));
+        let last = directory.first_chunk().map_or(0, |entry| u64::from_le_bytes(*entry));
         Extent { first, span: (last >> 32) as u32, records, directory }
     }
 
-    /// How many records there are.
+    /// The number of records.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.directory.len() / PLACE_BYTES
+        self.directory.len() / DIR_ENTRY_BYTES
     }
 
-    /// The records one behind the other, and the directory.
+    /// The bytes of the records and of the directory.
     pub(crate) fn parts(&self) -> (&'v [u8], &'v [u8]) {
         (self.records, self.directory)
     }
 
-    /// Bytes of the extent, without those before its records.
+    /// The size of the extent without its header.
     pub(crate) fn bytes(&self) -> usize {
         self.records.len() + self.directory.len()
     }
 
-    /// Bytes of one record, its place in the directory included; 0 when the directory is garbled.
+    /// The size of one record and its directory entry; 0 if the directory is malformed.
     pub(crate) fn record_bytes(&self, index: usize) -> usize {
-        self.record(index).map_or(0, |(_, bytes)| bytes.len() + PLACE_BYTES)
+        self.record(index).map_or(0, |(_, bytes)| bytes.len() + DIR_ENTRY_BYTES)
     }
 
     #[inline]
-    fn place(&self, index: usize) -> u64 {
-        let at = self.directory.len() - PLACE_BYTES * (index + 1);
+    fn entry_at(&self, index: usize) -> u64 {
+        let at = self.directory.len() - DIR_ENTRY_BYTES * (index + 1);
         u64::from_le_bytes(*self.directory[at..].first_chunk().expect("eight bytes"))
     }
 
-    /// The record at `index`, which is below [`Extent::len`]. `None` when the directory is garbled.
+    /// The record at `index`, which must be below [`Extent::len`]; `None` if the directory is malformed.
     #[inline]
     pub(crate) fn record(&self, index: usize) -> Option<(Revision, &'v [u8])> {
-        let place = self.place(index);
-        let offset = |place: u64| usize::from(place as u16);
-        let end = if index + 1 < self.len() { offset(self.place(index + 1)) } else { self.records.len() };
-        let bytes = self.records.get(offset(place)..end)?;
-        Some((self.revision(place)?, bytes))
+        let entry = self.entry_at(index);
+        let offset = |entry: u64| usize::from(entry as u16);
+        let end = if index + 1 < self.len() { offset(self.entry_at(index + 1)) } else { self.records.len() };
+        let bytes = self.records.get(offset(entry)..end)?;
+        Some((self.revision(entry)?, bytes))
     }
 
-    /// The last record's revision. `None` when the directory is garbled.
+    /// The last record's revision; `None` if the directory is malformed.
     pub(crate) fn last(&self) -> Option<Revision> {
-        self.revision(self.place(self.len() - 1))
+        self.revision(self.entry_at(self.len() - 1))
     }
 
-    fn revision(&self, place: u64) -> Option<Revision> {
-        let (delta, sub) = ((place >> 32) as i64, i64::from((place >> 16) as u16));
+    fn revision(&self, entry: u64) -> Option<Revision> {
+        let (delta, sub) = ((entry >> 32) as i64, i64::from((entry >> 16) as u16));
         let base = if delta == 0 { self.first.sub } else { 0 };
         Some(Revision::new(self.first.main.checked_add(delta)?, base.checked_add(sub)?))
     }
 
-    /// Where the record of `revision` is, if it is here.
+    /// The index of the record of `revision`, if this extent has it.
     #[inline]
     pub(crate) fn find(&self, revision: Revision) -> Option<usize> {
-        let wanted = place(self.first, revision, 0)?;
+        let wanted = dir_entry(self.first, revision, 0)?;
         let guess = self.guess(wanted);
-        if self.place(guess) >> 16 == wanted >> 16 {
+        if self.entry_at(guess) >> 16 == wanted >> 16 {
             return Some(guess);
         }
         let index = self.lower_bound(wanted);
-        (index < self.len() && self.place(index) >> 16 == wanted >> 16).then_some(index)
+        (index < self.len() && self.entry_at(index) >> 16 == wanted >> 16).then_some(index)
     }
 
     /// The first record at or after `revision`; [`Extent::len`] when there is none.
@@ -178,31 +178,31 @@ impl<'v> Extent<'v> {
         if revision <= self.first {
             return 0;
         }
-        match place(self.first, revision, 0) {
+        match dir_entry(self.first, revision, 0) {
             Some(wanted) => self.lower_bound(wanted),
-            // Sub revisions beyond what a place can say: none of this main revision can be.
-            None => match place(self.first, Revision::new(revision.main, 0).max(self.first), 0) {
+            // The sub revision is too large for a directory entry, so continue at the next main revision.
+            None => match dir_entry(self.first, Revision::new(revision.main, 0).max(self.first), 0) {
                 Some(main) => self.lower_bound(main.saturating_add(1 << 32) >> 32 << 32),
                 None => self.len(),
             },
         }
     }
 
-    /// Where a search for `revision` begins: close to where it ends when main revisions are evenly spread.
+    /// The interpolated index of `wanted`, assuming evenly distributed main revisions.
     #[inline]
     fn guess(&self, wanted: u64) -> usize {
-        let (delta, most) = (wanted >> 32, self.len() as u64 - 1);
+        let (delta, max) = (wanted >> 32, self.len() as u64 - 1);
         let guess =
-            if most == u64::from(self.span) { delta } else { delta * most / u64::from(self.span).max(1) };
-        guess.min(most) as usize
+            if max == u64::from(self.span) { delta } else { delta * max / u64::from(self.span).max(1) };
+        guess.min(max) as usize
     }
 
-    /// The first record whose place is not below `wanted`.
+    /// The first record whose directory entry is not below `wanted`.
     #[inline]
     fn lower_bound(&self, wanted: u64) -> usize {
-        let below = |index: usize| self.place(index) < wanted;
+        let below = |index: usize| self.entry_at(index) < wanted;
         let guess = self.guess(wanted);
-        // Doubling steps away from the guess, then halving ones.
+        // Exponential search from the guess, then binary search.
         let (mut low, mut high) = (guess, guess);
         let mut step = 1;
         if below(guess) {
@@ -237,18 +237,19 @@ impl<'v> Extent<'v> {
                 high = middle;
             }
         }
-        low - usize::from(low > guess && planted(Fault::SearchOffByOne))
+        fault!(EngineFault::SearchOffByOne, return low - usize::from(low > guess));
+        low
     }
 
-    /// The bytes that [`Extent::find`] reads first, to be asked for ahead of time.
+    /// The bytes that [`Extent::find`] reads first, for prefetching.
     #[inline]
-    pub(crate) fn first_look(&self, revision: Revision) -> &'v [u8] {
-        let guess = place(self.first, revision, 0).map_or(0, |wanted| self.guess(wanted));
-        let end = self.directory.len() - PLACE_BYTES * guess;
-        &self.directory[end.saturating_sub(2 * PLACE_BYTES)..end]
+    pub(crate) fn first_probe(&self, revision: Revision) -> &'v [u8] {
+        let guess = dir_entry(self.first, revision, 0).map_or(0, |wanted| self.guess(wanted));
+        let end = self.directory.len() - DIR_ENTRY_BYTES * guess;
+        &self.directory[end.saturating_sub(2 * DIR_ENTRY_BYTES)..end]
     }
 
-    /// What contradicts itself in here; for a check that must not trust anything.
+    /// Validates the directory and every record.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut before = None;
         for index in 0..self.len() {
@@ -259,20 +260,22 @@ impl<'v> Extent<'v> {
                 return Err(format!("record {index} of the extent of {:?} is {revision:?}", self.first));
             }
             if super::record::Record::parse(revision, bytes).is_none() {
-                return Err(format!("the record of revision {revision:?} is garbled"));
+                return Err(format!("the record of revision {revision:?} is malformed"));
             }
             before = Some(revision);
         }
-        if self.span as usize != (self.place(self.len() - 1) >> 32) as usize || self.place(0) as u16 != 0 {
-            return Err(format!("the extent of {:?} does not say where it ends", self.first));
+        if self.span as usize != (self.entry_at(self.len() - 1) >> 32) as usize
+            || self.entry_at(0) as u16 != 0
+        {
+            return Err(format!("the extent of {:?} has a wrong span or first offset", self.first));
         }
         Ok(())
     }
 }
 
-/// A record's place in the directory of the extent that begins at `first`. `None` when it can't be said in there.
+/// Encodes a record's directory entry in the extent that starts at `first`; `None` if a field overflows.
 #[inline]
-pub(crate) fn place(first: Revision, revision: Revision, offset: usize) -> Option<u64> {
+pub(crate) fn dir_entry(first: Revision, revision: Revision, offset: usize) -> Option<u64> {
     let delta = u64::from(u32::try_from(revision.main - first.main).ok()?);
     let base = if delta == 0 { first.sub } else { 0 };
     let sub = u64::from(u16::try_from(revision.sub - base).ok()?);
@@ -280,7 +283,7 @@ pub(crate) fn place(first: Revision, revision: Revision, offset: usize) -> Optio
     Some(delta << 32 | sub << 16 | offset)
 }
 
-/// What stands before the records of an extent.
+/// Encodes the header of an extent.
 pub(crate) fn head(count: usize, span: u32) -> [u8; HEAD_BYTES] {
     let mut head = [0; HEAD_BYTES];
     head[..4].copy_from_slice(&u32::try_from(count).expect("extents have few records").to_le_bytes());
@@ -288,74 +291,74 @@ pub(crate) fn head(count: usize, span: u32) -> [u8; HEAD_BYTES] {
     head
 }
 
-/// Bytes of the run that so many records of so many bytes take.
+/// The size of the run for `count` records with `records` bytes in total.
 pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
-    RUN_HEADER_BYTES + HEAD_BYTES + records + count * PLACE_BYTES
+    RUN_HEADER_BYTES + HEAD_BYTES + records + count * DIR_ENTRY_BYTES
 }
 
-/// Whether an extent of `count` records with `bytes` bytes is closed before one of `next` bytes.
+/// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
 pub(crate) fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
-    if after > EXTENT_MOST_BYTES || count == EXTENT_MOST_RECORDS {
+    if after > EXTENT_MAX_BYTES || count == EXTENT_MAX_RECORDS {
         return true;
     }
     let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES);
     let empty = pages(before) * PAGE_BYTES - before;
-    before >= EXTENT_LEAST_BYTES && pages(after) > pages(before) && empty * 100 <= before
+    before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty * 100 <= before
 }
 
-/// An extent that is put together in memory.
+/// Builds an extent in memory.
 #[derive(Default)]
-pub(crate) struct Packed {
+pub(crate) struct ExtentBuilder {
     pub(crate) first: Revision,
     records: Vec<u8>,
-    places: Vec<u64>,
+    entries: Vec<u64>,
 }
 
-impl Packed {
+impl ExtentBuilder {
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.entries.len()
     }
 
-    /// Whether the record belongs here: there is room, and its place can be said.
-    pub(crate) fn takes(&self, revision: Revision, bytes: &[u8]) -> bool {
-        self.places.is_empty()
-            || (!closes_before(self.places.len(), self.records.len(), bytes.len())
-                && place(self.first, revision, self.records.len()).is_some())
+    /// Whether the record belongs in this extent: it fits, and its directory entry can be encoded.
+    pub(crate) fn accepts(&self, revision: Revision, bytes: &[u8]) -> bool {
+        self.entries.is_empty()
+            || (!closes_before(self.entries.len(), self.records.len(), bytes.len())
+                && dir_entry(self.first, revision, self.records.len()).is_some())
     }
 
-    /// Whether what is left of an extent of so many records and bytes can come in here, too.
-    pub(crate) fn has_room_for(&self, count: usize, bytes: usize, dropped: Option<&Dropped>) -> bool {
+    /// Whether the remaining records of an extent with `count` records and `bytes` bytes fit in this one too.
+    pub(crate) fn has_space_for(&self, count: usize, bytes: usize, dropped: Option<&Dropped>) -> bool {
         let (gone, freed) = dropped.map_or((0, 0), |dropped| (dropped.records, dropped.bytes));
         let count = count.saturating_sub(gone as usize);
-        let records = bytes.saturating_sub(freed as usize).saturating_sub(count * PLACE_BYTES);
-        let (count, records) = (self.places.len() + count, self.records.len() + records);
-        count <= EXTENT_MOST_RECORDS && run_bytes(count, records) <= EXTENT_MOST_BYTES
+        let records = bytes.saturating_sub(freed as usize).saturating_sub(count * DIR_ENTRY_BYTES);
+        let (count, records) = (self.entries.len() + count, self.records.len() + records);
+        count <= EXTENT_MAX_RECORDS && run_bytes(count, records) <= EXTENT_MAX_BYTES
     }
 
-    /// Adds a record that [`Packed::takes`].
+    /// Adds a record that [`ExtentBuilder::accepts`].
     pub(crate) fn push(&mut self, revision: Revision, bytes: &[u8]) {
-        if self.places.is_empty() {
+        if self.entries.is_empty() {
             self.first = revision;
         }
-        let place = place(self.first, revision, self.records.len());
-        self.places.push(place.expect("the caller has asked whether it fits"));
+        let entry = dir_entry(self.first, revision, self.records.len());
+        self.entries.push(entry.expect("the caller has checked that it fits"));
         self.records.extend_from_slice(bytes);
     }
 
-    /// The extent's bytes; empty again afterwards.
+    /// Returns the encoded extent and resets the builder.
     pub(crate) fn take(&mut self) -> Vec<u8> {
-        let last = self.places.last().copied().unwrap_or(0);
-        let mut bytes = head(self.places.len(), (last >> 32) as u32).to_vec();
+        let last = self.entries.last().copied().unwrap_or(0);
+        let mut bytes = head(self.entries.len(), (last >> 32) as u32).to_vec();
         bytes.append(&mut self.records);
-        for place in self.places.drain(..).rev() {
-            bytes.extend_from_slice(&place.to_le_bytes());
+        for entry in self.entries.drain(..).rev() {
+            bytes.extend_from_slice(&entry.to_le_bytes());
         }
         bytes
     }
 }
 
-/// What the bucket `dropped` says of an extent.
+/// An extent's entry in the bucket `dropped`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dropped {
     pub(crate) records: u32,
@@ -364,7 +367,7 @@ pub(crate) struct Dropped {
 }
 
 impl Dropped {
-    /// `None` when the bytes are nothing the bucket holds.
+    /// `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Dropped> {
         let (records, rest) = bytes.split_first_chunk::<4>()?;
         let (bytes, bits) = rest.split_first_chunk::<4>()?;
@@ -382,7 +385,7 @@ impl Dropped {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }
 
-    /// Drops a record of `bytes` bytes; false when it was dropped before.
+    /// Marks a record of `bytes` bytes as dropped. Returns false if it already was.
     pub(crate) fn add(&mut self, index: usize, bytes: usize) -> bool {
         if self.has(index) {
             return false;
@@ -392,7 +395,7 @@ impl Dropped {
         }
         self.bits[index / 8] |= 1 << (index % 8);
         self.records += 1;
-        // The sum before came from disk: what it may contradict is found where sums are compared.
+        // The old sum came from disk and may be corrupt. That is detected where sums are compared.
         self.bytes = self.bytes.saturating_add(u32::try_from(bytes).expect("records are below 4 GiB"));
         true
     }
@@ -406,13 +409,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_the_text_is_true() {
-        let mut packed = Packed::default();
+    fn matches_the_documented_example() {
+        let mut builder = ExtentBuilder::default();
         for (main, sub, bytes) in [(10, 3, &b"fiver"[..]), (10, 4, b"seven b"), (12, 0, b"six by")] {
-            assert!(packed.takes(Revision::new(main, sub), bytes));
-            packed.push(Revision::new(main, sub), bytes);
+            assert!(builder.accepts(Revision::new(main, sub), bytes));
+            builder.push(Revision::new(main, sub), bytes);
         }
-        let bytes = packed.take();
+        let bytes = builder.take();
         assert_eq!(bytes[..8], [3, 0, 0, 0, 2, 0, 0, 0]);
         assert_eq!(&bytes[8..26], b"fiverseven bsix by");
         assert_eq!(bytes[26..34], [12, 0, 0, 0, 2, 0, 0, 0]);
@@ -427,12 +430,12 @@ mod tests {
     fn every_revision_is_found_and_no_other() {
         for seed in 0..300 {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let (mut packed, mut all) = (Packed::default(), Vec::new());
+            let (mut builder, mut all) = (ExtentBuilder::default(), Vec::new());
             let mut at = Revision::new(rng.random_range(1..5), rng.random_range(0..3));
             let (gap, subs) =
                 ([1, 2, 9, 1000][rng.random_range(0..4)], [0.0, 0.1, 0.9][rng.random_range(0..3)]);
             for _ in 0..rng.random_range(1..200) {
-                packed.push(at, &[7; 3]);
+                builder.push(at, &[7; 3]);
                 all.push(at);
                 at = if rng.random_bool(subs) {
                     Revision::new(at.main, at.sub + rng.random_range(1..4))
@@ -440,7 +443,7 @@ mod tests {
                     Revision::new(at.main + rng.random_range(1..=gap), rng.random_range(0..2))
                 };
             }
-            let bytes = packed.take();
+            let bytes = builder.take();
             let extent = Extent::parse(all[0], &bytes).unwrap();
             for main in all[0].main..=at.main.min(all[0].main + 3000) {
                 for sub in [0, 1, 2, 3, 70_000] {
@@ -461,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_filled_to_a_hundredth() {
+    fn extents_waste_less_than_two_percent() {
         for (seed, sizes) in [(1, 50..400), (2, 200..2000), (3, 0..9000), (4, 300..301)] {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let (mut raw, mut pages, mut count, mut bytes) = (0, 0, 0, 0);
@@ -471,7 +474,7 @@ mod tests {
                     pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
                     (count, bytes) = (0, 0);
                 }
-                raw += next + PLACE_BYTES;
+                raw += next + DIR_ENTRY_BYTES;
                 (count, bytes) = (count + 1, bytes + next);
             }
             let ratio = (pages * PAGE_BYTES) as f64 / raw as f64;

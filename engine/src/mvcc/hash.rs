@@ -1,67 +1,65 @@
 //! etcd's hashes over the history.
 //!
-//! `HashKV` is CRC-32C over the bytes `key` (etcd's bucket name) and then, for every record up to a revision,
-//! the key and the value etcd stores it under. What compaction at C drops must not count whether or not it
-//! has been dropped already, so for a record at or below C etcd asks whether it is still the newest of its
-//! key at the hashed revision R, tombstones not counting as such. Two peculiarities are etcd's own: when no
-//! key is alive at R the question is skipped and whatever compaction kept is hashed, and a tombstone exactly
-//! at C, which releases before 3.4.34 dropped, is left out.
+//! `HashKV` is the CRC-32C of the bytes `key` (etcd's bucket name), followed by etcd's key and value of every record up
+//! to a revision R. The hash must not depend on how far the compaction at C has come. So etcd includes a record at or
+//! below C only if it is a put and its key's newest record at R. etcd has two special cases. If no key exists at R, it
+//! skips that test and hashes whatever the compaction kept. And it leaves out a tombstone exactly at C, which releases
+//! before 3.4.34 dropped.
 
 use super::contents::{Contents, decode_head};
 use super::record::Record;
 use super::{KeyRange, Revision, SystemBucket};
 use crate::error::Error;
 
-/// The answer of `HashKV`.
+/// The result of `HashKV`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// CRC-32C of the history.
     pub hash: u32,
-    /// The last revision that is in it.
+    /// The last revision that the hash covers.
     pub revision: i64,
-    /// The compact revision it was computed under.
+    /// The compact revision at the time of the hash.
     pub compact_revision: i64,
 }
 
-/// A hash of the history on its way, so that nobody has to hold a view for all of it: each slice may be asked of a
-/// newer view.
+/// An incremental hash of the history. Each slice may use a newer view, so no view is held for long.
 #[derive(Clone, Debug)]
 pub struct HashWalk {
     revision: i64,
     compact: i64,
     any_kept: bool,
-    /// Until it is in the hash; see `bump.rs`.
+    /// The bump record's revision until it is hashed; see `bump.rs`.
     bump: Option<Revision>,
     hash: u32,
-    /// The first revision that was not looked at.
+    /// The revision at which the next slice starts.
     next: Revision,
-    /// Whoever walks sees to it that nothing is dropped meanwhile.
+    /// The caller guarantees that no record is dropped during the walk.
     nothing_dropped: bool,
 }
 
 /// How a slice of a [`HashWalk`] ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HashProgress {
-    /// There is more to look at.
+    /// More records remain.
     More,
-    /// Compaction has gone on since the walk began, and records that belong to the hash may be gone: begin anew.
+    /// A compaction has started since the walk began and may have dropped records. The caller must start again.
     Overtaken,
     /// The hash.
     Done(HashKv),
 }
 
 impl Contents<'_> {
-    /// Begins what [`Contents::hash_kv`] does in one go.
+    /// Starts an incremental [`Contents::hash_kv`].
     pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
         let revision = if at <= 0 { self.revision() } else { at };
         let any_kept = self.count(&KeyRange::all(), revision)? > 0;
         self.walk(revision, any_kept)
     }
 
-    /// Begins what [`Contents::hash_at_compaction`] does in one go, on a view from before that compaction. Later views
-    /// may know of it, and of further ones, but until the walk is done no slice of compaction may drop anything.
+    /// Starts an incremental [`Contents::hash_at_compaction`] on a view from before that compaction. Later views may
+    /// include this and further compactions, but no compaction slice may run until the walk is done.
     pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
-        // Here etcd's set of kept revisions has a tombstone exactly at the revision in it.
+        // In this case etcd's set of kept revisions includes a tombstone exactly at `at`.
         let any_kept = self.count(&KeyRange::all(), at)? > 0 || self.has_tombstone_at(at)?;
         Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
     }
@@ -74,7 +72,7 @@ impl Contents<'_> {
         Ok(HashWalk { revision, compact, any_kept, bump, hash, next, nothing_dropped: false })
     }
 
-    /// Looks at up to `max_records` records of this view, which is the one the walk began with or a newer one.
+    /// Hashes up to `max_records` records. This view must not be older than the one that started the walk.
     pub fn hash_slice(&self, walk: &mut HashWalk, max_records: usize) -> Result<HashProgress, Error> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
@@ -101,7 +99,7 @@ impl Contents<'_> {
 
     fn add_to_hash(&self, walk: &mut HashWalk, record: &Record<'_>) -> Result<(), Error> {
         let at = record.revision;
-        // Without a kept key etcd hashes what compaction at C left: the newest at C.
+        // If no key is kept, etcd hashes what the compaction left: the newest records at the compact revision.
         let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
         if at.main > walk.compact || self.is_newest(record, newest_at)? {
             let (key, length) = at.to_etcd_key(record.is_tombstone());
@@ -117,8 +115,8 @@ impl Contents<'_> {
         self.hash_history(self.hash_begin(at)?)
     }
 
-    /// The hash that etcd computes, and keeps for `HashKV` to return, while it compacts at `at`. To be asked
-    /// of a view from before that compaction.
+    /// The hash that etcd computes during a compaction at `at` and caches for `HashKV`. Call this on a view from before
+    /// that compaction.
     pub fn hash_at_compaction(&self, at: i64) -> Result<HashKv, Error> {
         self.hash_history(self.hash_begin_at_compaction(at)?)
     }
@@ -142,11 +140,11 @@ impl Contents<'_> {
     fn hash_history(&self, mut walk: HashWalk) -> Result<HashKv, Error> {
         match self.hash_slice(&mut walk, usize::MAX)? {
             HashProgress::Done(hash) => Ok(hash),
-            more => unreachable!("one view, no bound: {more:?}"),
+            more => unreachable!("an unbounded slice of one view must finish: {more:?}"),
         }
     }
 
-    /// True for a put that is its key's newest record at a revision.
+    /// Whether the record is a put and its key's newest record at revision `at`.
     fn is_newest(&self, record: &Record<'_>, at: i64) -> Result<bool, Error> {
         let key = record.key().unwrap_or_default();
         if record.is_tombstone() {
@@ -176,6 +174,9 @@ impl Contents<'_> {
 
 fn stored<'v>(record: &Record<'v>) -> Result<&'v [u8], Error> {
     record.stored().ok_or_else(|| {
-        super::contents::inconsistent(format_args!("the record of revision {:?} is garbled", record.revision))
+        super::contents::inconsistent(format_args!(
+            "the record of revision {:?} is malformed",
+            record.revision
+        ))
     })
 }

@@ -1,34 +1,34 @@
-//! What the key index holds for a key.
+//! Heads, the values of the bucket `keys`: the newest state of a key, without its value.
 //!
 //! ```text
 //! flags u8        bit 0 deleted, bit 1 has a lease, bits 2..5 number of skip pointers
 //! modified        varint main, varint sub: the newest record of the key
 //! age, version    varints, absent when deleted; create = modified main - age
 //! lease           8 bytes, little endian, if flagged
-//! spot            offset 2 bytes, little endian, varint length: where in its extent the record was appended
-//! ordinal         varint: how many records the key has had since its head was made
+//! location        offset 2 bytes, little endian, varint length: where in its extent the record was appended
+//! ordinal         varint: how many records the key has had since its head was created
 //! skip pointers   for each level: varint (modified main - pointer main), varint pointer sub
 //! ```
 //!
-//! About 19 bytes for a key with a short history. The spot is good as long as the extent was not packed anew
-//! (`extent.rs`). The skip pointers are the newest record of every level (see `record.rs`), so that a put finds here
-//! all it must write into the new record.
+//! A head has about 19 bytes for a key with a short history. The location is valid until the extent is repacked
+//! (`extent.rs`). The skip pointers lead to the newest record of every level (`record.rs`), so the head has all the
+//! links that a put needs for its new record.
 
 use bytes::BufMut;
 
-use super::extent::Spot;
+use super::extent::Location;
 use super::{Revision, varint};
 
 /// A record whose ordinal is a multiple of `SKIP_WIDTH ^ level` belongs to that level.
 pub(crate) const SKIP_WIDTH: u64 = 16;
-/// Levels above the plain chain. `16 ^ 7` records of one key are further than anything goes.
+/// Skip levels above level 0. No key reaches `16 ^ 7` records.
 pub(crate) const SKIP_LEVELS: usize = 7;
 
 const DELETED: u8 = 1;
 const LEASED: u8 = 2;
 const LEVELS_SHIFT: u8 = 2;
 
-/// A key's state at one revision: everything in its `KeyValue` but key and value.
+/// A key's state at one revision: its `KeyValue` without key and value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// Main revision of the put that began this generation.
@@ -67,7 +67,7 @@ impl Skips {
     }
 }
 
-/// The levels a record belongs to above the plain chain.
+/// The highest skip level of the record with this ordinal.
 pub(crate) fn level_of(ordinal: u64) -> usize {
     debug_assert!(ordinal > 0, "ordinals begin at 1");
     ((ordinal.trailing_zeros() / SKIP_WIDTH.trailing_zeros()) as usize).min(SKIP_LEVELS)
@@ -79,23 +79,23 @@ pub(crate) struct StoredHead {
     pub(crate) head: Head,
     /// The newest record is a tombstone; create, version and lease are 0.
     pub(crate) deleted: bool,
-    /// Where in its extent the newest record was appended.
-    pub(crate) spot: Spot,
+    /// The location at which the newest record was appended.
+    pub(crate) location: Location,
     pub(crate) ordinal: u64,
     pub(crate) skips: Skips,
 }
 
 impl StoredHead {
-    /// The entry after one more record, and the skip pointers that record must carry. It is not appended yet: where,
-    /// the caller says afterwards.
-    pub(crate) fn succeed(previous: Option<&StoredHead>, head: Head, deleted: bool) -> (StoredHead, Skips) {
+    /// The head after one more record, and the skip pointers for that record. The caller sets the location after
+    /// appending the record.
+    pub(crate) fn successor(previous: Option<&StoredHead>, head: Head, deleted: bool) -> (StoredHead, Skips) {
         let ordinal = previous.map_or(0, |previous| previous.ordinal) + 1;
         let mut skips = previous.map_or(Skips::default(), |previous| previous.skips);
         let level = level_of(ordinal);
         let mut carried = skips;
         carried.count = carried.count.min(level as u8);
         skips.raise(level, Revision::new(head.modified, head.sub));
-        (StoredHead { head, deleted, spot: Spot::default(), ordinal, skips }, carried)
+        (StoredHead { head, deleted, location: Location::default(), ordinal, skips }, carried)
     }
 
     pub(crate) fn revision(&self) -> Revision {
@@ -116,8 +116,8 @@ impl StoredHead {
         if leased {
             out.put_i64_le(head.lease);
         }
-        out.put_u16_le(self.spot.offset);
-        varint::put(out, self.spot.len.into());
+        out.put_u16_le(self.location.offset);
+        varint::put(out, self.location.len.into());
         varint::put(out, self.ordinal);
         for pointer in self.skips.as_slice() {
             varint::put(out, (head.modified - pointer.main) as u64);
@@ -125,10 +125,10 @@ impl StoredHead {
         }
     }
 
-    /// `None` when these bytes are no head.
+    /// `None` if the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<StoredHead> {
         let (newest, mut rest) = Newest::decode(bytes)?;
-        let Newest { head, deleted, spot } = newest;
+        let Newest { head, deleted, location } = newest;
         let ordinal = varint::take(&mut rest)?;
         let mut skips = Skips::default();
         for _ in 0..bytes[0] >> LEVELS_SHIFT {
@@ -138,19 +138,19 @@ impl StoredHead {
             let main = head.modified.checked_sub(varint::take_i64(&mut rest)?)?;
             skips.push(Revision::new(main, varint::take_i64(&mut rest)?));
         }
-        (rest.is_empty() && ordinal > 0).then_some(StoredHead { head, deleted, spot, ordinal, skips })
+        (rest.is_empty() && ordinal > 0).then_some(StoredHead { head, deleted, location, ordinal, skips })
     }
 }
 
-/// The part of an entry that a read at the latest revision needs.
+/// The part of a stored head that a read at the current revision needs.
 pub(crate) struct Newest {
     pub(crate) head: Head,
     pub(crate) deleted: bool,
-    pub(crate) spot: Spot,
+    pub(crate) location: Location,
 }
 
 impl Newest {
-    /// The newest state and the bytes behind it; `None` when these bytes are no head.
+    /// Also returns the remaining bytes. `None` if the bytes are malformed.
     #[inline(always)]
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Newest, &[u8])> {
         let (&flags, mut rest) = bytes.split_first()?;
@@ -169,9 +169,9 @@ impl Newest {
             rest = after;
         }
         let (offset, mut rest) = rest.split_first_chunk::<2>()?;
-        let spot =
-            Spot { offset: u16::from_le_bytes(*offset), len: varint::take(&mut rest)?.try_into().ok()? };
-        Some((Newest { head: Head { create, modified, sub, version, lease }, deleted, spot }, rest))
+        let location =
+            Location { offset: u16::from_le_bytes(*offset), len: varint::take(&mut rest)?.try_into().ok()? };
+        Some((Newest { head: Head { create, modified, sub, version, lease }, deleted, location }, rest))
     }
 }
 
@@ -185,8 +185,8 @@ mod tests {
         for ordinal in 1..=5000u64 {
             let head =
                 Head { create: 1, modified: ordinal as i64, sub: 3, version: ordinal as i64, lease: 0 };
-            let (mut next, carried) = StoredHead::succeed(stored.as_ref(), head, false);
-            next.spot = Spot { offset: ordinal as u16 * 13, len: ordinal as u32 * 7 };
+            let (mut next, carried) = StoredHead::successor(stored.as_ref(), head, false);
+            next.location = Location { offset: ordinal as u16 * 13, len: ordinal as u32 * 7 };
             let expected: Vec<_> = (1..)
                 .map(|level| SKIP_WIDTH.pow(level))
                 .take_while(|width| ordinal.is_multiple_of(*width) && ordinal > *width)
@@ -201,9 +201,9 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_surplus_is_refused() {
+    fn rejects_truncated_and_trailing_bytes() {
         let head = Head { create: 5, modified: 900, sub: 2, version: 7, lease: -3 };
-        let (stored, _) = StoredHead::succeed(None, head, false);
+        let (stored, _) = StoredHead::successor(None, head, false);
         let mut bytes = Vec::new();
         stored.encode(&mut bytes);
         assert_eq!(StoredHead::decode(&bytes), Some(stored));

@@ -1,4 +1,4 @@
-//! A look at a store that nobody has open: for tools, and for people with a damaged one. Writes nothing.
+//! Read-only inspection of a store that is not in use, for tools and for diagnosing corruption.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,50 +10,50 @@ use crate::btree::{self, Meta, Report};
 use crate::error::Error;
 use crate::file::File;
 
-/// What a meta page says: one state the file has been in.
+/// The durable state that a meta page describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetaPage {
-    /// Checkpoints so far.
+    /// Number of completed checkpoints.
     pub generation: u64,
-    /// Pages of this state, free ones included.
+    /// Pages in this state, including free pages.
     pub pages: u64,
     /// The current revision.
     pub revision: i64,
     /// The oldest revision that can be read; -1 when nothing was ever compacted.
     pub compact_revision: i64,
-    /// Whether records are left that the compact revision has made useless.
+    /// Whether the last compaction was still in progress.
     pub compaction_pending: bool,
-    /// Bytes of records that compaction has dropped and whose extents are still there.
+    /// Bytes of dropped records that still occupy their extents.
     pub dropped_bytes: u64,
     /// How far the log had been applied.
     pub applied: Applied,
 }
 
-/// Everything found in a file.
+/// The result of [`inspect`].
 #[derive(Debug)]
 pub struct Inspection {
-    /// Length of the file. What is behind the pages of the newest state was never part of one.
+    /// Length of the file. Bytes beyond the pages of the newest state belong to no state.
     pub file_bytes: u64,
     /// The meta pages in the order of the file, or why one can't be read.
     pub metas: [Result<MetaPage, Error>; 2],
-    /// What a walk over the newest state found, or why opening would refuse it.
+    /// The check of the newest state, or the error that opening the file would return.
     pub verdict: Result<Report, Error>,
-    /// How its history is kept, as far as the walk came.
+    /// Statistics of the part of the history that the check reached.
     pub history: History,
 }
 
 impl Inspection {
-    /// The state that opening would start from.
+    /// The state that opening the file would select.
     pub fn newest(&self) -> Option<&MetaPage> {
         self.metas.iter().flatten().max_by_key(|meta| meta.generation)
     }
 }
 
-/// Reads both meta pages and walks over every page of the newest state. Fails only if the file can't be read.
+/// Reads both meta pages and checks every page of the newest state. Fails only if the file cannot be read.
 pub fn inspect(file: &dyn File) -> Result<Inspection, Error> {
     let file_bytes = file.len().map_err(|e| Error::io("length", 0, e))?;
     let map = file.map(btree::mapped_bytes(file_bytes)).map_err(|e| Error::io("map", 0, e))?;
-    let metas = btree::meta_pages(file_bytes, |slot| *map.page(slot))
+    let metas = btree::decode_meta_pages(file_bytes, |slot| *map.page(slot))
         .map(|meta| meta.and_then(|meta| MetaPage::of(&meta)));
     drop(map);
     let history = Cell::default();
@@ -61,8 +61,7 @@ pub fn inspect(file: &dyn File) -> Result<Inspection, Error> {
     Ok(Inspection { file_bytes, metas, verdict, history: history.get() })
 }
 
-/// Whether heads, records and leases agree with each other: opens the store, reads every one of them and says what
-/// contradicts what. A file in which nothing was ever stored is not opened.
+/// Opens the store and runs [`super::Contents::audit`]. A file without a checkpoint is not opened.
 pub fn audit(file: Arc<dyn File>) -> Result<Vec<String>, Error> {
     match btree::newest_meta(&*file)? {
         None => Ok(Vec::new()),
@@ -70,10 +69,9 @@ pub fn audit(file: Arc<dyn File>) -> Result<Vec<String>, Error> {
     }
 }
 
-/// How far the log had been applied in the newest state of a file, which is not opened and not changed; nothing in
-/// a file in which nothing was ever stored.
+/// The applied index of a file's newest state, read without opening the store; zero for a file without a checkpoint.
 pub fn applied(file: &dyn File) -> Result<Applied, Error> {
-    let named = |e: Error| e.of_file(&file.describe());
+    let named = |e: Error| e.with_file_name(&file.describe());
     match btree::newest_meta(file).map_err(named)? {
         None => Ok(Applied::default()),
         Some(meta) => Ok(State::decode(&meta.user).map_err(named)?.applied),

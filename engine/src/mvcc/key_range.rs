@@ -1,4 +1,4 @@
-//! Ranges of keys as etcd's requests write them.
+//! Key ranges, as in etcd's requests.
 
 use std::ops::Bound;
 
@@ -17,7 +17,7 @@ pub enum End {
     Unbounded,
 }
 
-/// A set of adjacent keys.
+/// A range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct KeyRange {
     /// The first key that can be in the range.
@@ -27,8 +27,8 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// The range that etcd's pair `key`, `range_end` means: no end is the key alone, an end of one zero
-    /// byte is everything from `key` on, any other end is exclusive.
+    /// Converts etcd's `key` and `range_end`. An empty end means the single key, one zero byte means all keys from
+    /// `key` on, and any other end is exclusive.
     pub fn from_etcd(key: Bytes, range_end: Bytes) -> KeyRange {
         let end = match &range_end[..] {
             b"" => End::Single,
@@ -43,7 +43,7 @@ impl KeyRange {
         KeyRange { start: key.into(), end: End::Single }
     }
 
-    /// Every key there is.
+    /// All keys.
     pub fn all() -> KeyRange {
         KeyRange { start: Bytes::new(), end: End::Unbounded }
     }
@@ -71,7 +71,7 @@ impl KeyRange {
         self.start <= key && self.ends_after(key)
     }
 
-    /// True when a key at or above the start is still inside.
+    /// Whether a key at or above the start is inside the range.
     pub(crate) fn ends_after(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Single => self.start == key,
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_etcd() {
+    fn interprets_range_end_like_etcd() {
         assert!(range(b"k", b"").contains(b"k") && !range(b"k", b"").contains(b"k\0"));
         assert!(range(b"k", b"\0").contains(b"zz") && !range(b"k", b"\0").contains(b"j"));
         assert!(range(b"\0", b"\0").contains(b"\0") && range(b"\0", b"\0").contains(b"\xff\xff"));

@@ -1,27 +1,28 @@
-//! Labels: numbers that are in the order of the long keys they stand for (`long_keys.rs`).
+//! Labels: numbers that keep long keys with the same prefix in order (`long_keys.rs`).
 //!
-//! A new key gets a number between those of its neighbors, behind the last one and before the first one with room for
-//! many more. Where two neighbors leave no room, the labels around them are spread anew: all in the smallest stretch
-//! of 2^n numbers that has fewer than 2^(n / 2) of them. The fuller a stretch was, the more keys must come to it before
-//! it is full again, so that however keys arrive a few labels change for each of them on average.
+//! A new key gets a label between those of its neighbors. At either end it gets one that leaves space for many more. If
+//! two neighbors have no free label between them, the surrounding labels are spread out evenly: those in the smallest
+//! aligned range of 2^n numbers that has fewer than 2^(n / 2) labels. A larger range takes more inserts to fill up
+//! again, so an insert changes few labels on average, in any insertion order.
+
+use mutants::fault;
 
 use super::contents::inconsistent;
-use super::long_keys::{Place, SHORT_BYTES, labeled};
-use super::planted::{Fault, planted};
+use super::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, labeled};
 use super::{Store, Write};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::schema;
 
-/// Bytes of a label in a key of the tree, the highest first.
+/// Bytes of a label in a tree key, big endian.
 pub(crate) const LABEL_BYTES: usize = 8;
-/// Before every label.
+/// Below every label.
 pub(super) const NONE_BELOW: u64 = 0;
-/// Behind every label.
+/// Above every label.
 pub(super) const NONE_ABOVE: u64 = u64::MAX;
-/// How far from the last label the next one is, and from the first one the one before.
-const STEP: u64 = if cfg!(test) { 4 } else { 1 << 32 };
-/// Stretches grow by so many bits.
+/// The distance of a new first or last label from its neighbor.
+const STEP: u64 = 1 << 32;
+/// The search for a sparse range widens it by this many bits per step.
 const GROWTH_BITS: usize = 4;
 
 pub(super) fn decode(bytes: &[u8]) -> Option<u64> {
@@ -31,16 +32,18 @@ pub(super) fn decode(bytes: &[u8]) -> Option<u64> {
 /// A label between two others, if there is one.
 fn between(below: u64, above: u64) -> Option<u64> {
     let half = above.checked_sub(below)? / 2;
+    let step = half.min(STEP);
+    fault!(EngineFault::DenseLabels, let step = half.min(4));
     let label = match (below, above) {
         (NONE_BELOW, NONE_ABOVE) => half,
-        (_, NONE_ABOVE) => below + half.min(STEP),
-        (NONE_BELOW, _) => above - half.min(STEP),
+        (_, NONE_ABOVE) => below + step,
+        (NONE_BELOW, _) => above - step,
         _ => below + half,
     };
     (below < label && label < above).then_some(label)
 }
 
-/// An entry of the bucket `keys` on its way to another label.
+/// An entry of the bucket `keys` that is being relabeled.
 struct Moved {
     label: u64,
     head: Vec<u8>,
@@ -48,21 +51,21 @@ struct Moved {
 }
 
 impl Write<'_> {
-    /// What the bucket `keys` has a long key under, or is to have it under.
+    /// The tree key of a long key. Assigns a label if the key has none.
     pub(super) fn label(&mut self, key: &[u8]) -> Result<Vec<u8>, Error> {
-        let Place { found, below, above } = self.store.contents().place(key)?;
+        let LabelPosition { found, below, above } = self.store.contents().find_label(key)?;
         if let Some((label, _)) = found {
             return Ok(labeled(key, label));
         }
-        let above = if planted(Fault::LabelTooHigh) { NONE_ABOVE } else { above };
+        fault!(EngineFault::LabelTooHigh, let above = NONE_ABOVE);
         let label = match between(below, above) {
             Some(label) => label,
             None => {
                 self.begin_change()?;
-                self.store.spread(&key[..SHORT_BYTES], below)?;
-                let Place { below, above, .. } = self.store.contents().place(key)?;
-                let no_room = || inconsistent(format_args!("no room between the labels {below} and {above}"));
-                between(below, above).ok_or_else(no_room)?
+                self.store.relabel(&key[..MAX_SHORT_KEY_BYTES], below)?;
+                let LabelPosition { below, above, .. } = self.store.contents().find_label(key)?;
+                let no_gap = || inconsistent(format_args!("no free label between {below} and {above}"));
+                between(below, above).ok_or_else(no_gap)?
             }
         };
         self.store.state.long_keys = true;
@@ -71,27 +74,27 @@ impl Write<'_> {
 }
 
 impl Store {
-    /// Makes room around a label of the keys that begin with `start`.
-    fn spread(&mut self, start: &[u8], around: u64) -> Result<(), Error> {
+    /// Spreads out the labels near `around`, among the keys with the prefix `start`.
+    fn relabel(&mut self, start: &[u8], around: u64) -> Result<(), Error> {
         for bits in (GROWTH_BITS..=64).step_by(GROWTH_BITS) {
             let last = u64::MAX >> (64 - bits);
             let first = around & !last;
-            let most = 1 << (bits / 2);
-            let moved = self.labels(start, first, first | last, most)?;
-            if moved.len() < most {
+            let max = 1 << (bits / 2);
+            let moved = self.labels(start, first, first | last, max)?;
+            if moved.len() < max {
                 let gap = last / (moved.len() as u64 + 1);
                 return self.move_labels(start, first, gap, &moved);
             }
         }
-        Err(inconsistent(format_args!("4 billion keys have the same first {SHORT_BYTES} bytes")))
+        Err(inconsistent(format_args!("4 billion keys have the same first {MAX_SHORT_KEY_BYTES} bytes")))
     }
 
-    /// The entries between two labels, `most` of them at most.
-    fn labels(&self, start: &[u8], first: u64, last: u64, most: usize) -> Result<Vec<Moved>, Error> {
+    /// Up to `max` entries with labels in `first..=last`.
+    fn labels(&self, start: &[u8], first: u64, last: u64, max: usize) -> Result<Vec<Moved>, Error> {
         let mut cursor = self.tree.cursor(schema::KEYS);
         let mut found = cursor.seek(&labeled(start, first))?;
         let mut entries = Vec::new();
-        while found && entries.len() < most {
+        while found && entries.len() < max {
             let label = cursor.key().strip_prefix(start).and_then(decode);
             let Some(label) = label.filter(|label| *label <= last) else { break };
             entries.push(Moved { label, head: cursor.value()?.to_vec(), weight: cursor.weight() });
@@ -104,8 +107,8 @@ impl Store {
         for Moved { label, .. } in moved {
             self.tree.delete(schema::KEYS, &labeled(start, *label))?;
         }
-        for (Moved { head, weight, .. }, place) in moved.iter().zip(1..) {
-            self.tree.put(schema::KEYS, &labeled(start, first + gap * place), head, *weight)?;
+        for (Moved { head, weight, .. }, rank) in moved.iter().zip(1..) {
+            self.tree.put(schema::KEYS, &labeled(start, first + gap * rank), head, *weight)?;
         }
         Ok(())
     }
@@ -121,28 +124,29 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::proof::disk::memory_file;
+    use crate::tests::memory_file;
     use crate::{KeyRange, Options};
 
     const KEYS: u32 = 600;
 
     fn key(number: u32) -> Vec<u8> {
-        [&[b'p'; SHORT_BYTES][..], &number.to_be_bytes()].concat()
+        [&[b'p'; MAX_SHORT_KEY_BYTES][..], &number.to_be_bytes()].concat()
     }
 
     /// Labels by the number of their key.
     fn labels(store: &Store) -> BTreeMap<u32, u64> {
-        let entries = store.labels(&key(0)[..SHORT_BYTES], NONE_BELOW, NONE_ABOVE, usize::MAX).unwrap();
+        let entries =
+            store.labels(&key(0)[..MAX_SHORT_KEY_BYTES], NONE_BELOW, NONE_ABOVE, usize::MAX).unwrap();
         let contents = store.contents();
         let mut keys = contents.range(&KeyRange::all(), 0);
         let mut number = || {
             let key = keys.try_next().unwrap().unwrap().key;
-            u32::from_be_bytes(key[SHORT_BYTES..].try_into().unwrap())
+            u32::from_be_bytes(key[MAX_SHORT_KEY_BYTES..].try_into().unwrap())
         };
         entries.iter().map(|entry| (number(), entry.label)).collect()
     }
 
-    /// Puts keys in an order; returns how many labels of others were changed by that.
+    /// Puts keys in the given order and returns how often the label of an existing key changed.
     fn changed_by(order: &[u32]) -> usize {
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         let (mut before, mut changed) = (BTreeMap::new(), 0);
@@ -160,7 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn few_labels_change_in_whatever_order_keys_arrive() {
+    fn few_labels_change_in_any_insertion_order() {
+        mutants::plant_fault(Some(mutants::EngineFault::DenseLabels.into()));
         let ascending: Vec<u32> = (0..KEYS).collect();
         let descending = ascending.iter().rev().copied().collect();
         let before_the_last = [&[KEYS][..], &ascending].concat();

@@ -1,17 +1,16 @@
-//! Many versions of every key, as etcd defines them, on the tree.
+//! etcd's multi-version key-value store (MVCC), on top of the tree.
 //!
-//! # What it promises
+//! # Guarantees
 //!
-//! Every applied request that changes something takes one main revision; its changes are numbered by sub
-//! revisions in the order they were made. A key's life from a put to a deletion is a generation: the put that
-//! begins it fixes the create revision, every further put counts the version up, the deletion leaves a
-//! tombstone. Any revision between the compact revision and the current one can be read at any time, without
-//! a lock, and what is read never changes. The stored bytes are the ones etcd would store.
+//! Every applied request that changes a key gets one main revision, and its changes get sub revisions in order. A key's
+//! lifetime from a put to a deletion is a generation. The first put sets the create revision, each further put
+//! increments the version, and the deletion leaves a tombstone. Any revision from the compact revision to the current
+//! one can be read without a lock, and the result never changes. The stored `KeyValue` bytes are the same as etcd's.
 //!
-//! # How it is laid out
+//! # Layout
 //!
-//! Two buckets of the tree carry it, and history is in only one of them (`long_keys.rs` tells how keys of any length
-//! get into the other):
+//! The bucket `keys` maps each key to its *head*, and the bucket `revisions` holds the history, one *record* per
+//! change. `long_keys.rs` explains how keys of any length fit into the tree.
 //!
 //! ```text
 //! write 2:  put a 1            bucket keys                    bucket revisions
@@ -23,59 +22,59 @@
 //!                                                              5.0  put a 3 -------'
 //! ```
 //!
-//! Records are written once, in the order of history, and never moved but by compaction: the bucket holds them
-//! packed together, some hundred to an extent, under the revision of the first (`extent.rs`). The newest extent is
-//! still open: it grows in memory that only the writer appends to (`append.rs`), a view knows how much of it is its
-//! own, and the checkpoint finds it closed. To find a record by its revision is one descent, or none when it is in
-//! the open extent, and a search among numbers that nearly say where it is.
+//! Records are written once, in revision order, and only compaction and repacking move them. A few hundred records form
+//! an *extent*, which is stored under the revision of its first record (`extent.rs`). The newest extent is open: the
+//! writer appends to it in memory (`append.rs`), each view records how much of it is visible, and it is closed before a
+//! checkpoint. Finding a record by revision takes one descent (none for the open extent) and an interpolation search in
+//! the extent's directory.
 //!
-//! A head holds all of the newest state but the value, and where in its extent the newest record was appended: no
-//! search then, unless the extent was packed anew since, which its entry says. A record names the
-//! record its key had before. So a put reads one head and appends one record, a read at the latest revision
-//! is one descent for the head and one for the value, and nothing in `keys` grows with history. The head of
-//! a deleted key stays, with a weight of 0, until compaction drops its tombstone: ranges at the latest
-//! revision skip it by whole pages, counts do not see it.
+//! A head holds the key's newest state except the value, and the location of the newest record in its extent. So a read
+//! needs no directory search, unless the extent was repacked, which its weight shows. A record links to the previous
+//! record of its key. So a put reads one head and appends one record, and a read at the current revision takes one
+//! descent for the head and one for the value. The bucket `keys` does not grow with the history. The head of a deleted
+//! key stays, with a weight of 0, until compaction drops its tombstone. Counts ignore such heads, and ranges at the
+//! current revision skip whole pages of them.
 //!
-//! To read `a` at revision 4: its head says 5.0, which is too new; the record 5.0 says the one before is
-//! 3.1, which is old enough: version 2. To read `b` at revision 2: 4.0, 3.0, nothing before: not there. Long
-//! histories are crossed in strides: every 16th record of a key also names the one 16 before it, every 256th
-//! the one 256 before, and the head knows the newest of each such level (`record.rs`).
+//! To read `a` at revision 4: its head points to 5.0, which is too new. Record 5.0 links to 3.1, which is old enough
+//! and has version 2. To read `b` at revision 2: 4.0 and 3.0 are too new and nothing precedes them, so the key does not
+//! exist. Skip pointers shorten long histories: every 16th record of a key also links 16 records back, every 256th
+//! links 256 back, and the head points to the newest record of each level (`record.rs`).
 //!
 //! # Compaction
 //!
-//! Compaction at C is one number at first: reads below C are refused from then on. The records that can't be
-//! asked for any more are dropped in slices between batches, each looking at a few records of the part of
-//! history that the compaction before has not seen (`compaction.rs`). To drop a record is to set a bit for its
-//! extent in the bucket `dropped`; an extent that has nothing else left is freed without being read, and one that
-//! has less than half left is packed anew (`repack.rs`). Walks through history skip what was dropped. Reads at C
-//! or above can't tell how far this has come: a walk back stops at the first record at or below its revision, and
-//! that one is kept unless it is a tombstone, which says the same whether it is there or gone.
+//! A compaction at C first only sets the compact revision, so reads below C are rejected. The obsolete records are then
+//! dropped in slices between batches. Each slice scans a few of the records since the previous compaction
+//! (`compaction.rs`). Dropping a record sets a bit for its extent in the bucket `dropped`. An extent without remaining
+//! records is freed without being read, and one that is more than half empty is repacked (`repack.rs`). Scans of the
+//! history skip dropped records. Reads at C or above do not depend on this progress: a walk back stops at the first
+//! record at or below its revision. That record is kept unless it is a tombstone, and a missing tombstone gives the
+//! same result.
 //!
-//! # Who sees what
+//! # Visibility
 //!
-//! One [`Store`] writes. A [`Write`] is one request and sees itself; [`Store::publish`] makes a batch of them
-//! visible as a new [`View`] behind one pointer; a view never changes and never waits. A [`Write`] and a
-//! [`View`] answer the same questions through [`Contents`].
+//! One [`Store`] is the only writer. A [`Write`] is one request and sees its own changes. [`Store::publish`] makes a
+//! batch of writes visible as a new [`View`] behind one atomic pointer. A view never changes and never blocks. A
+//! [`Write`] and a [`View`] offer the same reads through [`Contents`].
 //!
-//! # Why a crash at any point is harmless
+//! # Crash safety
 //!
-//! The tree on disk is always one published state: the checkpoint writes it beside the old one and one meta
-//! page switches over. Revision, compact revision, the place of the compaction's scan and the applied index
-//! are in that same meta page (`state.rs`), so they agree with the data, and applying the log from that index
-//! on gives what there was. A revision can't go back: it becomes durable with the records it belongs to, and
-//! opening refuses a file that holds a newer record than its revision.
+//! The tree on disk is always one published state: a checkpoint writes it next to the old one, and one meta page
+//! switches to it. The revision, the compact revision, the compaction's scan position and the applied index are in the
+//! same meta page (`state.rs`). So they match the data, and replaying the WAL from that index restores the store. The
+//! revision never decreases: it becomes durable with its records, and opening rejects a file that has a record newer
+//! than its revision.
 
 mod append;
 mod audit;
 mod bump;
-#[cfg(test)]
-pub(crate) mod canaries;
+
+mod background_write;
 mod changes;
 mod check;
 mod compaction;
 mod contents;
 mod defragment;
-mod exchange;
+mod etcd_records;
 mod extent;
 mod hash;
 mod head;
@@ -97,27 +96,24 @@ mod system;
 mod varint;
 mod view;
 mod write;
-mod writing;
 
-use crate::planted;
-
+pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
 pub use changes::{Changes, StoredChange};
 pub use check::{History, check};
 pub use compaction::{CompactError, Slice};
 pub use contents::{Contents, Item, RevisionError};
 pub use defragment::Defragment;
-pub use exchange::{EtcdRecord, EtcdRecords};
+pub use etcd_records::{EtcdRecord, EtcdRecords};
 pub use hash::{HashKv, HashProgress, HashWalk};
 pub use head::Head;
 pub use inspect::{Inspection, MetaPage, applied, audit, inspect};
 pub use key_range::{End, KeyRange};
-pub use observer::{Observed, Observer};
+pub use observer::{Observer, StoreEvent};
 pub use range::Range;
 pub use read_ahead::ReadAhead;
 pub use revision::Revision;
 pub use state::Applied;
-pub use store::{Checkpoint, CheckpointDone, HeldView, Opened, Options, Pressure, Sizes, Store};
+pub use store::{Checkpoint, CheckpointBacklog, CheckpointDone, HeldView, OpenInfo, Options, Sizes, Store};
 pub use system::SystemBucket;
 pub use view::{Reader, View};
-pub use write::{Change, ChangeKind, Finished, MAX_PUT_BYTES, Write};
-pub use writing::{Extents, ExtentsDone, Writing, Written};
+pub use write::{Change, ChangeKind, FinishedWrite, MAX_PUT_BYTES, Write};

@@ -1,13 +1,13 @@
-//! What happens to a store, told as it happens: enough to do the same to a copy of it.
+//! Notifications of all changes to a store, sufficient to keep a copy up to date.
 
 use super::{Applied, Change, Store, SystemBucket, View};
 
-/// One thing that has happened.
+/// One notification for an [`Observer`].
 #[derive(Clone, Copy)]
-pub enum Observed<'a> {
-    /// What follows is done to this state. Told first, and whenever another store is installed.
+pub enum StoreEvent<'a> {
+    /// The state that the following events apply to. Sent first, and whenever another store is installed.
     State(&'a View),
-    /// What follows is the effect of this entry of the log.
+    /// The following events are the effect of this log entry.
     Entry(Applied),
     /// A key was put or deleted.
     Change(&'a Change),
@@ -15,29 +15,30 @@ pub enum Observed<'a> {
     System(SystemBucket, &'a [u8], Option<&'a [u8]>),
     /// History was compacted at this revision.
     Compaction(i64),
-    /// The entries so far are whole, durable and published.
+    /// The entries so far are complete, durable and published.
     BatchEnd,
 }
 
-/// Is called on the writer's thread, and must not wait.
-pub type Observer = Box<dyn FnMut(Observed<'_>) + Send + Sync>;
+/// Called on the writer's thread. It must not block.
+pub type Observer = Box<dyn FnMut(StoreEvent<'_>) + Send + Sync>;
 
 impl Store {
-    /// Has `observer` told of everything from the published state on.
+    /// Notifies `observer` of the published state and of all later changes.
     pub fn observe(&mut self, mut observer: Observer) {
-        observer(Observed::State(&self.reader().view()));
+        observer(StoreEvent::State(&self.reader().view()));
         self.observer = Some(observer);
     }
 
-    /// Tells the observer that a batch is published. [`Store::publish`] can't: it may be called within an entry.
+    /// Notifies the observer that a batch is published. [`Store::publish`] cannot, because it may be called within an
+    /// entry.
     pub fn batch_ended(&mut self) {
-        self.tell(Observed::BatchEnd);
+        self.notify(StoreEvent::BatchEnd);
     }
 
     #[inline]
-    pub(super) fn tell(&mut self, observed: Observed<'_>) {
+    pub(super) fn notify(&mut self, event: StoreEvent<'_>) {
         if let Some(observer) = &mut self.observer {
-            observer(observed);
+            observer(event);
         }
     }
 }

@@ -1,65 +1,67 @@
-//! Records asked for before they are needed: a range knows its next keys long before anyone looks at their values.
+//! CPU prefetching of records for ranges, which know their next keys before the values are read.
 //!
-//! A record that is not in the processor's caches costs a wait, and so does every place on the way to it: those where
-//! its extent is looked up (`btree::interleaved_search`), and where that was packed anew its first bytes and its directory. A batch
-//! of keys goes through these steps together, so that each wait is one for all of them.
+//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::interleaved_search`), in
+//! the header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
+//! together, so the misses overlap.
 
-use super::contents::{Contents, Found, Item, Stored};
-use super::extent::{Extent, Spot};
+use super::contents::{Contents, Item, KeyState, Stored};
+use super::extent::{Extent, Location};
 use super::long_keys::is_long;
 use super::record::Record;
-use super::records::{Finder, Lead};
+use super::records::{Located, RecordFinder};
 use super::{Head, Revision};
 use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;
 use crate::mmap::prefetch;
 
-/// Keys that are looked up together.
+/// The maximum number of keys in a batch.
 pub(crate) const BATCH: usize = 32;
-/// Bytes of a record that are asked for: what is longer comes by itself once it is being read.
+/// The bytes prefetched per record. The hardware prefetcher loads the rest of a longer record.
 const RECORD_BYTES: usize = 1024;
 
 /// The next keys of a range.
 #[derive(Default)]
 pub(crate) struct Prefetch<'v> {
-    keys: Vec<Ready<'v>>,
+    keys: Vec<BatchKey<'v>>,
     next: usize,
-    /// The key last taken out, where it had to be put together.
+    /// A buffer for the last key returned, if it was not borrowed from its record.
     key: Vec<u8>,
-    /// Bytes to be asked for in the step under way.
-    asked: Vec<&'v [u8]>,
-    /// Keys whose extent is being looked for.
+    /// The bytes to prefetch at the end of the current step.
+    to_prefetch: Vec<&'v [u8]>,
+    /// The keys whose extent lookup is in progress.
     interleaved: Vec<(usize, InterleavedSearch<'v>)>,
-    /// Keys whose extent was not looked at yet.
+    /// The keys whose extent is found but not yet read.
     searches: Vec<Search<'v>>,
     /// Keys and their extents.
     extents: Vec<(usize, Revision, Extent<'v>)>,
 }
 
-/// A key that exists, by its place in a leaf.
-struct Ready<'v> {
+/// An existing key in the batch, identified by its leaf and index.
+struct BatchKey<'v> {
     leaf: Page<'v>,
     index: usize,
     head: Head,
     stored: Stored<'v>,
-    /// The record as it is in its extent, once found.
+    /// The encoded record, once it is found.
     record: Option<&'v [u8]>,
 }
 
-impl Ready<'_> {
-    /// The revision of a record that was not found yet, and where it was appended.
+impl BatchKey<'_> {
+    /// The revision and location of the record, if it is not yet found.
     #[inline]
-    fn sought(&self) -> Option<(Revision, Spot)> {
+    fn unresolved(&self) -> Option<(Revision, Location)> {
         match (self.stored, self.record) {
-            (Stored::At(spot), None) => Some((Revision::new(self.head.modified, self.head.sub), spot)),
+            (Stored::At(location), None) => {
+                Some((Revision::new(self.head.modified, self.head.sub), location))
+            }
             _ => None,
         }
     }
 }
 
-/// How far the search for a record has come, and for which key.
+/// A key's record that must be searched in a repacked extent.
 struct Search<'v> {
-    ready: usize,
+    batch_key: usize,
     wanted: Revision,
     first: Revision,
     value: Value<'v>,
@@ -75,26 +77,26 @@ impl<'v> Prefetch<'v> {
         self.keys.len()
     }
 
-    /// Whether everything was taken out.
+    /// Whether all keys were returned.
     pub(crate) fn is_empty(&self) -> bool {
         self.next == self.keys.len()
     }
 
-    /// Adds a key as it was at some revision.
+    /// Adds a key with its state at the range's revision.
     #[inline]
-    pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: Found<'v>) {
-        let Found { head, stored } = found;
-        self.keys.push(Ready { leaf, index, head, stored, record: None });
+    pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: KeyState<'v>) {
+        let KeyState { head, stored } = found;
+        self.keys.push(BatchKey { leaf, index, head, stored, record: None });
     }
 
-    /// Takes the next key out. What could not be read of a short one is left to whoever asks for its record.
+    /// Returns the next key. For a short key, an error in its record is deferred until the caller reads the record.
     #[inline]
     pub(crate) fn take(&mut self, contents: Contents<'v>) -> Result<Option<Item<'_, 'v>>, Error> {
-        let Some(Ready { leaf, index, head, stored, record }) = self.keys.get(self.next) else {
+        let Some(BatchKey { leaf, index, head, stored, record }) = self.keys.get(self.next) else {
             return Ok(None);
         };
         self.next += 1;
-        // A record says its key, and must say this one.
+        // The record must contain this key.
         if let Some((event, key)) = record.and_then(|bytes| Record::event_of(bytes, head.modified))
             && key.strip_prefix(leaf.prefix()) == Some(leaf.suffix(*index))
         {
@@ -107,60 +109,60 @@ impl<'v> Prefetch<'v> {
         Ok(Some(Item::new(&self.key, *head, contents, *stored)))
     }
 
-    /// Finds the records of all keys and asks for their bytes.
+    /// Finds the records of all keys and prefetches their bytes.
     pub(crate) fn find_records(&mut self, contents: &Contents<'v>) {
-        let Ok(finder) = Finder::for_many(contents) else { return };
+        let Ok(finder) = RecordFinder::for_many(contents) else { return };
         self.find_appended(&finder);
         let (mut searches, mut extents) =
             (std::mem::take(&mut self.searches), std::mem::take(&mut self.extents));
-        for (at, ready) in self.keys.iter_mut().enumerate() {
-            let Some((wanted, spot)) = ready.sought() else { continue };
-            match finder.lead(wanted, spot) {
-                Ok(Lead::Record(bytes)) => {
-                    self.asked.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
-                    ready.record = Some(bytes);
+        for (at, batch_key) in self.keys.iter_mut().enumerate() {
+            let Some((wanted, location)) = batch_key.unresolved() else { continue };
+            match finder.locate(wanted, location) {
+                Ok(Located::Record(bytes)) => {
+                    self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
+                    batch_key.record = Some(bytes);
                 }
-                Ok(Lead::Open(open)) => {
-                    self.asked.push(open.first_look(wanted));
+                Ok(Located::Open(open)) => {
+                    self.to_prefetch.push(open.first_probe(wanted));
                     extents.push((at, wanted, open));
                 }
-                Ok(Lead::Extent(first, value)) => {
-                    self.asked.push(finder.shared().first_bytes(value));
-                    searches.push(Search { ready: at, wanted, first, value });
+                Ok(Located::Extent(first, value)) => {
+                    self.to_prefetch.push(finder.shared().first_bytes(value));
+                    searches.push(Search { batch_key: at, wanted, first, value });
                 }
                 Err(_) => {}
             }
         }
-        self.ask();
+        self.issue_prefetches();
         if searches.is_empty() && extents.is_empty() {
             (self.searches, self.extents) = (searches, extents);
             return;
         }
-        for Search { ready, wanted, first, value } in searches.drain(..) {
+        for Search { batch_key, wanted, first, value } in searches.drain(..) {
             if let Ok(bytes) = finder.shared().value(value)
                 && let Some(extent) = Extent::parse(first, bytes)
             {
-                self.asked.push(extent.first_look(wanted));
-                extents.push((ready, wanted, extent));
+                self.to_prefetch.push(extent.first_probe(wanted));
+                extents.push((batch_key, wanted, extent));
             }
         }
-        self.ask();
-        for (ready, wanted, extent) in extents.drain(..) {
+        self.issue_prefetches();
+        for (batch_key, wanted, extent) in extents.drain(..) {
             if let Some(index) = extent.find(wanted)
                 && let Some((_, bytes)) = extent.record(index)
             {
-                self.asked.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
-                self.keys[ready].record = Some(bytes);
+                self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
+                self.keys[batch_key].record = Some(bytes);
             }
         }
-        self.ask();
+        self.issue_prefetches();
         (self.searches, self.extents) = (searches, extents);
     }
 
-    /// Finds the records that are where they were appended, in extents that were verified before: mostly all of them.
-    fn find_appended(&mut self, finder: &Finder<'v>) {
-        for (at, ready) in self.keys.iter().enumerate() {
-            if let Some((wanted, _)) = ready.sought()
+    /// Fast path for the common case: records at their original locations, in extents that are already verified.
+    fn find_appended(&mut self, finder: &RecordFinder<'v>) {
+        for (at, batch_key) in self.keys.iter().enumerate() {
+            if let Some((wanted, _)) = batch_key.unresolved()
                 && let Some(search) = finder.begin_search(wanted)
             {
                 self.interleaved.push((at, search));
@@ -169,20 +171,19 @@ impl<'v> Prefetch<'v> {
         self.interleaved.retain_mut(|(_, search)| search.enter(finder.shared()));
         self.interleaved.retain_mut(|(_, search)| search.search());
         for (at, search) in self.interleaved.drain(..) {
-            let ready = &mut self.keys[at];
-            if let Some((_, spot)) = ready.sought()
+            let batch_key = &mut self.keys[at];
+            if let Some((_, location)) = batch_key.unresolved()
                 && let Some(found) = search.found()
-                && let Some(bytes) = finder.appended(found, spot)
+                && let Some(bytes) = finder.appended(found, location)
             {
-                self.asked.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
-                ready.record = Some(bytes);
+                self.to_prefetch.push(bytes.get(..RECORD_BYTES).unwrap_or(bytes));
+                batch_key.record = Some(bytes);
             }
         }
     }
 
-    /// One request close behind the other: where the processor must look up an address first, it waits for many at
-    /// once, and not for each before it finds out the next.
-    fn ask(&mut self) {
-        self.asked.drain(..).for_each(prefetch);
+    /// Issues the prefetches back to back, so that their TLB misses overlap too.
+    fn issue_prefetches(&mut self) {
+        self.to_prefetch.drain(..).for_each(prefetch);
     }
 }

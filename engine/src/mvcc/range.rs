@@ -1,57 +1,57 @@
-//! Ranges of keys in order, and how many there are.
+//! Range reads and counts.
 
-use super::contents::{Contents, Found, Item};
+use super::contents::{Contents, Item, KeyState};
 use super::prefetch::{BATCH, Prefetch};
 use super::{End, KeyRange, Revision};
 use crate::btree::{Cursor, Page, Skip, Weight};
 use crate::error::Error;
 use crate::schema;
 
-/// The keys of a range in ascending order, at one revision. Each item borrows its key from the iterator: it
-/// is gone with the next step. Records live as long as the view.
+/// The keys of a range in ascending order, at one revision. An item borrows its key from the iterator until the next
+/// step. Records live as long as the view.
 pub struct Range<'v> {
     contents: Contents<'v>,
     cursor: Cursor<'v>,
-    /// From the first step on, of the entries in the tree.
+    /// Converted to tree keys by the first step.
     range: KeyRange,
     at: i64,
-    place: Place,
-    /// The part of a leaf that is in the range and was not looked at yet.
+    position: Position,
+    /// The current leaf, and its unvisited indexes within the range.
     leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
-    /// The leaf behind it was asked for.
-    asked: bool,
+    /// Whether the next leaf was prefetched.
+    next_leaf_prefetched: bool,
     ahead: Prefetch<'v>,
-    /// Keys to look up next.
+    /// The size of the next batch of keys.
     batch: usize,
-    /// Whether anybody wants their records.
+    /// Whether the caller will read the records.
     records: bool,
-    /// Made use of to put keys together.
+    /// A buffer for keys.
     key: Vec<u8>,
     failed: Option<Error>,
 }
 
-/// Keys that are looked up first: who wants one key must not pay for many.
+/// The size of the first batch. It is small, so that a read of one key does not pay for many.
 const FIRST_BATCH: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Position {
     Before,
     Inside,
-    Behind,
+    After,
 }
 
 impl<'v> Contents<'v> {
-    /// The keys of a range at a revision, in order. To go on after a key later, start a new range at
-    /// that key followed by a zero byte.
+    /// The keys of a range at a revision, in order. To resume after a key, start a new range at that key plus a zero
+    /// byte.
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
         Range {
             contents: *self,
             cursor: self.cursor(schema::KEYS),
             at,
-            place: if range.is_empty() { Place::Behind } else { Place::Before },
+            position: if range.is_empty() { Position::After } else { Position::Before },
             range: range.clone(),
             leaf: None,
-            asked: false,
+            next_leaf_prefetched: false,
             ahead: Prefetch::default(),
             batch: FIRST_BATCH,
             records: true,
@@ -60,8 +60,8 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// How many keys of a range exist at a revision. O(log n) at the latest one; at an older one it looks
-    /// at every change since, or at every key of the range, whichever is less.
+    /// The number of keys in a range at a revision. It takes O(log n) at the current revision. At an older one it scans
+    /// the later changes or the keys of the range, whichever are fewer.
     pub fn count(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
         if range.is_empty() {
             return Ok(0);
@@ -71,7 +71,7 @@ impl<'v> Contents<'v> {
         }
         let entries;
         let (from, to) = if range.is_long() {
-            entries = self.entries_of(range)?;
+            entries = self.tree_range_of(range)?;
             entries.bounds()
         } else {
             range.bounds()
@@ -86,7 +86,7 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// Takes back every creation and deletion since. `None` when there were more changes than keys to look at.
+    /// Adjusts the current count by the creations and deletions after `at`. `None` if there are more changes than keys.
     fn count_by_changes(&self, range: &KeyRange, at: i64, now: u64) -> Result<Option<u64>, Error> {
         // Every main revision has at least one change.
         if self.revision().saturating_sub(at) as u64 > now {
@@ -116,7 +116,7 @@ impl<'v> Contents<'v> {
 }
 
 impl<'v> Range<'v> {
-    /// For callers that will not look at records: none is fetched ahead of time.
+    /// Disables the prefetching of records, for callers that do not read them.
     pub fn heads_only(mut self) -> Range<'v> {
         self.records = false;
         self
@@ -131,11 +131,11 @@ impl<'v> Range<'v> {
         self.ahead.take(self.contents)
     }
 
-    /// Looks up the next keys and their records. An error waits for its turn.
+    /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
     fn fill(&mut self) -> Result<(), Error> {
         self.ahead.clear();
         if let Some(error) = self.failed.take() {
-            (self.place, self.leaf) = (Place::Behind, None);
+            (self.position, self.leaf) = (Position::After, None);
             return Err(error);
         }
         while self.ahead.len() < self.batch {
@@ -158,25 +158,24 @@ impl<'v> Range<'v> {
         Ok(())
     }
 
-    /// Takes what the leaf in hand still has, as far as it goes into the batch, or takes the next leaf in hand; false
-    /// behind the end.
+    /// Adds keys from the current leaf to the batch, or moves to the next leaf. Returns false at the end of the range.
     fn gather(&mut self) -> Result<bool, Error> {
         let latest = self.contents.is_latest(self.at);
-        let Some((leaf, places)) = &mut self.leaf else { return self.next_leaf(latest) };
-        if !self.asked && self.batch > FIRST_BATCH && self.place == Place::Inside {
-            self.cursor.ask_for_next_leaf();
-            self.asked = true;
+        let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
+        if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
+            self.cursor.prefetch_next_leaf();
+            self.next_leaf_prefetched = true;
         }
-        for index in places.by_ref().take(self.batch - self.ahead.len()) {
+        for index in indexes.by_ref().take(self.batch - self.ahead.len()) {
             if latest && leaf.weight(index) == Weight::Dead {
                 continue;
             }
             let bytes = self.contents.value(leaf.value(index))?;
-            let found = match Found::newest(bytes, self.at) {
+            let found = match KeyState::newest(bytes, self.at) {
                 Some(found) => found,
                 None => {
                     leaf.key(index, &mut self.key);
-                    let key = self.contents.whole_key(&self.key, bytes)?;
+                    let key = self.contents.full_key(&self.key, bytes)?;
                     self.contents.resolve(key, bytes, self.at)?
                 }
             };
@@ -184,23 +183,23 @@ impl<'v> Range<'v> {
                 self.ahead.push(*leaf, index, found);
             }
         }
-        if places.start == places.end {
+        if indexes.start == indexes.end {
             self.leaf = None;
         }
         Ok(true)
     }
 
-    /// Takes the next leaf in hand, at the latest revision the next one in which something is alive.
+    /// Moves to the next leaf. At the current revision it skips leaves without live keys.
     fn next_leaf(&mut self, latest: bool) -> Result<bool, Error> {
-        if self.place == Place::Before && self.range.is_long() {
-            self.range = self.contents.entries_of(&self.range)?;
+        if self.position == Position::Before && self.range.is_long() {
+            self.range = self.contents.tree_range_of(&self.range)?;
         }
-        let found = match self.place {
-            Place::Before => self.cursor.seek(&self.range.start)?,
-            Place::Inside => self.cursor.next_leaf(if latest { Skip::Dead } else { Skip::Nothing })?,
-            Place::Behind => false,
+        let found = match self.position {
+            Position::Before => self.cursor.seek(&self.range.start)?,
+            Position::Inside => self.cursor.next_leaf(if latest { Skip::Dead } else { Skip::Nothing })?,
+            Position::After => false,
         };
-        self.place = Place::Behind;
+        self.position = Position::After;
         let Some((leaf, index)) = self.cursor.leaf().filter(|_| found) else { return Ok(false) };
         let end = match &self.range.end {
             End::Single => leaf.search(&self.range.start).map_or(index, |found| found + 1),
@@ -208,10 +207,10 @@ impl<'v> Range<'v> {
             End::Unbounded => leaf.len(),
         };
         if end == leaf.len() {
-            self.place = Place::Inside;
+            self.position = Position::Inside;
         }
         self.leaf = (index < end).then_some((leaf, index..end));
-        self.asked = false;
+        self.next_leaf_prefetched = false;
         Ok(self.leaf.is_some())
     }
 }

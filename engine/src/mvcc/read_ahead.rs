@@ -1,70 +1,70 @@
-//! Reading beforehand what slices of compaction, packing and defragmentation are going to look at.
+//! Read-ahead for the slices of compaction, repacking and defragmentation.
 //!
-//! Such a slice goes through history that nobody may have asked for in weeks: its pages have to come from the device
-//! and to be verified, between two requests. Once [`Store::stay_warm`] was called, a slice goes no further than
-//! another thread has gone before it:
+//! These slices run between requests and visit old history, whose pages must be read from the device and verified.
+//! After [`Store::require_read_ahead`], a slice only visits what a background thread has already read:
 //!
 //! ```text
-//!  the writer's thread                        a thread that has time
-//!  compaction_ahead() -> ReadAhead  ------------> ReadAhead::read(newest view)
-//!  warmed(ReadAhead)  <--------------------------
-//!  compact_slice() ... until compaction_is_cold()
+//!  the writer's thread                                   a background thread
+//!  compaction_read_ahead() -> ReadAhead  ------------->  ReadAhead::read(newest view)
+//!  finish_read_ahead(ReadAhead)  <---------------------
+//!  compact_slice() ... until compaction_awaits_read_ahead()
 //! ```
 //!
-//! The reading follows the same rules as the slices, on a view of about the same state: what it misses takes a slice
-//! longer, and what it reads in vain harms nothing. Two stretches may be read that no slice has come to.
+//! The read-ahead follows the same rules as the slices, on a view of nearly the same state. A page that it misses only
+//! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices.
 
 use super::compaction::DEAD_PERCENT;
 use super::{Revision, Store, View};
-use crate::btree::MoveAhead;
+use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
-/// What slices are going to look at, from a place on.
+/// A request to read what the next slices will visit.
 #[derive(Clone, Debug)]
 pub struct ReadAhead {
-    what: What,
+    target: Target,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum Target {
     Scan { round: u64, compact: i64, next: Revision },
     Sweep { round: u64, next: Revision },
-    Pack { round: u64, percent: u8, next: Revision },
-    Move(MoveAhead),
+    Repack { round: u64, percent: u8, next: Revision },
+    Move(DefragmentReadAhead),
 }
 
-/// How far it was read for each kind of slice that goes by revisions.
+/// The read-ahead progress for each kind of slice that proceeds by revision.
 #[derive(Debug, Default)]
-pub(super) struct WarmTo {
-    pub(super) scan: Reach,
-    pub(super) sweep: Reach,
-    pub(super) pack: Reach,
+pub(super) struct ReadAheadWindows {
+    pub(super) scan: ReadAheadWindow,
+    pub(super) sweep: ReadAheadWindow,
+    pub(super) pack: ReadAheadWindow,
 }
 
-/// The last two stretches that were read.
+/// How far the read-ahead has come.
 #[derive(Debug, Default)]
-pub(super) struct Reach {
-    /// Nothing but what was read is looked at.
+pub(super) struct ReadAheadWindow {
+    /// Whether slices must stop at `to`.
     bounded: bool,
-    /// Counts the times it began anew: what was read for something earlier says nothing.
+    /// Counts restarts, so that read-ahead for an earlier round is ignored.
     round: u64,
-    /// Where the last stretch begins, and where it ends.
+    /// The start and the end of the last range that was read.
     from: Revision,
     to: Revision,
 }
 
-impl Reach {
-    /// Where slices have to stop.
+impl ReadAheadWindow {
+    /// The revision at which slices must stop.
     pub(super) fn end(&self) -> Revision {
         if self.bounded { self.to } else { Revision::END }
     }
 
-    pub(super) fn begin_anew(&mut self) {
-        *self = Reach { bounded: self.bounded, round: self.round + 1, ..Reach::default() };
+    pub(super) fn restart(&mut self) {
+        *self =
+            ReadAheadWindow { bounded: self.bounded, round: self.round + 1, ..ReadAheadWindow::default() };
     }
 
-    /// Where the next stretch begins, if slices that stand at `at` have come to the last one.
+    /// The round and the start of the next range to read, if the slices (now at `at`) have entered the last one.
     fn ahead(&self, at: Revision) -> Option<(u64, Revision)> {
         (self.bounded && at >= self.from && self.to != Revision::END).then(|| (self.round, self.to.max(at)))
     }
@@ -77,98 +77,106 @@ impl Reach {
 }
 
 impl Store {
-    /// From now on slices of compaction, packing and defragmentation go no further than what was read beforehand: see
+    /// From now on, slices of compaction, repacking and defragmentation only visit what was read ahead: see
     /// [`ReadAhead`].
-    pub fn stay_warm(&mut self) {
-        for reach in [&mut self.warm.scan, &mut self.warm.sweep, &mut self.warm.pack] {
-            reach.bounded = true;
+    pub fn require_read_ahead(&mut self) {
+        for window in [&mut self.read_ahead.scan, &mut self.read_ahead.sweep, &mut self.read_ahead.pack] {
+            window.bounded = true;
         }
-        self.tree.defragment_stays_warm();
+        self.tree.defragment_require_read_ahead();
     }
 
-    /// What [`Store::compact_slice`] is going to look at and was not read yet.
-    pub fn compaction_ahead(&self) -> Option<ReadAhead> {
+    /// The next read-ahead for [`Store::compact_slice`], if one is due.
+    pub fn compaction_read_ahead(&self) -> Option<ReadAhead> {
         let state = &self.state;
-        let what = if state.scan_pending() {
-            let (round, next) = self.warm.scan.ahead(state.scan)?;
-            What::Scan { round, compact: state.compact, next }
+        let target = if state.scan_pending() {
+            let (round, next) = self.read_ahead.scan.ahead(state.scan)?;
+            Target::Scan { round, compact: state.compact, next }
         } else {
             let (round, next) =
-                self.warm.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
-            What::Sweep { round, next }
+                self.read_ahead.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
+            Target::Sweep { round, next }
         };
-        Some(ReadAhead { what })
+        Some(ReadAhead { target })
     }
 
-    /// Whether compaction has nothing to do before more was read.
-    pub fn compaction_is_cold(&self) -> bool {
+    /// Whether compaction must wait for more read-ahead.
+    pub fn compaction_awaits_read_ahead(&self) -> bool {
         match self.state.scan_pending() {
-            true => self.state.scan >= self.warm.scan.end(),
-            false => self.state.sweep != Revision::END && self.state.sweep >= self.warm.sweep.end(),
+            true => self.state.scan >= self.read_ahead.scan.end(),
+            false => self.state.sweep != Revision::END && self.state.sweep >= self.read_ahead.sweep.end(),
         }
     }
 
-    /// What [`Store::repack_slice`] is going to look at and was not read yet.
-    pub fn repack_ahead(&self, min_dead_percent: u8) -> Option<ReadAhead> {
-        let (round, next) = self.warm.pack.ahead(self.repack_at)?;
-        Some(ReadAhead { what: What::Pack { round, percent: min_dead_percent, next } })
+    /// The next read-ahead for [`Store::repack_slice`], if one is due.
+    pub fn repack_read_ahead(&self, min_dead_percent: u8) -> Option<ReadAhead> {
+        let (round, next) = self.read_ahead.pack.ahead(self.repack_at)?;
+        Some(ReadAhead { target: Target::Repack { round, percent: min_dead_percent, next } })
     }
 
-    /// Whether packing has nothing to do before more was read.
-    pub fn repack_is_cold(&self) -> bool {
-        self.repack_at >= self.warm.pack.end()
+    /// Whether repacking must wait for more read-ahead.
+    pub fn repack_awaits_read_ahead(&self) -> bool {
+        self.repack_at >= self.read_ahead.pack.end()
     }
 
-    /// What [`Store::defragment_slice`] is going to look at and was not read yet.
-    pub fn defragment_ahead(&self) -> Option<ReadAhead> {
-        self.tree.defragment_ahead().map(|ahead| ReadAhead { what: What::Move(ahead) })
+    /// The next read-ahead for [`Store::defragment_slice`], if one is due.
+    pub fn defragment_read_ahead(&self) -> Option<ReadAhead> {
+        self.tree.defragment_read_ahead().map(|ahead| ReadAhead { target: Target::Move(ahead) })
     }
 
-    /// Whether moving pages has nothing to do before more was read.
-    pub fn defragment_is_cold(&self) -> bool {
-        self.tree.defragment_is_cold()
+    /// Whether defragmentation must wait for more read-ahead.
+    pub fn defragment_awaits_read_ahead(&self) -> bool {
+        self.tree.defragment_awaits_read_ahead()
     }
 
-    /// What was, or is being, read for a store that this one replaces says nothing of this one.
-    pub(super) fn forget_warmth_of(&mut self, replaced: &Store) {
-        let WarmTo { scan, sweep, pack } = &replaced.warm;
-        for (reach, old) in
-            [(&mut self.warm.scan, scan), (&mut self.warm.sweep, sweep), (&mut self.warm.pack, pack)]
-        {
-            *reach = Reach { bounded: reach.bounded, round: old.round + 1, ..Reach::default() };
+    /// Makes this store ignore read-ahead that was started for the store it replaces.
+    pub(super) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
+        let ReadAheadWindows { scan, sweep, pack } = &replaced.read_ahead;
+        for (window, old) in [
+            (&mut self.read_ahead.scan, scan),
+            (&mut self.read_ahead.sweep, sweep),
+            (&mut self.read_ahead.pack, pack),
+        ] {
+            *window = ReadAheadWindow {
+                bounded: window.bounded,
+                round: old.round + 1,
+                ..ReadAheadWindow::default()
+            };
         }
-        self.tree.defragment_forgets_warmth_of(&replaced.tree);
+        self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
     }
 
-    /// It was read. What it was to be read for may be over.
-    pub fn warmed(&mut self, ahead: ReadAhead) {
-        match ahead.what {
-            What::Scan { round, next, .. } => self.warm.scan.extend(round, next),
-            What::Sweep { round, next } => self.warm.sweep.extend(round, next),
-            What::Pack { round, next, .. } => self.warm.pack.extend(round, next),
-            What::Move(ahead) => self.tree.defragment_warmed(ahead),
+    /// Records a completed read-ahead. One for an earlier round is ignored.
+    pub fn finish_read_ahead(&mut self, ahead: ReadAhead) {
+        match ahead.target {
+            Target::Scan { round, next, .. } => self.read_ahead.scan.extend(round, next),
+            Target::Sweep { round, next } => self.read_ahead.sweep.extend(round, next),
+            Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
+            Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
         }
     }
 }
 
 impl ReadAhead {
-    /// Reads and verifies about `max_bytes` bytes of it through a view no older than the writer was when it asked. What
-    /// comes back is for [`Store::warmed`]. Reads block: this belongs on a thread that has time.
+    /// Reads and verifies about `max_bytes` bytes. `view` must not be older than the request. Pass the result to
+    /// [`Store::finish_read_ahead`]. This blocks on I/O, so call it on a background thread.
     pub fn read(mut self, view: &View, max_bytes: usize) -> Result<ReadAhead, Error> {
-        match &mut self.what {
-            What::Scan { compact, next, .. } => *next = view.warm_scan(*next, *compact, max_bytes)?,
-            What::Sweep { next, .. } => *next = view.warm_sparse(*next, DEAD_PERCENT, max_bytes)?,
-            What::Pack { percent, next, .. } => *next = view.warm_sparse(*next, *percent, max_bytes)?,
-            What::Move(ahead) => view.txn().warm_moves(ahead, max_bytes)?,
+        match &mut self.target {
+            Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
+            Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
+            Target::Repack { percent, next, .. } => {
+                *next = view.read_ahead_repack(*next, *percent, max_bytes)?
+            }
+            Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
         }
         Ok(self)
     }
 }
 
 impl View {
-    /// What a compaction looks at from `from` on: records, and the extents and entries in which they make something
-    /// useless. Where the next stretch begins.
-    fn warm_scan(&self, from: Revision, compact: i64, max_bytes: usize) -> Result<Revision, Error> {
+    /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
+    /// obsolete. Returns the start of the next range.
+    fn read_ahead_scan(&self, from: Revision, compact: i64, max_bytes: usize) -> Result<Revision, Error> {
         let contents = self.contents();
         let mut records = contents.records(from);
         let (mut bytes, mut next, mut last) = (0, from, None);
@@ -178,7 +186,7 @@ impl View {
             };
             bytes += record.event().len();
             next = Revision::new(record.revision.main, record.revision.sub + 1);
-            // A link that leads nowhere is the slice's to tell.
+            // The slice reports a bad link.
             let before = record.previous().and_then(Result::ok);
             for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
                 let Some(extent) = contents.extent_of(revision)? else { continue };
@@ -194,9 +202,9 @@ impl View {
         Ok(next)
     }
 
-    /// What packing looks at from `from` on: extents of which more than so many percent are gone, and those that are
-    /// packed with them. Where the next stretch begins.
-    fn warm_sparse(&self, from: Revision, percent: u8, max_bytes: usize) -> Result<Revision, Error> {
+    /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the
+    /// neighbors that are repacked with them. Returns the start of the next range.
+    fn read_ahead_repack(&self, from: Revision, percent: u8, max_bytes: usize) -> Result<Revision, Error> {
         let contents = self.contents();
         let (mut bytes, mut next) = (0, from);
         while bytes < max_bytes {
@@ -207,7 +215,7 @@ impl View {
             next = Revision::new(first.main, first.sub + 1);
             if sparse {
                 let group = contents.gather(first)?;
-                (bytes, next) = (bytes + group.cost(), group.behind());
+                (bytes, next) = (bytes + group.cost(), group.end());
             }
         }
         Ok(next)

@@ -1,4 +1,4 @@
-//! What the bucket `revisions` holds for a revision.
+//! Records: one change of one key, as stored in an extent.
 //!
 //! ```text
 //! flags u8        bit 0 tombstone, bit 1 begins a generation, bit 2 has a previous record,
@@ -12,9 +12,9 @@
 //! For a put the event is exactly what etcd stores. For a tombstone etcd stores the key alone, which is the
 //! event's first field: its stored form is a prefix of the event.
 //!
-//! The n-th record of a key (its ordinal) is on level l when 16^l divides n. The chain of previous records
-//! is level 0. Whoever looks for an old revision goes down the highest level that does not overshoot, then
-//! the next lower one: at most 15 steps on each.
+//! The n-th record of a key (n is its ordinal) is on level l if 16^l divides n. The chain of previous records is level
+//! 0. A search for an old revision follows the highest level that does not overshoot, then the next lower one, with at
+//! most 15 steps per level.
 
 use bytes::{BufMut, BytesMut};
 
@@ -34,16 +34,16 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
-/// The most bytes a record has besides key and value: flags, eight pointers, six tags, lengths and numbers.
+/// The maximum size of a record without key and value: flags, eight pointers, six tags, lengths and numbers.
 pub(crate) const OVERHEAD_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20 + 6 + 6 * 10;
 
-/// Where a new record stands in its key's history.
+/// The links from a new record to the earlier records of its key.
 pub(crate) struct Links<'a> {
     pub(crate) previous: Option<Revision>,
     pub(crate) skips: &'a Skips,
 }
 
-/// Appends the record of a put; returns how many bytes stand before the event.
+/// Appends the record of a put. Returns the offset of the event in the record.
 pub(crate) fn encode_put(
     out: &mut BytesMut,
     links: &Links<'_>,
@@ -63,7 +63,7 @@ pub(crate) fn encode_put(
     event
 }
 
-/// Appends the record of a deletion; returns how many bytes stand before the event.
+/// Appends the record of a deletion. Returns the offset of the event in the record.
 pub(crate) fn encode_tombstone(out: &mut BytesMut, links: &Links<'_>, head: &Head, key: &[u8]) -> usize {
     let start = out.len();
     encode_links(out, links, head, TOMBSTONE);
@@ -83,7 +83,7 @@ fn encode_links(out: &mut BytesMut, links: &Links<'_>, head: &Head, flags: u8) {
     }
 }
 
-/// Zero fields are left out, as proto3 has it.
+/// Empty and zero fields are omitted, as in proto3.
 fn put_bytes(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         out.put_u8(tag);
@@ -102,7 +102,7 @@ fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
 /// An event, and the key in it.
 pub(crate) type KeyedEvent<'v> = (&'v [u8], &'v [u8]);
 
-/// A stored record, taken apart as far as every reader needs.
+/// A stored record, split into flags, links and event.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'v> {
     pub(crate) revision: Revision,
@@ -112,7 +112,7 @@ pub(crate) struct Record<'v> {
 }
 
 impl<'v> Record<'v> {
-    /// `None` when `bytes` are no record of `revision`.
+    /// `None` if the links are malformed.
     #[inline]
     pub(crate) fn parse(revision: Revision, bytes: &'v [u8]) -> Option<Record<'v>> {
         let (&flags, links) = bytes.split_first()?;
@@ -134,8 +134,8 @@ impl<'v> Record<'v> {
         self.flags & CREATES != 0
     }
 
-    /// The event of a record of the main revision `modified`, and its key; `None` when the bytes are no such record, or
-    /// are not all of it and nothing else.
+    /// The event and the key of a record with the main revision `modified`; `None` unless the bytes are exactly one
+    /// such record.
     #[inline]
     pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<KeyedEvent<'v>> {
         let (&flags, mut event) = bytes.split_first()?;
@@ -177,12 +177,12 @@ impl<'v> Record<'v> {
         (self.flags & HAS_PREVIOUS != 0).then(|| self.link(0))
     }
 
-    /// The previous record on `level` (0: the plain chain), if this record has such a pointer.
+    /// The previous record on `level`, if this record has such a pointer.
     pub(crate) fn pointer(&self, level: usize) -> Option<Result<Revision, BadLink>> {
         if level == 0 {
             return self.previous();
         }
-        // Whoever has a skip pointer has a predecessor: the plain link stands before the skips.
+        // A record with skip pointers always has a previous record, whose link comes first.
         (level <= usize::from(self.flags >> LEVELS_SHIFT)).then(|| self.link(level))
     }
 
@@ -199,7 +199,7 @@ impl<'v> Record<'v> {
     }
 }
 
-/// A link that does not lead backwards.
+/// A link that does not point to an earlier revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BadLink;
 
@@ -215,7 +215,7 @@ pub(crate) struct KeyValue<'v> {
 }
 
 impl<'v> KeyValue<'v> {
-    /// `None` when the bytes are not what [`encode_put`] writes.
+    /// `None` unless the bytes are an event that [`encode_put`] could have written.
     pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {
         let rest = &mut bytes;
         let key = take_bytes(rest, KEY)?;
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_is_what_etcd_stores() {
+    fn encodes_a_put_like_etcd() {
         let mut out = BytesMut::new();
         let links = Links { previous: None, skips: &Skips::default() };
         let event = encode_put(&mut out, &links, &head(300, 1, -1), b"k", b"v");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_stores_the_key_and_tells_the_revision() {
+    fn a_tombstone_stores_the_key_and_its_event_adds_the_revision() {
         let mut out = BytesMut::new();
         let links = Links { previous: Some(Revision::new(4, 7)), skips: &Skips::default() };
         encode_tombstone(&mut out, &links, &head(9, 0, 0), b"key");
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn links_that_lead_forwards_are_refused() {
+    fn rejects_links_that_do_not_point_backwards() {
         let mut out = BytesMut::new();
         let mut skips = Skips::default();
         skips.push(Revision::new(3, 0));
@@ -303,7 +303,7 @@ mod tests {
         let record = Record::parse(Revision::new(9, 1), &out).unwrap();
         assert_eq!(record.pointer(1), Some(Ok(Revision::new(3, 0))));
         assert_eq!(record.pointer(2), None);
-        // The same bytes under an earlier revision would point before the beginning, or to itself.
+        // At an earlier revision, the same link would point before revision 0 or to the record itself.
         assert_eq!(Record::parse(Revision::new(4, 1), &out).unwrap().previous(), Some(Err(BadLink)));
         for cut in 0..4 {
             assert!(Record::parse(Revision::new(9, 1), &out[..cut]).is_none(), "cut at {cut}");

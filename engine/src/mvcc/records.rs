@@ -1,27 +1,27 @@
-//! Finding records in their extents, and walking through them in the order of history.
+//! Finding records in their extents, and iterating over them in revision order.
 
 use super::Revision;
 use super::contents::{Contents, inconsistent, parse_record};
-use super::extent::{AS_APPENDED, Dropped, Extent, Spot};
+use super::extent::{AS_APPENDED, Dropped, Extent, Location};
 use super::record::Record;
 use crate::btree::{BucketView, Cursor, Floor, InterleavedSearch, Page, Shared, Value, Weight};
 use crate::error::Error;
 use crate::schema;
 
 impl<'v> Contents<'v> {
-    /// The extent that still grows.
+    /// The open extent, unless it is empty.
     pub(crate) fn open_extent(&self) -> Option<Extent<'v>> {
-        self.open_weighed().map(|(open, _)| open)
+        self.open_extent_with_weight().map(|(open, _)| open)
     }
 
-    /// And the weight it will have.
-    fn open_weighed(&self) -> Option<(Extent<'v>, Weight)> {
+    /// The open extent and the weight that it will have.
+    fn open_extent_with_weight(&self) -> Option<(Extent<'v>, Weight)> {
         let open = self.open_value().filter(|open| !open.back.is_empty())?;
         let first = Revision::from_key(&open.key)?;
         Some((Extent::open(first, open.front, open.back), open.weight))
     }
 
-    /// The only extent in which the record of `revision` can be.
+    /// The only extent that can contain the record of `revision`.
     #[inline]
     pub(crate) fn extent_of(&self, revision: Revision) -> Result<Option<Extent<'v>>, Error> {
         if let Some(open) = self.open_extent().filter(|open| open.first <= revision) {
@@ -34,7 +34,7 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// What compaction has dropped of an extent.
+    /// The dropped records of the extent that starts at `first`.
     pub(crate) fn dropped(&self, first: Revision) -> Result<Option<Dropped>, Error> {
         if first.main > self.compact_revision() {
             return Ok(None);
@@ -48,90 +48,92 @@ impl<'v> Contents<'v> {
     /// Every record from `from` on that was not dropped.
     pub(crate) fn records(&self, from: Revision) -> Records<'v> {
         let cursor = self.cursor(schema::REVISIONS);
-        Records { contents: *self, cursor, from, place: Place::Before, extent: None, index: 0 }
+        Records { contents: *self, cursor, from, position: Position::Before, extent: None, index: 0 }
     }
 }
 
-/// Looks for records by what their heads say.
-pub(crate) struct Finder<'v> {
+/// Finds records by the locations in their heads.
+pub(crate) struct RecordFinder<'v> {
     bucket: BucketView<'v>,
-    /// Looked up once for many.
-    top: Option<Page<'v>>,
+    /// The cached root page, for many lookups.
+    root_page: Option<Page<'v>>,
     open: Option<(Extent<'v>, Weight)>,
 }
 
-/// How far a head leads to its record.
-pub(crate) enum Lead<'v> {
-    /// To its bytes.
+/// The result of following a head's location.
+pub(crate) enum Located<'v> {
+    /// The record's bytes.
     Record(&'v [u8]),
-    /// To the open extent, which continues one that was packed anew.
+    /// The record must be searched in the open extent, which continues a repacked one.
     Open(Extent<'v>),
-    /// To an extent of the tree that was packed anew and was not looked at yet.
+    /// The record must be searched in this repacked extent, which is not yet read.
     Extent(Revision, Value<'v>),
 }
 
-impl<'v> Finder<'v> {
-    /// For one record.
+impl<'v> RecordFinder<'v> {
+    /// A finder for one lookup.
     #[inline]
-    pub(crate) fn new(contents: &Contents<'v>) -> Finder<'v> {
+    pub(crate) fn new(contents: &Contents<'v>) -> RecordFinder<'v> {
         let bucket = contents.bucket(schema::REVISIONS);
-        Finder { bucket, top: None, open: contents.open_weighed() }
+        RecordFinder { bucket, root_page: None, open: contents.open_extent_with_weight() }
     }
 
-    /// For many.
-    pub(crate) fn for_many(contents: &Contents<'v>) -> Result<Finder<'v>, Error> {
-        let finder = Finder::new(contents);
-        Ok(Finder { top: finder.bucket.top()?, ..finder })
+    /// A finder for many lookups.
+    pub(crate) fn for_many(contents: &Contents<'v>) -> Result<RecordFinder<'v>, Error> {
+        let finder = RecordFinder::new(contents);
+        Ok(RecordFinder { root_page: finder.bucket.root_page()?, ..finder })
     }
 
     pub(crate) fn shared(&self) -> &'v Shared {
         self.bucket.shared
     }
 
-    /// The beginning of a search for an extent of the tree, for one of many records.
+    /// Starts an interleaved search for the extent of `revision`, unless that is the open extent.
     #[inline]
     pub(crate) fn begin_search(&self, revision: Revision) -> Option<InterleavedSearch<'v>> {
         if self.open.is_some_and(|(open, _)| open.first <= revision) {
             return None;
         }
-        self.bucket.begin_search(self.top?, revision.to_number())
+        self.bucket.begin_search(self.root_page?, revision.to_number())
     }
 
-    /// The record that was appended at `spot` of the extent found. `None` says that [`Finder::lead`] must look.
+    /// Fast path: the record at `location` in the extent `found`. After `None`, call [`RecordFinder::locate`].
     #[inline]
-    pub(crate) fn appended(&self, found: Floor<'v>, spot: Spot) -> Option<&'v [u8]> {
+    pub(crate) fn appended(&self, found: Floor<'v>, location: Location) -> Option<&'v [u8]> {
         match found.value() {
             Value::Run(run) if found.weight() == AS_APPENDED => {
-                self.bucket.shared.known_part(run, spot.in_extent())
+                self.bucket.shared.verified_part(run, location.in_extent())
             }
             _ => None,
         }
     }
 
-    /// Where the record of `revision` is that was appended at `spot`.
+    /// Finds the record of `revision`, which was appended at `location`.
     #[inline]
-    pub(crate) fn lead(&self, revision: Revision, spot: Spot) -> Result<Lead<'v>, Error> {
+    pub(crate) fn locate(&self, revision: Revision, location: Location) -> Result<Located<'v>, Error> {
         let outside = || inconsistent(format_args!("the record of {revision:?} lies outside of its extent"));
         if let Some((open, weight)) = self.open.filter(|(open, _)| open.first <= revision) {
             return match weight {
-                AS_APPENDED => open.parts().0.get(spot.in_records()).map(Lead::Record).ok_or_else(outside),
-                _ => Ok(Lead::Open(open)),
+                AS_APPENDED => {
+                    open.parts().0.get(location.in_records()).map(Located::Record).ok_or_else(outside)
+                }
+                _ => Ok(Located::Open(open)),
             };
         }
-        let found = match self.top {
-            Some(top) => self.bucket.floor_below(top, revision.to_number())?,
+        let found = match self.root_page {
+            Some(root_page) => self.bucket.floor_below(root_page, revision.to_number())?,
             None => self.bucket.floor(revision.to_number())?,
         };
         let found = found.ok_or_else(|| missing(revision))?;
         if found.weight() == AS_APPENDED {
-            let bytes = self.bucket.shared.part(found.value(), spot.in_extent())?;
-            return bytes.map(Lead::Record).ok_or_else(outside);
+            let bytes = self.bucket.shared.part(found.value(), location.in_extent())?;
+            return bytes.map(Located::Record).ok_or_else(outside);
         }
-        Ok(Lead::Extent(first_of(found)?, found.value()))
+        Ok(Located::Extent(first_of(found)?, found.value()))
     }
 }
 
-/// The record of a revision that its extent must have.
+/// The record of a revision that must be in the extent.
 pub(crate) fn record_of<'v>(extent: &Extent<'v>, revision: Revision) -> Result<Record<'v>, Error> {
     let index = extent.find(revision).ok_or_else(|| missing(revision))?;
     record_in(extent, index)
@@ -147,53 +149,53 @@ pub(crate) fn extent<'v>(bucket: BucketView<'v>, found: Floor<'v>) -> Result<Ext
 
 fn first_of(found: Floor<'_>) -> Result<Revision, Error> {
     let first = found.number().and_then(Revision::from_number);
-    first.ok_or_else(|| inconsistent(format_args!("an extent's key is no revision")))
+    first.ok_or_else(|| inconsistent(format_args!("an extent's key is not a revision")))
 }
 
 pub(crate) fn parse_extent(first: Revision, bytes: &[u8]) -> Result<Extent<'_>, Error> {
     Extent::parse(first, bytes)
-        .ok_or_else(|| inconsistent(format_args!("the extent of revision {first:?} is garbled")))
+        .ok_or_else(|| inconsistent(format_args!("the extent of revision {first:?} is malformed")))
 }
 
 pub(crate) fn decode_dropped(first: Revision, bytes: &[u8]) -> Result<Dropped, Error> {
-    Dropped::decode(bytes)
-        .ok_or_else(|| inconsistent(format_args!("what was dropped of the extent of {first:?} is garbled")))
+    Dropped::decode(bytes).ok_or_else(|| {
+        inconsistent(format_args!("the dropped records of the extent of {first:?} are malformed"))
+    })
 }
 
 pub(crate) fn revision_of(key: &[u8]) -> Result<Revision, Error> {
     Revision::from_key(key)
-        .ok_or_else(|| inconsistent(format_args!("\"{}\" is no revision", key.escape_ascii())))
+        .ok_or_else(|| inconsistent(format_args!("\"{}\" is not a revision", key.escape_ascii())))
 }
 
-/// A record of an extent.
+/// The record at `index` in an extent.
 #[inline]
 pub(crate) fn record_in<'v>(extent: &Extent<'v>, index: usize) -> Result<Record<'v>, Error> {
     let first = extent.first;
     let (revision, bytes) = extent
         .record(index)
-        .ok_or_else(|| inconsistent(format_args!("the directory of the extent of {first:?} is garbled")))?;
+        .ok_or_else(|| inconsistent(format_args!("the directory of the extent of {first:?} is malformed")))?;
     parse_record(revision, bytes)
 }
 
-/// A walk through the records, a whole extent at a time: nothing of one is referred to when the next is visited.
+/// An iterator over records, extent by extent. It keeps no reference to an extent after moving on.
 pub(crate) struct Records<'v> {
     contents: Contents<'v>,
     cursor: Cursor<'v>,
     from: Revision,
-    place: Place,
+    position: Position,
     extent: Option<(Extent<'v>, Option<Dropped>)>,
     index: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Position {
     Before,
     InTree,
-    Behind,
+    After,
 }
 
 impl<'v> Records<'v> {
-    /// The next record.
     pub(crate) fn try_next(&mut self) -> Result<Option<Record<'v>>, Error> {
         loop {
             if let Some((extent, dropped)) = &self.extent {
@@ -214,23 +216,23 @@ impl<'v> Records<'v> {
     fn next_extent(&mut self) -> Result<bool, Error> {
         self.index = 0;
         let open = self.contents.open_extent();
-        let found = match self.place {
-            Place::Behind => return Ok(false),
-            Place::Before if open.is_some_and(|open| open.first <= self.from) => false,
-            Place::Before => {
+        let found = match self.position {
+            Position::After => return Ok(false),
+            Position::Before if open.is_some_and(|open| open.first <= self.from) => false,
+            Position::Before => {
                 let from = self.from.to_number();
                 let floor = self.contents.bucket(schema::REVISIONS).floor(from)?;
                 let floor = floor.and_then(|floor| floor.number());
                 self.cursor.seek(&floor.unwrap_or(from).to_be_bytes())?
             }
-            Place::InTree => self.cursor.next()?,
+            Position::InTree => self.cursor.next()?,
         };
-        let before = self.place == Place::Before;
-        self.place = Place::InTree;
+        let before = self.position == Position::Before;
+        self.position = Position::InTree;
         let first = if found { revision_of(self.cursor.key())? } else { Revision::END };
-        // Under the open extent's key there may be an older state of it.
+        // The tree may hold an older version of the open extent under the same key.
         self.extent = if open.is_some_and(|open| open.first <= first) || !found {
-            self.place = Place::Behind;
+            self.position = Position::After;
             open.map(|open| (open, None))
         } else {
             let extent = parse_extent(first, self.cursor.value()?)?;

@@ -1,101 +1,103 @@
-//! Packing extents anew without the records that compaction has dropped.
+//! Repacking: rewriting extents without their dropped records.
 //!
-//! An extent that has lost everything is freed when it loses its last record. One that has lost much is read,
-//! and what is left of it goes into a new extent, together with what is left of the extents behind it while they
-//! have lost much, too, or are small. The new extent begins at the first record that is left, so extents never
-//! overlap. Its records are not where their heads say: its weight tells. Each step is a few ordinary changes of the
-//! tree within one slice: a crash finds them all or none.
+//! An extent is freed when its last record is dropped. A sparse extent is read, and its remaining records are copied
+//! into a new extent, together with those of the following extents while these are sparse or small. The new extent
+//! starts at its first remaining record, so extents never overlap. Its weight shows that the locations in the heads are
+//! no longer valid. Each step is a few ordinary tree changes within one slice, so a crash keeps all of them or none.
+
+use mutants::fault;
 
 use super::compaction::Slice;
 use super::contents::{Contents, inconsistent};
-use super::extent::{AS_APPENDED, Dropped, HEAD_BYTES, PACKED_ANEW, Packed};
-use super::planted::{Fault, planted};
+use super::extent::{Dropped, ExtentBuilder, HEAD_BYTES, REPACKED};
 use super::{Revision, Store, records};
 use crate::error::Error;
-use crate::limits::EXTENT_LEAST_BYTES;
+use crate::limits::EXTENT_MIN_BYTES;
 use crate::schema;
 
-/// Extents behind a sparse one are packed with it when more than this part of them was dropped.
+/// An extent that follows a sparse one is repacked with it if more than this percentage was dropped.
 const NEIGHBOR_DEAD_PERCENT: u64 = 25;
-/// Looking at what was dropped of an extent, and taking an extent out, cost as much as copying so many bytes.
-const LOOK_BYTES: usize = 256;
+/// The cost of checking an extent's `dropped` entry and of removing an extent, in equivalent bytes copied.
+const LOOKUP_COST_BYTES: usize = 256;
 const EXTENT_COST_BYTES: usize = 4096;
-/// Extents that are packed together at most: of each there may be a single record left.
-const MOST_EXTENTS: usize = 32;
+/// The maximum number of extents in a group. Each may have only one record left.
+const MAX_GROUP_EXTENTS: usize = 32;
 
-/// Extents that are packed together.
+/// Extents that are repacked together.
 #[derive(Default)]
 pub(super) struct Group {
-    /// Those that go, with what was dropped of them.
+    /// The extents to remove, with their dropped records.
     old: Vec<(Revision, Option<Dropped>)>,
-    packed: Packed,
+    builder: ExtentBuilder,
     new: Vec<(Revision, Vec<u8>)>,
 }
 
 impl Group {
-    /// Takes what is left of an extent; false, and nothing, when there is no room for all of it.
+    /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
     fn take(&mut self, extent: &super::extent::Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
         let first = extent.first;
         let bytes = |index| {
             extent
                 .record(index)
-                .ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is garbled")))
+                .ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is malformed")))
         };
         let has = |index| dropped.as_ref().is_some_and(|dropped| dropped.has(index));
         let alone = self.old.is_empty();
-        if !alone && !self.packed.has_room_for(extent.len(), extent.bytes(), dropped.as_ref()) {
+        if !alone && !self.builder.has_space_for(extent.len(), extent.bytes(), dropped.as_ref()) {
             return Ok(false);
         }
-        let mut lose = planted(Fault::RepackLosesRecord) && dropped.is_some();
-        for index in (0..extent.len()).filter(|index| !has(*index)) {
-            if std::mem::take(&mut lose) {
+
+        for index in 0..extent.len() {
+            let skip = has(index);
+            fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
+            if skip {
                 continue;
             }
             let (revision, bytes) = bytes(index)?;
-            if !self.packed.takes(revision, bytes) {
+            if !self.builder.accepts(revision, bytes) {
                 self.flush();
             }
-            self.packed.push(revision, bytes);
+            self.builder.push(revision, bytes);
         }
         self.old.push((first, dropped));
         Ok(true)
     }
 
-    /// The first extent that does not belong to it.
-    pub(super) fn behind(&self) -> Revision {
+    /// The first revision after the group's last extent key.
+    pub(super) fn end(&self) -> Revision {
         let last = self.old.last().map_or(Revision::default(), |(last, _)| *last);
         Revision::new(last.main, last.sub + 1)
     }
 
-    /// In bytes copied.
+    /// The cost in equivalent bytes copied.
     pub(super) fn cost(&self) -> usize {
         self.new.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() + self.old.len() * EXTENT_COST_BYTES
     }
 
     fn flush(&mut self) {
-        if self.packed.len() > 0 {
-            let first = self.packed.first;
-            self.new.push((first, self.packed.take()));
+        if self.builder.len() > 0 {
+            let first = self.builder.first;
+            self.new.push((first, self.builder.take()));
         }
     }
 }
 
 impl Store {
-    /// Packs extents anew of which more than `min_dead_percent` was dropped, and their sparse neighbors, until about
-    /// `max_bytes` were copied. The next call goes on behind; after `done` it begins again.
+    /// Repacks extents that are more than `min_dead_percent` percent dropped, and their sparse neighbors, until about
+    /// `max_bytes` are copied. The next call resumes from there, or starts again after `done`.
     pub fn repack_slice(&mut self, min_dead_percent: u8, max_bytes: usize) -> Result<Slice, Error> {
-        let to = self.warm.pack.end();
+        let to = self.read_ahead.pack.end();
         let (next, removed) = self.repack_from(self.repack_at, to, min_dead_percent, max_bytes)?;
         let done = next == Revision::END;
         self.repack_at = if done { Revision::default() } else { next };
         if done {
-            self.warm.pack.begin_anew();
+            self.read_ahead.pack.restart();
         }
         Ok(Slice { removed, done })
     }
 
-    /// As [`Store::repack_slice`], from an extent on, up to those that begin at `to`. Returns where to go on,
-    /// [`Revision::END`] at the end, and how many dropped records are gone.
+    /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
+    /// ([`Revision::END`] at the end) and the number of dropped records removed.
     pub(super) fn repack_from(
         &mut self,
         from: Revision,
@@ -111,25 +113,25 @@ impl Store {
             if first >= to {
                 return Ok((to, removed));
             }
-            spent += LOOK_BYTES;
+            spent += LOOKUP_COST_BYTES;
             next = Revision::new(first.main, first.sub + 1);
             if !sparse {
                 continue;
             }
             let group = self.contents().gather(first)?;
-            next = group.behind();
+            next = group.end();
             spent += group.cost();
             removed += self.replace(group)?;
         }
         Ok((next, removed))
     }
 
-    /// Puts the new extents in the place of the old ones; returns how many records are gone.
+    /// Replaces the old extents with the new ones. Returns the number of dropped records removed.
     fn replace(&mut self, group: Group) -> Result<usize, Error> {
         let mut removed = 0;
         for (first, dropped) in group.old {
             if let Some(dropped) = &dropped {
-                self.state.redrop(first, dropped.bytes, 0)?;
+                self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
             }
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             if let Some(dropped) = dropped {
@@ -137,7 +139,8 @@ impl Store {
                 removed += dropped.records as usize;
             }
         }
-        let weight = if planted(Fault::PackedAsAppended) { AS_APPENDED } else { PACKED_ANEW };
+        let weight = REPACKED;
+        fault!(EngineFault::RepackedAsAppended, let weight = super::extent::AS_APPENDED);
         for (first, bytes) in group.new {
             self.tree.put(schema::REVISIONS, &first.to_key(), &bytes, weight)?;
         }
@@ -146,7 +149,7 @@ impl Store {
 }
 
 impl Contents<'_> {
-    /// The next extent that has lost records, and whether they are that many.
+    /// The next extent with dropped records, and whether more than `percent` percent of it is dropped.
     pub(super) fn next_dropped(
         &self,
         from: Revision,
@@ -165,13 +168,13 @@ impl Contents<'_> {
         Ok(Some((first, u64::from(dropped.bytes) * 100 > bytes * u64::from(percent))))
     }
 
-    /// What is left of the extent of `first` and of those behind it that go with it.
+    /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
     pub(super) fn gather(&self, first: Revision) -> Result<Group, Error> {
         let open = self.open_extent();
         let mut group = Group::default();
         let mut cursor = self.cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
-        while found && group.old.len() < MOST_EXTENTS {
+        while found && group.old.len() < MAX_GROUP_EXTENTS {
             let at = records::revision_of(cursor.key())?;
             if open.is_some_and(|open| open.first <= at) {
                 break;
@@ -179,10 +182,10 @@ impl Contents<'_> {
             let dropped = self.dropped(at)?;
             let dead = dropped.as_ref().map_or(0, |dropped| u64::from(dropped.bytes));
             let extent = {
-                // The length is known without looking at the value.
+                // The length is known without reading the value.
                 let bytes = cursor.value_len();
                 let sparse = dead * 100 > bytes as u64 * NEIGHBOR_DEAD_PERCENT;
-                if at != first && !sparse && bytes >= EXTENT_LEAST_BYTES {
+                if at != first && !sparse && bytes >= EXTENT_MIN_BYTES {
                     break;
                 }
                 records::parse_extent(at, cursor.value()?)?

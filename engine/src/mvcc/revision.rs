@@ -1,4 +1,4 @@
-//! Revisions and their two encodings: ours in the tree, etcd's in hashes.
+//! Revisions and their two encodings: Graven's in the tree, and etcd's in hashes.
 
 /// A point in the store's history: the request (`main`) and the change inside it (`sub`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -13,7 +13,7 @@ pub struct Revision {
 pub(crate) const REVISION_KEY_BYTES: usize = 16;
 
 impl Revision {
-    /// Behind every revision.
+    /// Greater than every real revision.
     pub(crate) const END: Revision = Revision { main: i64::MAX, sub: i64::MAX };
 
     /// The revision `(main, sub)`.
@@ -21,7 +21,7 @@ impl Revision {
         Revision { main, sub }
     }
 
-    /// Big endian, so that the tree's order is the order of history. Revisions are never negative.
+    /// Big endian, so that the tree is in revision order. Revisions are never negative.
     pub(crate) fn to_key(self) -> [u8; REVISION_KEY_BYTES] {
         debug_assert!(self.main >= 0 && self.sub >= 0, "negative revision {self:?}");
         let mut key = [0; REVISION_KEY_BYTES];
@@ -30,7 +30,7 @@ impl Revision {
         key
     }
 
-    /// The revision of a key of the bucket `revisions`; `None` when these are not such bytes.
+    /// Decodes a key of the bucket `revisions`; `None` if it is malformed.
     pub(crate) fn from_key(key: &[u8]) -> Option<Revision> {
         let key: &[u8; REVISION_KEY_BYTES] = key.try_into().ok()?;
         let (main, sub) = key.split_at(8);
@@ -39,21 +39,21 @@ impl Revision {
         (main >= 0 && sub >= 0).then_some(Revision { main, sub })
     }
 
-    /// The number that [`Revision::to_key`] spells.
+    /// [`Revision::to_key`] as a number.
     #[inline]
     pub(crate) fn to_number(self) -> u128 {
         debug_assert!(self.main >= 0 && self.sub >= 0, "negative revision {self:?}");
         u128::from(self.main as u64) << 64 | u128::from(self.sub as u64)
     }
 
-    /// The revision of a key that is this number; `None` when it is none.
+    /// The inverse of [`Revision::to_number`]; `None` if a part would be negative.
     #[inline]
     pub(crate) fn from_number(number: u128) -> Option<Revision> {
         let (main, sub) = ((number >> 64) as i64, number as i64);
         (main >= 0 && sub >= 0).then_some(Revision { main, sub })
     }
 
-    /// The key etcd stores this revision under: `main _ sub`, and a `t` behind a tombstone. Also says how many of the bytes it has.
+    /// etcd's key for this revision (`main _ sub`, plus `t` for a tombstone), and its length.
     pub fn to_etcd_key(self, tombstone: bool) -> ([u8; 18], usize) {
         let mut key = [0; 18];
         key[..8].copy_from_slice(&self.main.to_be_bytes());
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_order_as_revisions_do_and_come_back() {
+    fn keys_sort_like_revisions_and_round_trip() {
         let revisions = [(0, 0), (0, 1), (1, 0), (1, 255), (1, 256), (2, 0), (256, 3), (i64::MAX, i64::MAX)];
         for window in revisions.windows(2) {
             let [lower, upper] = [window[0], window[1]].map(|(main, sub)| Revision::new(main, sub));

@@ -1,13 +1,13 @@
-//! The small state that becomes durable in the same meta write as the data.
+//! The store's counters, which are stored in the meta page and so become durable with the data.
 //!
 //! ```text
 //! version u32 | revision i64 | compact i64 | scan main i64 | scan sub i64 | applied index u64 | term u64
 //!             | sweep main i64 | sweep sub i64 | dropped bytes u64
 //! ```
 //!
-//! Little endian, the rest of the user meta is zero. All zero is a new store. The version is 3 until the first long
-//! key is put, and 4 from then on: who does not know of labels (`long_keys.rs`) would take them for keys. It is 5 from
-//! the first user or role on: who does not know of them would let everybody in.
+//! Numbers are little endian, and the rest of the user meta is zero. A new store is all zero. The version is 3 at
+//! first. It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys. It is 5
+//! after the first user or role, because older releases would not enforce authentication.
 
 use super::Revision;
 use super::contents::inconsistent;
@@ -23,34 +23,34 @@ pub struct Applied {
     pub term: u64,
 }
 
-/// The revision of a store that nothing was ever written to.
+/// The revision of an empty store.
 pub(crate) const FIRST_REVISION: i64 = 1;
 /// The compact revision of a store that was never compacted.
 pub(crate) const NEVER_COMPACTED: i64 = -1;
 
-/// Heads say where in its extent the newest record is.
+/// Heads include the location of the newest record.
 const VERSION: u32 = 3;
-/// The same, and there may be long keys.
+/// Version 3, and the store may have long keys.
 const VERSION_WITH_LONG_KEYS: u32 = 4;
-/// The same, and there may be users who may do this and not that.
+/// Version 4, and the store may have users and roles.
 const VERSION_WITH_USERS: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     /// Main revision of the last request that changed something.
     pub(crate) revision: i64,
-    /// Reads below are refused; what they would need may be gone.
+    /// Reads below this revision are rejected, because their records may have been dropped.
     pub(crate) compact: i64,
-    /// The next record the compaction looks at; beyond `compact` when it has finished.
+    /// The next record that compaction scans; above `compact` when the scan is finished.
     pub(crate) scan: Revision,
     pub(crate) applied: Applied,
-    /// The next extent that the compaction may pack anew; [`Revision::END`] when there is none to look at.
+    /// The next extent that compaction may repack; [`Revision::END`] if none remains.
     pub(crate) sweep: Revision,
-    /// Bytes of records that were dropped and are still in their extents.
+    /// Bytes of dropped records that still occupy their extents.
     pub(crate) dropped_bytes: u64,
     /// Whether a long key was ever put.
     pub(crate) long_keys: bool,
-    /// Whether there ever was a user or a role.
+    /// Whether a user or a role was ever stored.
     pub(crate) users: bool,
 }
 
@@ -70,19 +70,24 @@ impl State {
         self.scan_pending() || self.sweep != Revision::END
     }
 
-    /// Whether there are records that the compaction has not looked at.
+    /// Whether the compaction scan is unfinished.
     pub(crate) fn scan_pending(&self) -> bool {
         self.scan.main <= self.compact
     }
 
-    /// The bytes dropped from the extent of `first` were `before` and are `after` now. Both are from disk, and so is the
-    /// sum: they may contradict each other though their checksums are right, and nothing changes then.
-    pub(crate) fn redrop(&mut self, first: Revision, before: u32, after: u32) -> Result<(), Error> {
+    /// Updates the total when the dropped bytes of the extent at `first` change from `before` to `after`. The inputs
+    /// come from disk and may be inconsistent despite valid checksums. That is an error, and changes nothing.
+    pub(crate) fn update_dropped_bytes(
+        &mut self,
+        first: Revision,
+        before: u32,
+        after: u32,
+    ) -> Result<(), Error> {
         let sum = self.dropped_bytes.checked_sub(before.into()).and_then(|sum| sum.checked_add(after.into()));
         self.dropped_bytes = sum.ok_or_else(|| {
             let all = self.dropped_bytes;
             inconsistent(format_args!(
-                "{before} bytes were dropped at {first:?}, the state says {all} in sum"
+                "{before} bytes were dropped at {first:?}, but the state stores a total of {all}"
             ))
         })?;
         Ok(())
@@ -107,8 +112,8 @@ impl State {
             self.sweep.sub as u64,
             self.dropped_bytes,
         ];
-        for (place, word) in meta[4..].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (chunk, word) in meta[4..].chunks_exact_mut(8).zip(words) {
+            chunk.copy_from_slice(&word.to_le_bytes());
         }
         meta
     }
@@ -138,12 +143,12 @@ impl State {
             long_keys: version >= VERSION_WITH_LONG_KEYS,
             users: version == VERSION_WITH_USERS,
         };
-        let sound = state.revision >= FIRST_REVISION
+        let valid = state.revision >= FIRST_REVISION
             && (NEVER_COMPACTED..=state.revision).contains(&state.compact)
             && state.scan >= Revision::new(0, 0)
             && state.sweep >= Revision::new(0, 0)
             && state.scan.main <= state.compact.saturating_add(1);
-        if sound { Ok(state) } else { Err(inconsistent(format_args!("the store's state is {state:?}"))) }
+        if valid { Ok(state) } else { Err(inconsistent(format_args!("the store's state is {state:?}"))) }
     }
 }
 
@@ -152,20 +157,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_that_contradict_each_other_are_errors() {
+    fn rejects_inconsistent_dropped_bytes() {
         let first = Revision::new(7, 0);
         let mut state = State { dropped_bytes: 100, ..State::NEW };
-        state.redrop(first, 60, 90).unwrap();
+        state.update_dropped_bytes(first, 60, 90).unwrap();
         assert_eq!(state.dropped_bytes, 130);
-        state.redrop(first, 90, 0).unwrap();
-        assert!(matches!(state.redrop(first, 41, 50), Err(Error::Inconsistent { .. })));
+        state.update_dropped_bytes(first, 90, 0).unwrap();
+        assert!(matches!(state.update_dropped_bytes(first, 41, 50), Err(Error::Inconsistent { .. })));
         assert_eq!(state.dropped_bytes, 40, "nothing changes");
         state.dropped_bytes = u64::MAX;
-        assert!(matches!(state.redrop(first, 1, 2), Err(Error::Inconsistent { .. })));
+        assert!(matches!(state.update_dropped_bytes(first, 1, 2), Err(Error::Inconsistent { .. })));
     }
 
     #[test]
-    fn round_trip_and_refusals() {
+    fn round_trips_and_rejects_invalid_states() {
         assert_eq!(State::decode(&[0; _]).unwrap(), State::NEW);
         let state = State {
             revision: 900,
@@ -178,17 +183,13 @@ mod tests {
             users: false,
         };
         assert_eq!(State::decode(&state.encode()).unwrap(), state);
-        assert_eq!(state.encode()[0], 3, "releases that know no long keys read it");
+        assert_eq!(state.encode()[0], 3, "releases without long keys can read it");
         let long = State { long_keys: true, ..state };
         assert_eq!(State::decode(&long.encode()).unwrap(), long);
-        assert_eq!(long.encode()[0], 4, "they refuse this one");
+        assert_eq!(long.encode()[0], 4, "releases without long keys reject it");
         let users = State { users: true, ..long };
         assert_eq!(State::decode(&users.encode()).unwrap(), users);
-        assert_eq!(
-            State { long_keys: false, ..users }.encode()[0],
-            5,
-            "releases that know no users refuse it"
-        );
+        assert_eq!(State { long_keys: false, ..users }.encode()[0], 5, "releases without users reject it");
         assert_eq!(State::decode(&State::NEW.encode()).unwrap(), State::NEW);
         assert!(State::decode(&State { compact: 901, ..state }.encode()).is_err());
         assert!(State::decode(&State { revision: 0, ..state }.encode()).is_err());

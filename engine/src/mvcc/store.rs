@@ -1,23 +1,22 @@
-//! The single writer.
+//! The store: opening, publishing, checkpoints and sizes.
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use mutants::{Mutant, mutated};
+use mutants::fault;
 
 use super::append::Tail;
 use super::contents::{Contents, inconsistent};
-use super::planted::{Fault, planted};
-use super::read_ahead::WarmTo;
+use super::read_ahead::ReadAheadWindows;
 use super::state::State;
 use super::view::{Reader, View};
-use super::{Applied, Change, Observed, Observer, Revision, SystemBucket, Write, records};
+use super::{Applied, Change, Observer, Revision, StoreEvent, SystemBucket, Write, records};
 use crate::btree::{self, Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
 use crate::schema;
 
-/// Values that shape a store.
+/// Options of a store.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Address space reserved for the file, in bytes; the file can't grow beyond.
@@ -33,32 +32,31 @@ impl Default for Options {
     }
 }
 
-/// How much has gathered since the last checkpoint.
+/// The changes that have accumulated since the last checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pressure {
+pub struct CheckpointBacklog {
     /// Bytes of changes in memory that the next checkpoint will write.
     pub dirty_bytes: usize,
-    /// Those of them that never change: [`Store::begin_extents`] can write them before.
+    /// The part of `dirty_bytes` in closed extents, which [`Store::begin_extents`] can write early.
     pub whole_bytes: usize,
-    /// Bytes of the file that become free with the next checkpoint, but for what views still see.
+    /// Bytes of the file that the next checkpoint frees, unless views pin them.
     pub replaced_bytes: u64,
-    /// Bytes of the file that are free for what is in memory: the next checkpoint needs no more space than that, or has to
-    /// find some. Not to be relied on while one is under way.
+    /// Free bytes in the file. If the next checkpoint needs more, the file must grow. Unreliable during a checkpoint.
     pub room_bytes: u64,
-    /// Log entries that a restart would have to apply again.
+    /// Log entries that a restart would replay.
     pub entries: u64,
-    /// Bytes of records that these entries made, which a restart would have in memory again.
+    /// Bytes of the records of these entries, which a replay would hold in memory.
     pub record_bytes: u64,
 }
 
-/// What opening a store has found, and how often it was brought to disk since.
+/// The result of opening a store, and its current generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Opened<'s> {
-    /// Checkpoints completed so far, in all the file's life.
+pub struct OpenInfo<'s> {
+    /// Checkpoints completed since the file was created.
     pub generation: u64,
-    /// Why the other of the two states in the file could not be read, if there was one. Mostly a checkpoint that was
-    /// cut short, which is harmless; if it was damage to the newest state, then the one before has been opened, and a
-    /// log that was released up to the newest does not reach back to this one's applied index.
+    /// Why the other meta page was invalid, if it was. The usual cause is an interrupted checkpoint, which is harmless.
+    /// But if the newest meta page was corrupt, the previous state was opened, and the WAL may already be released
+    /// beyond its applied index.
     pub fell_back: Option<&'s str>,
 }
 
@@ -67,30 +65,29 @@ pub struct Opened<'s> {
 pub struct Sizes {
     /// Length of the file.
     pub file_bytes: u64,
-    /// Bytes of the file that hold something.
+    /// Bytes of the file that are in use.
     pub in_use_bytes: u64,
-    /// Those of them that are not of records which compaction has dropped.
+    /// Bytes in use, minus the records that compaction has dropped.
     pub live_bytes: u64,
 }
 
-/// A view other than the newest that somebody holds.
+/// An older view that a reader still holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldView {
-    /// Counts up with every published view.
+    /// Increases with every published view.
     pub number: u64,
-    /// Its newest revision.
+    /// The view's current revision.
     pub revision: i64,
 }
 
-/// A frozen state on its way to disk; [`Checkpoint::run`] belongs on a background thread. Dropped before, it never
-/// was.
+/// A published state to be written to disk. Call [`Checkpoint::run`] on a background thread. Dropping it aborts it.
 pub struct Checkpoint {
     tree: btree::Checkpoint,
     applied: Applied,
     appended: u64,
 }
 
-/// What a finished checkpoint hands back to [`Store::swap_begin`].
+/// The result of a checkpoint, for [`Store::swap_begin`].
 pub struct CheckpointDone {
     tree: btree::CheckpointDone,
     applied: Applied,
@@ -98,10 +95,9 @@ pub struct CheckpointDone {
 }
 
 impl Checkpoint {
-    /// Writes the state and makes it durable. After each piece of at most 256 KiB `pace` is called with its bytes: it
-    /// waits as long as the device is wanted by others. After [`Error::NoSpace`], and [`Error::Limit`] where the file
-    /// can't grow further, the checkpoint never was and another one may be begun; any other error is fatal to the
-    /// store.
+    /// Writes the state and makes it durable. `pace` is called with the size of each chunk of at most 256 KiB, and may
+    /// sleep to limit the rate. After [`Error::NoSpace`], or [`Error::Limit`] on the file's size, the checkpoint has no
+    /// effect and another one may be started. Any other error is fatal to the store.
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<CheckpointDone, Error> {
         let Checkpoint { tree, applied, appended } = self;
         Ok(CheckpointDone { tree: tree.run(pace)?, applied, appended })
@@ -112,25 +108,25 @@ impl Checkpoint {
 pub struct Store {
     pub(crate) tree: Tree,
     pub(crate) state: State,
-    /// The extent that new records go to.
+    /// The open extent.
     pub(super) tail: Option<Tail>,
-    /// The next extent that [`Store::repack_slice`] looks at.
+    /// The revision at which [`Store::repack_slice`] resumes.
     pub(super) repack_at: Revision,
-    /// How far slices may go, if they wait for what they look at to be read beforehand.
-    pub(super) warm: WarmTo,
+    /// How far slices may go if they require read-ahead.
+    pub(super) read_ahead: ReadAheadWindows,
     published: State,
     durable: Applied,
-    /// Bytes of records that were appended since the store was opened, and those of them that the last checkpoint has.
+    /// Bytes of records appended since the store was opened: in total, and up to the last checkpoint.
     pub(super) appended: u64,
     durable_appended: u64,
     reader: Reader,
-    /// Records are built in here and shared with the watchers.
-    pub(crate) arena: BytesMut,
-    /// Heads and lease entries are built in here.
+    /// The buffer in which records are encoded, and which is then shared with the watchers.
+    pub(crate) record_buffer: BytesMut,
+    /// The buffer in which heads and lease entries are encoded.
     pub(crate) scratch: Vec<u8>,
-    /// Empty, with memory for the changes of the next write.
+    /// An empty list whose allocation the next write reuses.
     pub(crate) changes: Vec<Change>,
-    /// A write that changed something was dropped unfinished: the tree holds half a request.
+    /// A write was dropped unfinished after a change, so the tree holds a partial request.
     pub(crate) abandoned: bool,
     pub(super) observer: Option<Observer>,
 }
@@ -141,13 +137,9 @@ impl Store {
     pub fn open(file: Arc<dyn File>, options: Options) -> Result<Store, Error> {
         let Options { reserve_bytes, grow_bytes } = options;
         let options = TreeOptions { reserve_bytes, grow_bytes, ..TreeOptions::default() };
-        #[cfg(test)]
-        let options = match planted(Fault::TailGrowsInView) {
-            true => TreeOptions { planted: btree::Planted::OpenBeyondPublished, ..options },
-            false => options,
-        };
+
         let mut tree = Tree::open(file, options)?;
-        let mut state = State::decode(tree.meta())?;
+        let state = State::decode(tree.meta())?;
         let newest = newest_revision(&tree)?;
         if newest > state.revision {
             return Err(inconsistent(format_args!(
@@ -155,24 +147,24 @@ impl Store {
                 state.revision
             )));
         }
-        if mutated(Mutant::RevisionGoesBack) && state.compact == newest {
+        fault!(Mutant::RevisionGoesBack, let state = {
             let mut last = Contents::of_writer(&tree, newest, &state).records(Revision::new(newest, 0));
-            let is_deletion = last.try_next()?.is_some_and(|record| record.is_tombstone());
-            state.revision -= i64::from(is_deletion);
-        }
+            let is_deletion = state.compact == newest && last.try_next()?.is_some_and(|r| r.is_tombstone());
+            State { revision: state.revision - i64::from(is_deletion), ..state }
+        });
         let reader = Reader::new(View::new(tree.publish(), state));
         Ok(Store {
             tree,
             state,
             tail: None,
             repack_at: Revision::default(),
-            warm: WarmTo::default(),
+            read_ahead: ReadAheadWindows::default(),
             published: state,
             durable: state.applied,
             appended: 0,
             durable_appended: 0,
             reader,
-            arena: BytesMut::new(),
+            record_buffer: BytesMut::new(),
             scratch: Vec::new(),
             changes: Vec::new(),
             abandoned: false,
@@ -180,19 +172,19 @@ impl Store {
         })
     }
 
-    /// Where readers find the newest published view.
+    /// The handle through which readers get the newest published view.
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
-    /// Puts another store in place of this one. Whoever has this one's [`Reader`] sees from here on what the other
-    /// publishes, beginning with what it has published. Views taken before go on showing the old state until they are
-    /// dropped, whatever becomes of its file. What the old store was having written is of no use any more: handed back, it
-    /// is let go. Readers that the other store has given away see nothing of what follows.
+    /// Replaces this store with `other`. Existing [`Reader`]s of this store switch to the views of `other`, starting
+    /// with its published one. Existing views keep showing the old state until they are dropped, even if its file is
+    /// replaced. The results of the old store's background writes are ignored. Readers obtained from `other` before
+    /// this call see no later views.
     pub fn install(&mut self, other: Store) {
-        other.assert_whole();
+        other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
-        self.forget_warmth_of(&replaced);
+        self.ignore_read_ahead_of(&replaced);
         let own = std::mem::replace(&mut self.reader, replaced.reader);
         self.reader.publish(own.view());
         if let Some(observer) = replaced.observer {
@@ -210,22 +202,23 @@ impl Store {
         self.state.compact
     }
 
-    /// The store's contents, finished writes included whether published or not.
+    /// The store's contents, including finished writes that are not yet published.
     pub fn contents(&self) -> Contents<'_> {
         Contents::of_writer(&self.tree, self.state.revision, &self.state)
     }
 
     /// Begins a write: one applied request.
     pub fn begin(&mut self) -> Write<'_> {
-        self.assert_whole();
+        self.assert_no_partial_write();
         Write::new(self)
     }
 
-    /// Shows readers everything finished so far. Once per batch.
+    /// Makes all finished writes visible to readers. Call it once per batch.
     pub fn publish(&mut self) {
-        self.assert_whole();
-        let applied = if mutated(Mutant::IndexStoredLate) { self.durable } else { self.state.applied };
-        self.tree.set_meta(State { applied, ..self.state }.encode());
+        self.assert_no_partial_write();
+        let state = self.state;
+        fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable, ..state });
+        self.tree.set_meta(state.encode());
         self.published = self.state;
         self.reader.publish(View::new(self.tree.publish(), self.state));
     }
@@ -233,13 +226,13 @@ impl Store {
     /// Sets a key of a system bucket.
     pub fn system_put(&mut self, bucket: SystemBucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.state.users |= bucket.is_about_users();
-        self.tell(Observed::System(bucket, key, Some(value)));
+        self.notify(StoreEvent::System(bucket, key, Some(value)));
         self.tree.put(bucket.bucket(), key, value, Weight::Live)
     }
 
-    /// Removes a key of a system bucket; whether it was there.
+    /// Removes a key of a system bucket. Returns whether it existed.
     pub fn system_delete(&mut self, bucket: SystemBucket, key: &[u8]) -> Result<bool, Error> {
-        self.tell(Observed::System(bucket, key, None));
+        self.notify(StoreEvent::System(bucket, key, None));
         self.tree.delete(bucket.bucket(), key)
     }
 
@@ -248,11 +241,11 @@ impl Store {
         self.tree.get(bucket.bucket(), key)
     }
 
-    /// Notes how far the log has been applied. Becomes durable together with what was applied.
+    /// Sets the applied index, which becomes durable together with the applied changes.
     pub fn set_applied(&mut self, applied: Applied) {
         debug_assert!(applied >= self.state.applied, "the applied index never goes back");
         self.state.applied = applied;
-        self.tell(Observed::Entry(applied));
+        self.notify(StoreEvent::Entry(applied));
     }
 
     /// How far the log has been applied.
@@ -265,9 +258,9 @@ impl Store {
         self.durable
     }
 
-    /// What would be in a checkpoint taken now.
-    pub fn checkpoint_due(&self) -> Pressure {
-        Pressure {
+    /// The changes that a checkpoint would write now.
+    pub fn checkpoint_backlog(&self) -> CheckpointBacklog {
+        CheckpointBacklog {
             dirty_bytes: self.tree.dirty_bytes(),
             whole_bytes: self.tree.early_bytes(),
             replaced_bytes: self.tree.replaced_bytes(),
@@ -277,21 +270,22 @@ impl Store {
         }
     }
 
-    /// Whether the last completed checkpoint has everything, so that there is nothing for another one to do. Not after a
-    /// failure, and not while something is unpublished or one is under way.
-    pub fn is_stored(&self) -> bool {
-        self.tail.is_none() && self.state == self.published && self.tree.is_stored()
+    /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
+    /// and during a checkpoint.
+    pub fn is_checkpointed(&self) -> bool {
+        self.tail.is_none() && self.state == self.published && self.tree.is_checkpointed()
     }
 
-    /// Freezes the published state for a checkpoint; `None` while one is under way, when nothing has changed, and
-    /// while something is not published: then it is to be tried again after [`Store::publish`].
+    /// Starts a checkpoint of the published state. Returns `None` if one is in progress, nothing has changed, or a
+    /// change is unpublished. In the last case, retry after [`Store::publish`].
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
-        self.assert_whole();
+        self.assert_no_partial_write();
         if !self.tree.may_checkpoint() || self.state != self.published || !self.tree.is_published() {
             return None;
         }
-        if self.tail.is_some() && !planted(Fault::TailNotInCheckpoint) {
-            // What is on disk is found in the tree. An error is one of a poisoned tree, or makes it one.
+        fault!(EngineFault::TailNotInCheckpoint, self.tail = None);
+        if self.tail.is_some() {
+            // A checkpoint writes only the tree, so close the open extent. An error here poisons the tree.
             self.close_tail().inspect_err(|_| self.tree.poison()).ok()?;
             self.publish();
         }
@@ -299,8 +293,8 @@ impl Store {
         Some(Checkpoint { tree, applied: self.published.applied, appended: self.appended })
     }
 
-    /// Takes over what a checkpoint has written, all at once. What is in memory only for readers of older views is
-    /// let go after the next [`Store::publish`].
+    /// Completes a checkpoint with the whole swap in one call. The memory of the written pages is freed after the next
+    /// [`Store::publish`], once older views are dropped.
     pub fn end_checkpoint(&mut self, done: CheckpointDone) -> Result<(), Error> {
         if !self.tree.has_begun(&done.tree) {
             return Ok(());
@@ -309,51 +303,53 @@ impl Store {
         self.tree.end_checkpoint(done.tree)
     }
 
-    /// Begins to take over what a checkpoint has written: it is durable, and [`Store::durable_applied`] says so. The
-    /// memory it was kept in goes with [`Store::swap_slice`], to be called until there is no more. A checkpoint of a store
-    /// that this one has replaced changes nothing.
+    /// Completes a checkpoint, which advances [`Store::durable_applied`], and starts its swap. Call
+    /// [`Store::swap_slice`] until it returns false, to free the memory of the written pages. A checkpoint of a
+    /// replaced store is ignored.
     pub fn swap_begin(&mut self, done: CheckpointDone) {
-        if !self.tree.has_begun(&done.tree) && !mutated(Mutant::UpkeepOutlivesSnapshot) {
+        let is_own = self.tree.has_begun(&done.tree);
+        fault!(Mutant::UpkeepOutlivesSnapshot, let is_own = true);
+        if !is_own {
             return;
         }
         (self.durable, self.durable_appended) = (done.applied, done.appended);
         self.tree.swap_begin(done.tree);
     }
 
-    /// Looks at up to `max_pages` pages that may refer to memory where the file has the same by now; whether there is
-    /// more. Between two slices anything may be done to the store, only the next checkpoint begins after the last.
-    /// Publish afterwards: views from before hold the memory.
+    /// Swaps references to memory for references to the file, in up to `max_pages` pages. Returns whether work remains.
+    /// Any operation is allowed between two slices, but the next checkpoint starts only after the last one. Publish
+    /// afterwards, because older views pin the memory.
     pub fn swap_slice(&mut self, max_pages: usize) -> Result<bool, Error> {
         self.tree.swap_slice(max_pages)
     }
 
-    /// Gives memory of changes that are on disk back to the system, a slice at a time; whether there is more.
+    /// Returns one slice of unused memory to the OS. Returns whether more remains.
     pub fn release_memory(&mut self) -> bool {
         self.tree.release_memory()
     }
 
-    /// Bytes of pages in memory: changes, and what views and a running checkpoint still see of older ones.
+    /// Bytes of pages in memory: the dirty pages, and older ones that views or a running checkpoint still pin.
     pub fn memory_bytes(&self) -> u64 {
         self.tree.memory_bytes()
     }
 
-    /// The older views that somebody holds, oldest first: what they see can't be used again. The engine knows no clock:
-    /// how long one has been held is for the caller to find out by asking again.
+    /// The older views that readers still hold, oldest first. Their pages cannot be reused. The engine has no clock, so
+    /// the caller measures a view's age by polling.
     pub fn held_views(&self) -> impl Iterator<Item = HeldView> {
         self.tree.held_views().map(|(number, meta)| {
-            let state = State::decode(meta).expect("published states are whole");
+            let state = State::decode(meta).expect("published states are valid");
             HeldView { number, revision: state.revision }
         })
     }
 
-    /// Bytes of memory and file that are kept for older views alone: free as soon as nobody holds one.
+    /// Bytes of memory and file that are pinned only by older views.
     pub fn held_bytes(&self) -> u64 {
         self.tree.held_bytes()
     }
 
-    /// What opening the file has found.
-    pub fn opened(&self) -> Opened<'_> {
-        Opened { generation: self.tree.generation(), fell_back: self.tree.other_meta() }
+    /// The result of opening the file.
+    pub fn open_info(&self) -> OpenInfo<'_> {
+        OpenInfo { generation: self.tree.generation(), fell_back: self.tree.other_meta() }
     }
 
     /// How large the store is. Cheap.
@@ -363,8 +359,8 @@ impl Store {
         Sizes { file_bytes, in_use_bytes, live_bytes: in_use_bytes.saturating_sub(self.state.dropped_bytes) }
     }
 
-    pub(super) fn assert_whole(&self) {
-        assert!(!self.abandoned, "a write was dropped unfinished: the store holds half a request");
+    pub(super) fn assert_no_partial_write(&self) {
+        assert!(!self.abandoned, "a write was dropped unfinished: the store holds a partial request");
     }
 }
 
@@ -374,6 +370,6 @@ fn newest_revision(tree: &Tree) -> Result<i64, Error> {
     let extent = records::extent(bucket, found)?;
     let first = extent.first;
     let last =
-        extent.last().ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is garbled")))?;
+        extent.last().ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is malformed")))?;
     Ok(last.main)
 }

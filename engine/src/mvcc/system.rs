@@ -1,4 +1,4 @@
-//! The small buckets beside the keys: leases, members, alarms, users. Opaque to the engine.
+//! System buckets: leases, members, alarms and users. Their contents are opaque to the engine.
 
 use crate::schema::{self, Bucket};
 
@@ -11,7 +11,7 @@ pub enum SystemBucket {
     Lease,
     /// Members of the cluster.
     Members,
-    /// Ids of removed members, which may not come back.
+    /// IDs of removed members, which may not rejoin.
     MembersRemoved,
     /// Cluster version and settings.
     Cluster,

@@ -1,4 +1,4 @@
-//! Variable-length integers: seven bits a byte, low bits first, as protobuf has them.
+//! Variable-length integers in protobuf's format: seven bits per byte, low bits first.
 
 use bytes::BufMut;
 
@@ -11,7 +11,7 @@ pub(crate) fn put(out: &mut impl BufMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-/// Takes one integer from the front of `bytes`; `None` when they end early or overflow 64 bits.
+/// Consumes one integer from the front of `bytes`; `None` if it is truncated or overflows 64 bits.
 #[inline]
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = bytes.split_first()?;
@@ -35,7 +35,7 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Takes one integer that stands for a non-negative `i64`.
+/// Consumes one integer that must fit in a non-negative `i64`.
 #[inline]
 pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
     i64::try_from(take(bytes)?).ok()

@@ -1,4 +1,4 @@
-//! The reading side: an immutable view, and the place where the newest one is found.
+//! The read side: immutable views, and the handle that returns the newest one.
 
 use std::sync::Arc;
 
@@ -11,8 +11,7 @@ use super::{Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, Range, S
 use crate::btree::{ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 
-/// The store as it was when the writer last published. Cheap to clone; nothing the writer does later changes
-/// what it shows, and it keeps the pages it can see from being reused until it is dropped.
+/// An immutable, published state of the store. Cheap to clone. It pins its pages until it is dropped.
 ///
 /// Its methods are those of [`Contents`]. Every `at` is a revision that [`View::check`] accepted, or 0.
 #[derive(Clone)]
@@ -30,12 +29,11 @@ impl View {
         View { published: Arc::new(Published { txn, state }) }
     }
 
-    /// The tree as this view sees it.
     pub(super) fn txn(&self) -> &ReadTxn {
         &self.published.txn
     }
 
-    /// What this view sees, in the form that a running write offers too.
+    /// The contents of this view, in the same form as a running write offers them.
     pub fn contents(&self) -> Contents<'_> {
         let Published { txn, state } = &*self.published;
         Contents::published(txn, state)
@@ -51,7 +49,7 @@ impl View {
         self.published.state.compact
     }
 
-    /// Whether the last compaction has dropped all that it made useless.
+    /// Whether the last compaction has dropped all obsolete records.
     pub fn is_compacted(&self) -> bool {
         !self.published.state.scan_pending()
     }
@@ -61,9 +59,9 @@ impl View {
         self.published.state.applied
     }
 
-    /// Reads about `max_bytes` of what this view can reach in the file again, from the device where that can be done,
-    /// and verifies every checksum and every page's structure. Goes on where `cursor` stands, which may have come there
-    /// in another view. Reads block: this belongs on a thread that has time.
+    /// Reads about `max_bytes` bytes of this view's file pages, from the device if possible, and verifies their
+    /// checksums and structure. Resumes at `cursor`, which may come from another view. This blocks on I/O, so call it
+    /// on a background thread.
     pub fn scrub_slice(&self, cursor: &mut ScrubCursor, max_bytes: usize) -> Result<ScrubProgress, Error> {
         self.published.txn.scrub_slice(cursor, max_bytes)
     }
@@ -144,7 +142,7 @@ impl View {
     }
 }
 
-/// Where readers find the newest published view. Cheap to clone; never waits for the writer.
+/// The handle that returns the newest published view. Cheap to clone, and it never waits for the writer.
 #[derive(Clone)]
 pub struct Reader {
     newest: Arc<ArcSwap<Published>>,
@@ -160,8 +158,8 @@ impl Reader {
         View { published: self.newest.load_full() }
     }
 
-    /// The newest view of the store that `view` is of; `None` once another store has replaced that one. What was found
-    /// in one view may be gone on with only in such a view.
+    /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
+    /// only continue in such a view.
     pub fn view_after(&self, view: &View) -> Option<View> {
         let newest = self.view();
         newest.txn().is_of_same_tree(view.txn()).then_some(newest)

@@ -1,31 +1,32 @@
-//! One applied request: its changes share a main revision and are seen by nobody else until published.
+//! A write: the changes of one applied request. They share a main revision and are invisible until published.
 
 use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
+use mutants::fault;
 
 use super::contents::{Contents, decode_head};
-use super::extent::{HEAD_BYTES, PLACE_BYTES};
+use super::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
 use super::head::StoredHead;
 use super::long_keys::is_long;
-use super::planted::{Fault, planted};
 use super::record::{self, Links};
 use super::store::Store;
-use super::{Head, Observed, Revision};
+use super::{Head, Revision, StoreEvent};
 use crate::btree::{Descent, Weight};
 use crate::error::Error;
 use crate::limits;
 use crate::schema::{self, Bucket};
 
-/// A list of changes longer than this is not kept for the next write.
-const MOST_KEPT_CHANGES: usize = 1024;
+/// The largest capacity of a change list that is reused by the next write.
+const MAX_REUSED_CHANGES: usize = 1024;
 
-/// Records of this many bytes together share one allocation on their way to the watchers.
-const ARENA_BYTES: usize = 64 << 10;
+/// The size of the allocation that records share until the watchers drop them.
+const RECORD_BUFFER_BYTES: usize = 64 << 10;
 
-/// Key and value of a put have at most so many bytes together. Whoever takes them from clients refuses more before the
-/// write begins.
-pub const MAX_PUT_BYTES: usize = limits::MAX_VALUE_BYTES - record::OVERHEAD_BYTES - HEAD_BYTES - PLACE_BYTES;
+/// The maximum combined size of the key and value of a put. The caller must reject larger requests before the write
+/// begins.
+pub const MAX_PUT_BYTES: usize =
+    limits::MAX_VALUE_BYTES - record::OVERHEAD_BYTES - HEAD_BYTES - DIR_ENTRY_BYTES;
 
 /// What a change did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,14 +40,13 @@ pub enum ChangeKind {
 /// One change of a finished write, for the watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// When.
+    /// The revision of the change.
     pub revision: Revision,
-    /// What.
+    /// Put or delete.
     pub kind: ChangeKind,
-    /// Which key.
+    /// The changed key.
     pub key: Bytes,
-    /// The `mvccpb.KeyValue` of the event, encoded: the stored one for a put, key and mod revision for a
-    /// deletion.
+    /// The encoded `mvccpb.KeyValue` of the event: the stored one for a put, key and mod revision for a deletion.
     pub record: Bytes,
     /// The lease the key is attached to now, or 0.
     pub lease: i64,
@@ -54,29 +54,29 @@ pub struct Change {
     pub prev: Option<Head>,
 }
 
-/// What a finished write did.
+/// The result of a finished write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finished {
-    /// The revision for the answer's header: that of the changes, or the current one if there were none.
+pub struct FinishedWrite {
+    /// The revision for the response header: that of the changes, or the current one if there were none.
     pub revision: i64,
     /// The changes in order of their sub revisions.
     pub changes: Vec<Change>,
 }
 
-/// The write under way. Everything put and deleted gets the same main revision, one above
-/// [`Write::start_revision`]. An error means storage damage; a write that changed something and is not
-/// finished, or failed while it changed something, leaves a store that refuses everything further.
+/// The write in progress. All its changes get the main revision after [`Write::start_revision`]. An error means a
+/// storage failure. If a write is dropped unfinished after a change, or fails during a change, the store panics on
+/// further use.
 pub struct Write<'s> {
     pub(super) store: &'s mut Store,
     changes: Vec<Change>,
-    /// A change of several places was begun and is not whole: stays so when one of its steps fails.
-    half: bool,
+    /// A change of several tree entries is incomplete. Stays set if one of its steps fails.
+    partial: bool,
 }
 
 impl<'s> Write<'s> {
     pub(crate) fn new(store: &'s mut Store) -> Write<'s> {
         let changes = std::mem::take(&mut store.changes);
-        Write { store, changes, half: false }
+        Write { store, changes, partial: false }
     }
 
     /// The revision before this write.
@@ -94,8 +94,8 @@ impl<'s> Write<'s> {
         Contents::of_writer(&self.store.tree, self.current_revision(), &self.store.state)
     }
 
-    /// Sets a key and attaches it to `lease` (0: to none); returns its new head. Nothing has changed when they are
-    /// longer than [`MAX_PUT_BYTES`].
+    /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and
+    /// value exceed [`MAX_PUT_BYTES`].
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<Head, Error> {
         self.put_as(key, value, lease, |prev, Revision { main: modified, sub }| match prev {
             Some(prev) => Head { create: prev.create, modified, sub, version: prev.version + 1, lease },
@@ -103,7 +103,7 @@ impl<'s> Write<'s> {
         })
     }
 
-    /// Sets a key whose head follows from the one before, if there is one, and the next revision.
+    /// Sets a key. `next` computes the new head from the previous head and the next revision.
     pub(super) fn put_as(
         &mut self,
         key: &[u8],
@@ -121,8 +121,10 @@ impl<'s> Write<'s> {
         let head = next(prev, self.next_revision());
         self.begin_change()?;
         let prev = prev.unwrap_or_default();
-        // A long key is attached by its newest record.
-        if prev.lease != lease || (lease != 0 && is_long(key) && !planted(Fault::LongLeaseStays)) {
+        // The lease entry of a long key names its newest record, so every put replaces it.
+        let reattach = prev.lease != lease || (lease != 0 && is_long(key));
+        fault!(EngineFault::StaleLongKeyLease, let reattach = prev.lease != lease);
+        if reattach {
             self.detach(key, &prev)?;
             self.attach(key, &head)?;
         }
@@ -134,7 +136,7 @@ impl<'s> Write<'s> {
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         let labeled;
         let entry = if is_long(key) {
-            let Some(found) = self.store.contents().entry_of(key)? else { return Ok(false) };
+            let Some(found) = self.store.contents().tree_key_of(key)? else { return Ok(false) };
             labeled = found;
             &labeled
         } else {
@@ -145,18 +147,17 @@ impl<'s> Write<'s> {
         let Revision { main: modified, sub } = self.next_revision();
         let head = Head { modified, sub, ..Head::default() };
         self.begin_change()?;
-        if !planted(Fault::LeaseNotDetached) {
-            self.detach(key, &prev)?;
-        }
+        fault!(EngineFault::LeaseNotDetached, let prev = Head { lease: 0, ..prev });
+        self.detach(key, &prev)?;
         self.append(key, descent, stored, head, None)?;
         Ok(true)
     }
 
     /// Ends the write. Readers see it after [`Store::publish`].
-    pub fn finish(mut self) -> Result<Finished, Error> {
+    pub fn finish(mut self) -> Result<FinishedWrite, Error> {
         let revision = self.current_revision();
         self.store.state.revision = revision;
-        Ok(Finished { revision, changes: std::mem::take(&mut self.changes) })
+        Ok(FinishedWrite { revision, changes: std::mem::take(&mut self.changes) })
     }
 
     /// As [`Write::finish`], with the changes appended to a list that the caller keeps; returns the revision.
@@ -167,26 +168,25 @@ impl<'s> Write<'s> {
         Ok(revision)
     }
 
-    /// Ends the write at the revision of its changes, which are nobody's to know.
+    /// Ends the write at `revision` without reporting its changes.
     pub(super) fn finish_at(mut self, revision: i64) {
         self.changes.clear();
         self.store.state.revision = revision;
     }
 
-    /// What comes next changes the tree in several places: all of them, or the store holds half a request. A store that
-    /// takes no changes is left as it is.
+    /// Marks the start of a change of several tree entries. Fails without marking if the tree is poisoned.
     pub(super) fn begin_change(&mut self) -> Result<(), Error> {
-        self.store.tree.check()?;
-        self.half = true;
+        self.store.tree.check_usable()?;
+        self.partial = true;
         Ok(())
     }
 
-    /// What the bucket `keys` has a key under, or is to have it under.
+    /// The tree key of a key. Assigns a label to a new long key.
     pub(super) fn entry<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
         Ok(if is_long(key) { Cow::Owned(self.label(key)?) } else { Cow::Borrowed(key) })
     }
 
-    /// What an entry of the bucket `keys` has, and where that is.
+    /// The stored head under a tree key, and the path to it.
     pub(super) fn stored<'k>(&self, entry: &'k [u8]) -> Result<(Option<StoredHead>, Descent<'k>), Error> {
         let (bytes, descent) = self.store.tree.find(schema::KEYS, entry)?;
         Ok((bytes.map(|bytes| decode_head(entry, bytes)).transpose()?, descent))
@@ -209,32 +209,32 @@ impl<'s> Write<'s> {
             Some(_) => (ChangeKind::Put, Weight::Live),
             None => (ChangeKind::Delete, Weight::Dead),
         };
-        let (mut next, skips) = StoredHead::succeed(stored.as_ref(), head, value.is_none());
+        let (mut next, skips) = StoredHead::successor(stored.as_ref(), head, value.is_none());
         let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
 
         let store = &mut *self.store;
-        reserve(&mut store.arena, record::OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+        reserve(&mut store.record_buffer, record::OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len));
         let event = match value {
-            Some(value) => record::encode_put(&mut store.arena, &links, &head, key, value),
-            None => record::encode_tombstone(&mut store.arena, &links, &head, key),
+            Some(value) => record::encode_put(&mut store.record_buffer, &links, &head, key, value),
+            None => record::encode_tombstone(&mut store.record_buffer, &links, &head, key),
         };
-        let bytes = store.arena.split().freeze();
+        let bytes = store.record_buffer.split().freeze();
         let revision = next.revision();
-        next.spot = store.append_record(revision, &bytes)?;
+        next.location = store.append_record(revision, &bytes)?;
 
         store.scratch.clear();
         next.encode(&mut store.scratch);
         store.tree.put_at(descent, &store.scratch, weight)?;
 
         let record = bytes.slice(event..);
-        // The key is the event's first field, behind its tag and its length.
+        // The key is the event's first field, after its tag and length.
         let prefix = 1 + super::varint::length(key.len() as u64);
         let key = if key.is_empty() { Bytes::new() } else { record.slice(prefix..prefix + key.len()) };
         let prev = existing(&stored);
         let change = Change { revision, kind, key, record, lease: head.lease, prev };
-        store.tell(Observed::Change(&change));
+        store.notify(StoreEvent::Change(&change));
         self.changes.push(change);
-        self.half = false;
+        self.partial = false;
         Ok(())
     }
 
@@ -258,12 +258,12 @@ impl<'s> Write<'s> {
 
 impl Drop for Write<'_> {
     fn drop(&mut self) {
-        // Half a request must never be published.
-        if self.half || !self.changes.is_empty() {
+        // A partial request must never be published.
+        if self.partial || !self.changes.is_empty() {
             self.store.abandoned = true;
         }
         self.changes.clear();
-        if self.changes.capacity() <= MOST_KEPT_CHANGES {
+        if self.changes.capacity() <= MAX_REUSED_CHANGES {
             self.store.changes = std::mem::take(&mut self.changes);
         }
     }
@@ -273,7 +273,7 @@ pub(super) fn existing(stored: &Option<StoredHead>) -> Option<Head> {
     stored.as_ref().filter(|stored| !stored.deleted).map(|stored| stored.head)
 }
 
-/// What the lease of a head knows its key by, and the bucket in which it does.
+/// The bucket and the key of the entry that attaches `key` to the lease of `head`.
 pub(super) fn lease_entry<'b>(scratch: &'b mut Vec<u8>, key: &[u8], head: &Head) -> (Bucket, &'b [u8]) {
     scratch.clear();
     scratch.extend_from_slice(&head.lease.to_be_bytes());
@@ -285,10 +285,10 @@ pub(super) fn lease_entry<'b>(scratch: &'b mut Vec<u8>, key: &[u8], head: &Head)
     (schema::LEASE_KEYS, scratch)
 }
 
-/// Makes room for a record of `bytes` in the arena, without ever copying what is in it.
-fn reserve(arena: &mut BytesMut, bytes: usize) {
-    if arena.capacity() - arena.len() < bytes {
-        *arena = BytesMut::with_capacity(bytes.max(ARENA_BYTES));
+/// Reserves `bytes` bytes in the buffer, without ever copying its contents.
+fn reserve(record_buffer: &mut BytesMut, bytes: usize) {
+    if record_buffer.capacity() - record_buffer.len() < bytes {
+        *record_buffer = BytesMut::with_capacity(bytes.max(RECORD_BUFFER_BYTES));
     }
 }
 
@@ -300,11 +300,11 @@ mod tests {
     use crate::limits::PAGE_BYTES;
     use crate::{Error, Options, OsFile, Store, schema};
 
-    /// The place of a page's bucket number in it.
+    /// The offset of the bucket number in a page.
     const BUCKET_AT: usize = 5;
 
     #[test]
-    fn a_first_change_that_fails_half_way_leaves_half_a_request() {
+    fn a_partly_failed_change_abandons_the_store() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let open = || Store::open(Arc::new(OsFile::open(&path).unwrap()), Options::default()).unwrap();
@@ -323,23 +323,23 @@ mod tests {
                 file.write_all_at(&[0xff; 64], (number * PAGE_BYTES + 64) as u64).unwrap();
             }
         }
-        let damaged = |result: Result<(), Error>| matches!(result, Err(Error::Damaged { .. }));
+        let corrupt = |result: Result<(), Error>| matches!(result, Err(Error::Damaged { .. }));
 
         let mut store = open();
-        assert!(damaged(store.begin().put(b"k", b"w", 6).map(drop)));
+        assert!(corrupt(store.begin().put(b"k", b"w", 6).map(drop)));
         assert!(store.abandoned, "dropped after the failure");
 
         let mut store = open();
         let mut write = store.begin();
-        assert!(damaged(write.delete(b"k").map(drop)));
+        assert!(corrupt(write.delete(b"k").map(drop)));
         write.finish().unwrap();
         assert!(store.abandoned, "finished in spite of the failure");
 
         let mut store = open();
         store.begin().delete(b"none").unwrap();
-        assert!(!store.abandoned, "nothing was begun");
+        assert!(!store.abandoned, "no change was started");
         store.tree.poison();
         assert!(matches!(store.begin().put(b"k", b"w", 5), Err(Error::Poisoned)));
-        assert!(!store.abandoned, "a store that takes no changes is whole");
+        assert!(!store.abandoned, "a poisoned store rejects the change before it starts");
     }
 }

@@ -3,66 +3,66 @@
 /// A bug in the storage engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineFault {
-    /// Compaction drops a tombstone exactly at its revision.
-    TombstoneAtCompact,
-    /// Compaction forgets the tombstones that the one before has spared.
-    SparedTombstones,
-    /// A walk into the past goes one record too far when it meets the revision exactly.
+    /// Compaction drops a tombstone exactly at the compact revision.
+    DropsNewestTombstone,
+    /// Compaction skips the tombstones that the previous compaction kept.
+    SkipsKeptTombstones,
+    /// A read at an old revision skips a record of exactly that revision.
     WalkTooFar,
     /// A deleted key stays attached to its lease.
     LeaseNotDetached,
-    /// The open extent is left out of a checkpoint.
+    /// The open extent is not closed before a checkpoint.
     TailNotInCheckpoint,
-    /// What was dropped of an extent is not noted.
+    /// The dropped records of an extent are not recorded.
     BitmapLost,
-    /// Packing extents anew loses a record that is still needed.
+    /// Repacking loses a record that is still needed.
     RepackLosesRecord,
-    /// Extents that were packed anew are taken for what was appended.
-    PackedAsAppended,
-    /// What continues an extent that was packed anew is taken for what was appended.
+    /// A repacked extent is not marked as repacked.
+    RepackedAsAppended,
+    /// The continuation of a repacked extent is not marked as repacked.
     ContinuedAsAppended,
-    /// A search in an extent's directory ends one place too early.
+    /// A search in an extent's directory ends one entry too early.
     SearchOffByOne,
-    /// A view sees records that were appended after its publication.
+    /// A view sees bytes of the open extent that are appended after it was published.
     TailGrowsInView,
-    /// The meta page is not synced before the pages of the state before are taken for free.
+    /// The meta page is not synced before the previous state's pages are reused.
     NoMetaSync,
-    /// The file is not synced before its newest state is chosen.
+    /// The file is not synced before its newest state is selected.
     OpensUnsynced,
-    /// The newest state is chosen by what the page cache shows.
+    /// The meta pages are read from the page cache instead of the device.
     OpensFromCache,
-    /// The free map leaves out what only views and the state before hold.
-    MapForgets,
-    /// After a failed write or sync the tree goes on.
-    PoisonForgotten,
-    /// What leaves the working state while it is being written gives its memory back at once.
-    FlightForgets,
-    /// After a failure, what was verified before counts as verified still.
+    /// The free map omits the pages that only views and the previous state refer to.
+    FreeMapOmitsPages,
+    /// The tree continues after a failed write or sync.
+    NotPoisoned,
+    /// A value that is removed during its early write is freed immediately.
+    FreesInFlightValue,
+    /// Pages that were verified before a failure are not verified again.
     TrustsAfterFailure,
-    /// A page's own checksum is not looked at.
+    /// A page's own checksum is not checked.
     ChecksumUnchecked,
-    /// What the parent says of a page's checksum is not looked at.
-    StaleAccepted,
-    /// Counts do not see deletions.
+    /// A page's checksum is not compared with the one in its parent.
+    IgnoresParentChecksum,
+    /// Deletions do not update the counts.
     CountDrifts,
-    /// The label of a long key is chosen without a look at the key behind it.
+    /// The label of a long key is chosen without regard to the next key.
     LabelTooHigh,
-    /// A lease knows a long key by an older record.
-    LongLeaseStays,
-    /// A way is followed though its bucket was changed since it was taken.
-    StaleWay,
-    /// The meta page is written without syncing the pages first.
+    /// The lease entry of a long key keeps naming an older record.
+    StaleLongKeyLease,
+    /// A put reuses the path of its lookup although the bucket has changed.
+    StaleDescent,
+    /// The meta page is written before the other pages are synced.
     MetaBeforeData,
     /// Pages of the last checkpoint are overwritten before the next one is complete.
     ReuseBeforeDurable,
     /// Pages are reused while a view can see them.
     ReuseUnderReader,
-    /// A view sees bytes of the open value that are written after its publication.
-    OpenBeyondPublished,
-    /// A swap goes on behind the page it stopped in.
+    /// A swap resumes after the page in which it stopped.
     SwapSkips,
-    /// A checkpoint that found no space keeps the pages it had taken.
+    /// A checkpoint that runs out of space leaks the pages that it has allocated.
     LeakWithoutSpace,
-    /// The file is cut while one meta page still knows of what is cut off.
-    CutTooEarly,
+    /// The file is truncated while one meta page still describes the longer file.
+    TruncatesTooEarly,
+    /// Not a bug: labels of long keys are only four apart, so that small tests have to relabel keys.
+    DenseLabels,
 }

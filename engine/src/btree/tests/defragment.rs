@@ -1,18 +1,21 @@
-//! The file gets shorter while it is written to, read and brought to disk, and nothing else changes.
+//! Defragmentation shrinks the file during writes, reads and checkpoints, without changing the contents.
 
 use std::sync::Arc;
 
+use mutants::EngineFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use super::disk::{holding, memory_file};
-use super::{Model, amount, assert_whole, change, checkpoint, dump, open, random, small_options, user_meta};
-use crate::btree::{Defragment, Planted, Tree, TreeOptions, Weight};
+use super::{
+    Model, assert_intact, change, checkpoint, dump, env_size, file_with, memory_file, open, plant, random,
+    user_meta,
+};
+use crate::btree::{Defragment, Tree, Weight};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::schema::{self, Bucket};
 
-/// Most of everything goes.
+/// Deletes nine keys in ten.
 fn thin_out(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model) {
     let keys: Vec<_> = model.keys().filter(|_| random.random_range(0..10) > 0).cloned().collect();
     for (bucket, key) in keys {
@@ -28,7 +31,7 @@ fn checkpoint_in_slices(
     tree: &mut Tree,
     mut between: impl FnMut(&mut ChaCha8Rng, &mut Tree),
 ) {
-    let begun = tree.begin_checkpoint().expect("one was asked for");
+    let begun = tree.begin_checkpoint().expect("defragmentation requested a checkpoint");
     between(random, tree);
     let done = begun.run(&mut |_| ()).unwrap();
     tree.swap_begin(done);
@@ -38,23 +41,23 @@ fn checkpoint_in_slices(
     tree.publish();
 }
 
-/// The state before the newest one can be opened, too, should the newest meta page be damaged.
-fn older_is_whole(file: &dyn File) -> Result<(), String> {
+/// Checks that the previous state can be opened too, in case the newest meta page becomes corrupt.
+fn check_older_state(file: &dyn File) -> Result<(), String> {
     let len = file.len().unwrap() as usize;
     let mut image = file.map(1 << 30).unwrap().bytes(0, len).to_vec();
     let generation = crate::btree::check(file).unwrap().generation;
     let newest = (generation % 2) as usize * PAGE_BYTES;
     image[newest..newest + PAGE_BYTES].fill(0);
-    let report = crate::btree::check(&*holding(&image)).map_err(|e| e.to_string())?;
+    let report = crate::btree::check(&*file_with(&image)).map_err(|e| e.to_string())?;
     assert_eq!(report.generation + 1, generation);
     report.findings.first().map_or(Ok(()), |finding| Err(finding.reason.clone()))
 }
 
-fn run(seed: u64, load: u64, planted: Planted) -> Result<(), String> {
+fn run(seed: u64, load: u64) -> Result<(), String> {
     println!("seed {seed}, {load} changes a step");
     let random = &mut random(seed);
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let mut tree = Tree::open(Arc::clone(&file), TreeOptions { planted, ..small_options() }).unwrap();
+    let mut tree = open(&file).unwrap();
     let mut model = Model::new();
     for number in 0..12 {
         for _ in 0..1200 {
@@ -71,7 +74,7 @@ fn run(seed: u64, load: u64, planted: Planted) -> Result<(), String> {
     tree.defragment_begin();
     loop {
         slices += 1;
-        assert!(slices < 20_000, "it ends");
+        assert!(slices < 20_000, "defragmentation ends");
         for _ in 0..random.random_range(0..=load) {
             change(random, &mut tree, &mut model, 200).unwrap();
         }
@@ -82,7 +85,7 @@ fn run(seed: u64, load: u64, planted: Planted) -> Result<(), String> {
         }
         if !held.is_empty() && random.random_range(0..4) == 0 {
             let (txn, model) = held.remove(0);
-            assert_eq!(dump(&txn).unwrap(), model, "a view sees what it saw");
+            assert_eq!(dump(&txn).unwrap(), model, "a view must not change");
         }
         match moved {
             Defragment::More => {}
@@ -94,14 +97,14 @@ fn run(seed: u64, load: u64, planted: Planted) -> Result<(), String> {
                         change(random, tree, &mut model, 200).unwrap();
                     }
                 });
-                assert_whole(&*file);
-                older_is_whole(&*file)?;
+                assert_intact(&*file);
+                check_older_state(&*file)?;
             }
         }
     }
     assert_eq!(file.len().unwrap(), tree.file_bytes());
     for (txn, model) in held {
-        assert_eq!(dump(&txn).unwrap(), model, "a view sees what it saw");
+        assert_eq!(dump(&txn).unwrap(), model, "a view must not change");
     }
     assert_eq!(dump(&tree.publish()).unwrap(), model);
     let (after, in_use) = (tree.file_bytes(), tree.in_use_bytes());
@@ -113,37 +116,38 @@ fn run(seed: u64, load: u64, planted: Planted) -> Result<(), String> {
     tree.publish();
     checkpoint(&mut tree).unwrap();
     drop(tree);
-    assert_whole(&*file);
+    assert_intact(&*file);
     assert_eq!(dump(&open(&file).unwrap().publish()).unwrap(), model);
     Ok(())
 }
 
 #[test]
-fn the_file_gets_shorter_and_nothing_else_changes() {
-    for seed in 0..amount("GRAVEN_TREE_DEFRAGMENT_SEEDS", 6) {
+fn shrinks_the_file_without_changing_its_contents() {
+    for seed in 0..env_size("GRAVEN_TREE_DEFRAGMENT_SEEDS", 6) {
         let load = [0, 0, 4, 30][seed as usize % 4];
-        run(seed, load, Planted::Nothing).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        run(seed, load).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
 }
 
 #[test]
-fn a_cut_before_both_meta_pages_agree_is_found() {
-    println!("{}", run(0, 0, Planted::CutTooEarly).expect_err("the older state must be found cut"));
+fn truncation_before_both_meta_pages_agree_is_found() {
+    plant(EngineFault::TruncatesTooEarly);
+    println!("{}", run(0, 0).expect_err("the older state must be found cut"));
 }
 
-/// Where a cut is left alone.
+/// The point at which a truncation is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Gap {
-    /// The process ends when one meta page knows of the shorter file.
+enum Interruption {
+    /// The process exits when one meta page has the shorter length.
     OneMetaPage,
-    /// It ends when both do, and the file has not been cut.
+    /// The process exits when both have it, before the file is truncated.
     BothMetaPages,
-    /// The process goes on and begins anew.
-    BegunAnew,
+    /// The process continues and restarts the defragmentation.
+    Restarted,
 }
 
-fn leave_a_cut_alone(gap: Gap) {
-    println!("{gap:?}");
+fn interrupt_truncation(interruption: Interruption) {
+    println!("{interruption:?}");
     let random = &mut random(9);
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
@@ -159,18 +163,18 @@ fn leave_a_cut_alone(gap: Gap) {
         tree.publish();
         moved
     };
-    let cuts = |tree: &Tree| tree.defragmenter.as_ref().is_some_and(|run| run.cuts());
+    let is_truncating = |tree: &Tree| tree.defragmenter.as_ref().is_some_and(|run| run.is_truncating());
     let long = file.len().unwrap();
     tree.defragment_begin();
-    while !cuts(&tree) {
-        if step(&mut tree) == Defragment::NeedsCheckpoint && !cuts(&tree) {
+    while !is_truncating(&tree) {
+        if step(&mut tree) == Defragment::NeedsCheckpoint && !is_truncating(&tree) {
             checkpoint(&mut tree).unwrap();
             tree.publish();
         }
     }
     checkpoint(&mut tree).unwrap();
-    assert_eq!(file.len().unwrap(), long, "one meta page knows of the long file");
-    if gap == Gap::BothMetaPages {
+    assert_eq!(file.len().unwrap(), long, "one meta page still has the old length");
+    if interruption == Interruption::BothMetaPages {
         tree.publish();
         assert_eq!(step(&mut tree), Defragment::NeedsCheckpoint);
         checkpoint(&mut tree).unwrap();
@@ -178,7 +182,7 @@ fn leave_a_cut_alone(gap: Gap) {
         drop(tree);
         file.set_len(long).unwrap();
         tree = open(&file).unwrap();
-    } else if gap == Gap::OneMetaPage {
+    } else if interruption == Interruption::OneMetaPage {
         drop(tree);
         tree = open(&file).unwrap();
     }
@@ -191,8 +195,8 @@ fn leave_a_cut_alone(gap: Gap) {
             Defragment::Done => break,
             Defragment::NeedsCheckpoint => {
                 checkpoint(&mut tree).unwrap();
-                assert_whole(&*file);
-                older_is_whole(&*file).unwrap();
+                assert_intact(&*file);
+                check_older_state(&*file).unwrap();
             }
         }
         tree.publish();
@@ -200,18 +204,18 @@ fn leave_a_cut_alone(gap: Gap) {
     assert_eq!(tree.file_bytes(), file.len().unwrap());
     assert!(tree.file_bytes() < long / 2, "{} of {long} bytes", tree.file_bytes());
     assert_eq!(dump(&tree.publish()).unwrap(), model);
-    assert_whole(&*file);
+    assert_intact(&*file);
 }
 
 #[test]
-fn a_cut_that_was_left_alone_is_made_up_for() {
-    for gap in [Gap::OneMetaPage, Gap::BothMetaPages, Gap::BegunAnew] {
-        leave_a_cut_alone(gap);
+fn completes_an_interrupted_truncation() {
+    for interruption in [Interruption::OneMetaPage, Interruption::BothMetaPages, Interruption::Restarted] {
+        interrupt_truncation(interruption);
     }
 }
 
 #[test]
-fn a_view_that_is_held_keeps_what_it_sees() {
+fn keeps_the_pages_of_a_held_view() {
     let random = &mut random(5);
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
@@ -242,13 +246,13 @@ fn a_view_that_is_held_keeps_what_it_sees() {
     let cut = defragment(&mut tree);
     assert!(cut < kept / 2, "{kept} bytes while the view was held, then {cut}");
     assert_eq!(dump(&tree.publish()).unwrap(), model);
-    assert_whole(&*file);
+    assert_intact(&*file);
 }
 
 #[test]
-fn large_values_move_and_little_is_dirty_at_a_time() {
+fn moves_large_values_with_bounded_memory() {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let mut tree = Tree::open(Arc::clone(&file), small_options()).unwrap();
+    let mut tree = open(&file).unwrap();
     let value = |number: u64| vec![number as u8; 16_000 + number as usize % 7 * 8000];
     for number in 0..2000u64 {
         tree.put(schema::REVISIONS, &number.to_be_bytes(), &value(number), Weight::Live).unwrap();
@@ -282,14 +286,14 @@ fn large_values_move_and_little_is_dirty_at_a_time() {
             Some(value(number).as_slice())
         );
     }
-    assert_whole(&*file);
+    assert_intact(&*file);
 }
 
-/// Holes are too small for what lies behind them: they are not looked through for every value.
+/// Holes that are too small for the later values are not searched again for every value.
 #[test]
-fn holes_that_fit_nothing_are_searched_once() {
+fn examines_too_small_holes_only_once() {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let mut tree = Tree::open(Arc::clone(&file), small_options()).unwrap();
+    let mut tree = open(&file).unwrap();
     let mut put = |numbers: std::ops::Range<u64>, pages: usize| {
         for number in numbers {
             let value = vec![number as u8; pages * PAGE_BYTES - 100];
@@ -299,7 +303,7 @@ fn holes_that_fit_nothing_are_searched_once() {
         checkpoint(&mut tree).unwrap();
         tree.publish();
     };
-    // Every other one goes, so that the holes stay apart.
+    // Delete every other value, so that the holes do not merge.
     put(0..200, 40);
     put(200..300, 65);
     for number in (0..200u64).step_by(2) {
@@ -313,10 +317,10 @@ fn holes_that_fit_nothing_are_searched_once() {
     }
     tree.publish();
     tree.defragment_begin();
-    let (mut most, mut checkpoints) = (0, 1);
+    let (mut max, mut checkpoints) = (0, 1);
     loop {
         let moved = tree.defragment_slice(64).unwrap();
-        most = most.max(tree.defragmenter.as_ref().map_or(0, |run| run.looked));
+        max = max.max(tree.defragmenter.as_ref().map_or(0, |run| run.holes_examined));
         tree.publish();
         match moved {
             Defragment::More => {}
@@ -328,17 +332,17 @@ fn holes_that_fit_nothing_are_searched_once() {
         }
         tree.publish();
     }
-    println!("{most} holes looked at, {checkpoints} checkpoints");
-    assert!((1..=400 * checkpoints).contains(&most), "{most} holes looked at, {checkpoints} checkpoints");
-    assert_whole(&*file);
+    println!("{max} holes examined, {checkpoints} checkpoints");
+    assert!((1..=400 * checkpoints).contains(&max), "{max} holes examined, {checkpoints} checkpoints");
+    assert_intact(&*file);
 }
 
-/// Many holes, each too small, before the first that fits: a slice looks at so many of them and no more, and the
-/// next goes on behind.
+/// Many small holes precede the first that fits. A slice examines a bounded number, and the next slice resumes after
+/// them.
 #[test]
-fn a_slice_looks_at_so_many_holes_and_the_next_goes_on_behind() {
+fn a_slice_examines_a_bounded_number_of_holes() {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let mut tree = Tree::open(Arc::clone(&file), small_options()).unwrap();
+    let mut tree = open(&file).unwrap();
     let put = |tree: &mut Tree, numbers: std::ops::Range<u64>, pages: usize| {
         for number in numbers {
             let value = vec![number as u8; pages * PAGE_BYTES - 100];
@@ -364,14 +368,14 @@ fn a_slice_looks_at_so_many_holes_and_the_next_goes_on_behind() {
     tree.publish();
     let before = tree.file_bytes();
     tree.defragment_begin();
-    let (mut looked, mut slices) = (0, 0);
+    let (mut holes_examined, mut slices) = (0, 0);
     loop {
         slices += 1;
-        assert!(slices < 20_000, "it ends");
+        assert!(slices < 20_000, "defragmentation ends");
         let moved = tree.defragment_slice(2).unwrap();
-        let now = tree.defragmenter.as_ref().map_or(0, |run| run.looked);
-        assert!(now.saturating_sub(looked) <= 2 * 64, "{} holes in a slice", now - looked);
-        looked = now;
+        let now = tree.defragmenter.as_ref().map_or(0, |run| run.holes_examined);
+        assert!(now.saturating_sub(holes_examined) <= 2 * 64, "{} holes in a slice", now - holes_examined);
+        holes_examined = now;
         tree.publish();
         match moved {
             Defragment::More => {}
@@ -386,5 +390,5 @@ fn a_slice_looks_at_so_many_holes_and_the_next_goes_on_behind() {
         let found = tree.get(schema::REVISIONS, &number.to_be_bytes()).unwrap();
         assert_eq!(found.map(|value| value[0]), Some(number as u8), "{number}");
     }
-    assert_whole(&*file);
+    assert_intact(&*file);
 }

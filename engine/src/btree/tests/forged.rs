@@ -1,4 +1,4 @@
-//! Pages that are wrong and yet carry the right checksums, up to the meta page: nothing panics, nothing hangs.
+//! Forged pages, with valid checksums up to the meta page, cause neither a panic nor a hang.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -6,8 +6,7 @@ use std::sync::Arc;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use super::disk::{holding, memory_file};
-use super::{Model, amount, change, checkpoint, dump, open, random, user_meta};
+use super::{Model, change, checkpoint, dump, env_size, file_with, memory_file, open, random, user_meta};
 use crate::btree::edit::put_u32;
 use crate::btree::page::{Page, checksum, hint, u16_at};
 use crate::btree::{Weight, meta};
@@ -17,7 +16,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::schema::{self, Bucket};
 
-/// The pages from a bucket's root to some leaf, with the child taken at each.
+/// The pages from a bucket's root to a leaf, with the index chosen in each.
 struct Path(Vec<(u32, usize)>);
 
 fn page(image: &[u8], number: u32) -> &PageBytes {
@@ -25,9 +24,9 @@ fn page(image: &[u8], number: u32) -> &PageBytes {
 }
 
 fn newest(image: &[u8]) -> meta::Meta {
-    match meta::find(image.len() as u64, |slot| *page(image, slot)).unwrap() {
-        meta::Found::State(meta, _) => *meta,
-        meta::Found::New => panic!("there is a state"),
+    match meta::select(image.len() as u64, |slot| *page(image, slot)).unwrap() {
+        meta::FileState::Existing(meta, _) => *meta,
+        meta::FileState::New => panic!("there is a state"),
     }
 }
 
@@ -63,14 +62,14 @@ fn seal(image: &mut [u8], path: &Path, depth: usize, bucket: Bucket) {
     image[at..at + PAGE_BYTES].copy_from_slice(&meta.encode());
 }
 
-/// Everything a user may do with a file, whatever it holds.
-fn use_it(image: &[u8]) -> Result<(), Error> {
-    let file = holding(image);
+/// Checks, reads and changes a file with arbitrary contents.
+fn exercise(image: &[u8]) -> Result<(), Error> {
+    let file = file_with(image);
     let checked = crate::btree::check(&*file)?;
     let mut tree = open(&file)?;
     let read = dump_some(&tree.publish());
     if read.is_err() {
-        assert!(!checked.findings.is_empty(), "check says what a reader says");
+        assert!(!checked.findings.is_empty(), "check finds what a reader finds");
     }
     read?;
     for number in 0..40u64 {
@@ -123,46 +122,46 @@ fn image(random: &mut ChaCha8Rng) -> Vec<u8> {
 #[test]
 fn forged_pages_are_errors_or_harmless() {
     let random = &mut random(11);
-    let whole = image(random);
+    let intact = image(random);
     let bucket = schema::KEYS;
-    let (mut refused, mut harmless) = (0, 0);
-    for round in 0..amount("GRAVEN_TREE_FORGED", 3000) {
-        let mut image = whole.clone();
+    let (mut rejected, mut harmless) = (0, 0);
+    for round in 0..env_size("GRAVEN_TREE_FORGED", 3000) {
+        let mut image = intact.clone();
         let path = random_path(random, &image, bucket);
         let depth = random.random_range(0..path.0.len());
         let (number, index) = path.0[depth];
         let start = number as usize * PAGE_BYTES;
-        let here = Page::new(page(&whole, number));
+        let here = Page::new(page(&intact, number));
         let at = match random.random_range(0..4) {
             0 => random.random_range(4..24),
             1 => 24 + random.random_range(0..here.slots_end() - 24),
             2 => here.cell_at(index) + random.random_range(0..here.cell_len(index).min(24)),
             _ => random.random_range(4..PAGE_BYTES),
         };
-        let other = *whole.get(random.random_range(0..whole.len())).unwrap();
+        let other = *intact.get(random.random_range(0..intact.len())).unwrap();
         image[start + at] = if random.random_range(0..2) == 0 {
             other
         } else {
             image[start + at] ^ 1 << random.random_range(0..8)
         };
         seal(&mut image, &path, depth, bucket);
-        let result = catch_unwind(AssertUnwindSafe(|| use_it(&image)));
+        let result = catch_unwind(AssertUnwindSafe(|| exercise(&image)));
         match result
             .unwrap_or_else(|_| panic!("round {round}: byte {at} of page {number}, level {}", here.level()))
         {
             Ok(()) => harmless += 1,
-            Err(Error::Damaged { .. }) => refused += 1,
+            Err(Error::Damaged { .. }) => rejected += 1,
             Err(e) => panic!("round {round}: {e}"),
         }
     }
-    println!("{refused} refused, {harmless} harmless");
-    assert!(refused > 100);
+    println!("{rejected} rejected, {harmless} harmless");
+    assert!(rejected > 100);
 }
 
-/// Changes and checkpoints on a file whose free map is forged, and what came of it.
-fn live_with(image: &[u8]) -> Result<(), Error> {
+/// Runs changes and checkpoints on a file with a forged free map.
+fn exercise_free_map(image: &[u8]) -> Result<(), Error> {
     let random = &mut random(14);
-    let file = holding(image);
+    let file = file_with(image);
     let mut tree = open(&file)?;
     for number in 0..6 {
         for index in 0..60u64 {
@@ -180,17 +179,17 @@ fn live_with(image: &[u8]) -> Result<(), Error> {
 #[test]
 fn a_forged_free_map_is_an_error_or_harmless() {
     let random = &mut random(13);
-    let whole = image(random);
-    let map = newest(&whole).free_map;
+    let intact = image(random);
+    let map = newest(&intact).free_map;
     assert_eq!(map.level, 0, "the map is one page");
-    let (mut refused, mut harmless) = (0, 0);
-    for round in 0..amount("GRAVEN_TREE_FORGED_MAPS", 300) {
-        let mut image = whole.clone();
+    let (mut rejected, mut harmless) = (0, 0);
+    for round in 0..env_size("GRAVEN_TREE_FORGED_MAPS", 300) {
+        let mut image = intact.clone();
         let mut meta = newest(&image);
         let start = map.page as usize * PAGE_BYTES;
         let body = (meta.pages as usize).div_ceil(8);
         for _ in 0..random.random_range(1..20) {
-            // Pages in use are free, or free ones are in use; sometimes the header is another.
+            // Flip bits of the bitmap, and sometimes of the header.
             let at = if random.random_range(0..8) == 0 {
                 random.random_range(4..24)
             } else {
@@ -203,15 +202,15 @@ fn a_forged_free_map_is_an_error_or_harmless() {
         meta.free_map.checksum = sum;
         let at = meta.slot() as usize * PAGE_BYTES;
         image[at..at + PAGE_BYTES].copy_from_slice(&meta.encode());
-        let result = catch_unwind(AssertUnwindSafe(|| live_with(&image)));
+        let result = catch_unwind(AssertUnwindSafe(|| exercise_free_map(&image)));
         match result.unwrap_or_else(|_| panic!("round {round}")) {
             Ok(()) => harmless += 1,
-            Err(Error::Damaged { .. }) => refused += 1,
+            Err(Error::Damaged { .. }) => rejected += 1,
             Err(e) => panic!("round {round}: {e}"),
         }
     }
-    println!("{refused} refused, {harmless} harmless");
-    assert!(refused > 100);
+    println!("{rejected} rejected, {harmless} harmless");
+    assert!(rejected > 100);
 }
 
 #[test]
@@ -221,19 +220,19 @@ fn a_cycle_is_an_error() {
     let bucket = schema::KEYS;
     let path = random_path(random, &image, bucket);
     assert!(path.0.len() > 1, "there is a branch");
-    // A child of the root is the root.
+    // Make the root its own child.
     let (root, index) = path.0[0];
     let cell = Page::new(page(&image, root)).cell_at(index);
     put_u32(&mut image, root as usize * PAGE_BYTES + cell + 2, root);
     seal(&mut image, &path, 0, bucket);
-    let file = holding(&image);
+    let file = file_with(&image);
     let mut tree = open(&file).unwrap();
     assert!(matches!(dump(&tree.publish()), Err(Error::Damaged { page, .. }) if page == u64::from(root)));
     assert!(!crate::btree::check(&*file).unwrap().findings.is_empty());
 }
 
 #[test]
-fn the_example_of_the_essay_is_true() {
+fn matches_the_documented_page_example() {
     let both = [(b"a", b"1".as_slice(), 1u16), (b"b", b"22".as_slice(), 2u16)];
     let fixed = both.map(|(_, _, word)| word.to_le_bytes());
     let entries = [0, 1].map(|i| crate::btree::edit::Entry {

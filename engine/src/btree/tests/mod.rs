@@ -1,22 +1,23 @@
-//! Tests of the tree as a whole: against a model, beside readers, under faults, after power cuts, over damage.
+//! Tests of the whole tree: against a model, with concurrent readers, and under disk failures, power cuts and
+//! corruption.
 
-pub(crate) mod crash;
-mod damage;
+mod corruption;
 mod defragment;
-mod disk;
-mod early;
-pub(crate) mod faults;
+mod disk_failures;
+mod early_values;
 mod forged;
-mod lost;
-pub(crate) mod model;
-mod numbers;
-pub(crate) mod readers;
+mod lost_writes;
+mod model;
+mod numeric_keys;
+mod power_cuts;
+mod readers;
 mod scrub;
-pub(crate) mod swap;
+mod swap;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -25,11 +26,12 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::USER_META_BYTES;
 use crate::schema::Bucket;
+use crate::tests::campaign::{Campaign, assert_all_found, memory_file, plant};
 
 type Model = BTreeMap<(u8, Vec<u8>), (Vec<u8>, bool)>;
 
-/// Size of a heavy test: the environment's word, or the default.
-fn amount(name: &str, default: u64) -> u64 {
+/// The size of a heavy test: the value of the environment variable, or the default.
+fn env_size(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
@@ -38,12 +40,7 @@ fn random(seed: u64) -> ChaCha8Rng {
 }
 
 fn small_options() -> TreeOptions {
-    TreeOptions {
-        reserve_bytes: 1 << 30,
-        grow_bytes: 16 << 10,
-        memory_bytes: 1 << 30,
-        ..TreeOptions::default()
-    }
+    TreeOptions { reserve_bytes: 1 << 30, grow_bytes: 16 << 10, memory_bytes: 1 << 30 }
 }
 
 fn user_meta(number: u64) -> UserMeta {
@@ -108,8 +105,8 @@ fn dump(txn: &super::ReadTxn) -> Result<Model, Error> {
     Ok(model)
 }
 
-fn assert_whole(file: &dyn File) {
-    let report = super::check(file).expect("the file can be looked into");
+fn assert_intact(file: &dyn File) {
+    let report = super::check(file).expect("the file can be checked");
     assert!(report.findings.is_empty(), "{:?}", report.findings);
 }
 
@@ -123,4 +120,31 @@ fn checkpoint(tree: &mut Tree) -> Result<(), Error> {
 
 fn open(file: &Arc<dyn File>) -> Result<Tree, Error> {
     Tree::open(Arc::clone(file), small_options())
+}
+
+/// An in-memory file with these contents.
+fn file_with(bytes: &[u8]) -> Arc<dyn File> {
+    let file = memory_file();
+    file.set_len(bytes.len() as u64).unwrap();
+    file.write_at(0, bytes).unwrap();
+    Arc::new(file)
+}
+
+#[test]
+fn every_planted_fault_of_the_tree_is_found() {
+    const POWER_CUTS: Campaign = || power_cuts::campaign(100).map(drop);
+    const READERS: Campaign = || (1..9).try_for_each(|seed| readers::run(seed, 250));
+    const SWAP: Campaign = || (0..20).try_for_each(|seed| swap::run(seed, 12, 400).map(drop));
+    const FULL_DISK: Campaign = || {
+        let mut cases = (0..3).flat_map(|seed| (1..8).map(move |number| (seed, number)));
+        cases.try_for_each(|(seed, number)| disk_failures::full_script(seed, number).map(drop))
+    };
+    assert_all_found(&[
+        (EngineFault::MetaBeforeData, "power cuts", POWER_CUTS),
+        (EngineFault::ReuseBeforeDurable, "power cuts", POWER_CUTS),
+        (EngineFault::ReuseUnderReader, "concurrent readers", READERS),
+        (EngineFault::SwapSkips, "swaps in slices", SWAP),
+        (EngineFault::LeakWithoutSpace, "full disks", FULL_DISK),
+        (EngineFault::StaleDescent, "the model", model::campaign),
+    ]);
 }

@@ -1,4 +1,4 @@
-//! Random operations beside a `BTreeMap`.
+//! Random operations compared with a `BTreeMap`.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use super::disk::memory_file;
 use super::{
-    Model, assert_whole, change, checkpoint, dump, open, random, random_key, random_value, user_meta, weight,
+    Model, assert_intact, change, checkpoint, dump, memory_file, open, random, random_key, random_value,
+    user_meta, weight,
 };
 use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
-use crate::proof::{on_all_cores, scaled};
 use crate::schema::{self, Bucket};
+use crate::tests::campaign::{on_all_cores, scaled};
 
 fn run(seed: u64, steps: u64, keys: u64) {
     let random = &mut random(seed);
@@ -55,7 +55,7 @@ fn run(seed: u64, steps: u64, keys: u64) {
                         change(random, &mut tree, &mut model, keys).unwrap();
                     }
                     tree.end_checkpoint(done).unwrap();
-                    assert_whole(&*file);
+                    assert_intact(&*file);
                 }
             }
             995..997 => {
@@ -78,7 +78,7 @@ fn run(seed: u64, steps: u64, keys: u64) {
                 model.insert((1, key), (value, true));
             }
             _ => {
-                // Most of a range goes at once.
+                // Delete most of a range at once.
                 let from = random_key(random, keys);
                 let bucket = Bucket(random.random_range(0..3));
                 let range = (bucket.0, from)..(bucket.0 + 1, Vec::new());
@@ -95,20 +95,20 @@ fn run(seed: u64, steps: u64, keys: u64) {
     assert_eq!(dump(&tree.publish()).unwrap(), model, "seed {seed}: at the end");
 }
 
-/// A put that follows the way its look has gone. Now and then other changes come between both.
+/// A put that reuses the path of its lookup. Sometimes other changes come between the two.
 fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64) {
     let (bucket, key) = (Bucket(random.random_range(0..3)), random_key(random, keys));
     let (value, live) = (random_value(random), random.random_range(0..4) > 0);
-    let (found, way) = tree.find(bucket, &key).unwrap();
+    let (found, descent) = tree.find(bucket, &key).unwrap();
     let expected = model.get(&(bucket.0, key.clone())).map(|(value, _)| value.as_slice());
-    assert_eq!(found, expected, "what the way leads to");
+    assert_eq!(found, expected, "the value found by the lookup");
     for _ in 0..[0, 0, 0, 1, 5][random.random_range(0..5)] {
         match random.random_range(0..8) {
             0 => drop(tree.publish()),
             _ => change(random, tree, model, keys).unwrap(),
         }
     }
-    tree.put_at(way, &value, weight(live)).unwrap();
+    tree.put_at(descent, &value, weight(live)).unwrap();
     model.insert((bucket.0, key), (value, live));
 }
 
@@ -151,13 +151,13 @@ fn range(random: &mut ChaCha8Rng, tree: &Tree, model: &Model, keys: u64) {
     assert!(!more || cursor.key() < low.as_slice());
 }
 
-/// A few short runs; stops at what it finds.
-pub(crate) fn programme() -> Result<(), String> {
+/// A few short runs, for planted faults.
+pub(crate) fn campaign() -> Result<(), String> {
     (0..4).for_each(|seed| run(seed, 2000, 60));
     Ok(())
 }
 
-/// Seeds, and operations of each.
+/// The number of seeds, and the operations per seed.
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
@@ -199,7 +199,7 @@ fn deletes_give_pages_back() {
     tree.publish();
     checkpoint(&mut tree).unwrap();
     let before = crate::btree::check(&*file).unwrap().buckets["keys"].pages;
-    // Every page keeps a few of its keys: without merging not one page would go.
+    // Every page keeps a few keys, so only merging can free pages.
     for number in (0..20_000).filter(|number| number % 20 != 0) {
         assert!(tree.delete(schema::KEYS, &key(number)).unwrap());
     }
@@ -213,7 +213,7 @@ fn deletes_give_pages_back() {
     tree.publish();
     checkpoint(&mut tree).unwrap();
     assert_eq!(crate::btree::check(&*file).unwrap().buckets["keys"], Default::default());
-    assert_whole(&*file);
+    assert_intact(&*file);
 }
 
 #[test]
@@ -230,13 +230,13 @@ fn overwriting_keeps_the_file_small() {
         checkpoint(&mut tree).unwrap();
         sizes.push(tree.file_bytes());
     }
-    // Two states and some slack, whatever the number of rounds.
+    // The file holds two states and some slack, regardless of the number of rounds.
     assert_eq!(sizes[5], sizes[29], "{sizes:?}");
-    assert_whole(&*file);
+    assert_intact(&*file);
 }
 
 #[test]
-fn a_view_that_is_held_holds_only_what_it_sees() {
+fn a_held_view_pins_only_its_own_pages() {
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
     let mut sizes = Vec::new();
@@ -253,21 +253,21 @@ fn a_view_that_is_held_holds_only_what_it_sees() {
         }
         sizes.push(tree.file_bytes());
     }
-    // One state more than without the view, and not one more each round.
+    // The view pins one extra state, not one per round.
     assert_eq!(sizes[8], sizes[29], "{sizes:?}");
     let (txn, contents) = held.expect("round 3 has passed");
     assert_eq!(dump(&txn).unwrap(), contents);
 }
 
 #[test]
-fn views_that_are_let_go_one_publish_late_hold_nothing() {
+fn views_dropped_one_publish_late_leak_no_memory() {
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
     let mut reader = None;
     let mut sizes = Vec::new();
     for round in 0..600u64 {
         tree.put(schema::KEYS, &(round % 5).to_be_bytes(), &round.to_le_bytes(), Weight::Live).unwrap();
-        // As a store's readers do: the view before is theirs until they are given this one.
+        // Like a store's readers, hold the previous view until the next one is published.
         reader = Some(tree.publish());
         sizes.push(tree.memory_bytes());
     }
@@ -276,7 +276,7 @@ fn views_that_are_let_go_one_publish_late_hold_nothing() {
 }
 
 #[test]
-fn large_values_are_one_slice() {
+fn large_values_are_contiguous() {
     let file: Arc<dyn File> = Arc::new(memory_file());
     let mut tree = open(&file).unwrap();
     let value: Vec<u8> = (0..3 << 20).map(|at: u32| (at >> 3) as u8).collect();

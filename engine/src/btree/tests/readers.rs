@@ -1,19 +1,19 @@
-//! Views stay exact while the writer and checkpoints go on.
+//! Views stay unchanged during concurrent writes and checkpoints.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
+use mutants::EngineFault;
 use rand::RngExt;
 
-use super::disk::memory_file;
-use super::{Model, amount, assert_whole, change, dump, random, small_options, user_meta};
-use crate::btree::{Planted, ReadTxn, Tree, TreeOptions};
+use super::{Model, assert_intact, change, dump, env_size, memory_file, open, plant, random, user_meta};
+use crate::btree::ReadTxn;
 use crate::file::File;
 
-/// Writes, checkpoints and reads at once; what a reader finds wrong.
-pub(crate) fn run(seed: u64, steps: u64, planted: Planted) -> Result<(), String> {
+/// Runs a writer, checkpoints and readers concurrently. Returns the first error.
+pub(crate) fn run(seed: u64, steps: u64) -> Result<(), String> {
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let mut tree = Tree::open(Arc::clone(&file), TreeOptions { planted, ..small_options() }).unwrap();
+    let mut tree = open(&file).unwrap();
     let (views, inbox) = channel::<(ReadTxn, Model)>();
     let inbox = Arc::new(Mutex::new(inbox));
     let (work, jobs) = channel::<crate::btree::Checkpoint>();
@@ -25,7 +25,7 @@ pub(crate) fn run(seed: u64, steps: u64, planted: Planted) -> Result<(), String>
                 scope.spawn(move || {
                     loop {
                         let Ok((txn, model)) = inbox.lock().unwrap().recv() else { return Ok(()) };
-                        // Twice: the second time pages have long been reused by others.
+                        // Read twice, so that the writer has time to reuse pages.
                         for _ in 0..2 {
                             match dump(&txn) {
                                 Ok(found) if found == model => {}
@@ -71,7 +71,7 @@ pub(crate) fn run(seed: u64, steps: u64, planted: Planted) -> Result<(), String>
             }
             Ok(())
         };
-        // A planted fault may also end in a panic of the writer: that counts as found, too.
+        // A planted fault may also make the writer panic, which counts as found.
         let wrote = std::panic::catch_unwind(std::panic::AssertUnwindSafe(&mut wrote));
         let mut result = wrote.unwrap_or_else(|_| Err("the writer stopped".to_owned()));
         for view in held {
@@ -86,19 +86,19 @@ pub(crate) fn run(seed: u64, steps: u64, planted: Planted) -> Result<(), String>
         checkpoints.join().map_err(|_| "the checkpoint stopped".to_owned())?;
         result
     })?;
-    assert_whole(&*file);
+    assert_intact(&*file);
     Ok(())
 }
 
 #[test]
-fn views_are_exact_while_others_write() {
-    for seed in 0..amount("GRAVEN_TREE_READER_SEEDS", 3) {
-        run(seed, amount("GRAVEN_TREE_READER_STEPS", 250), Planted::Nothing)
-            .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+fn views_do_not_change_during_writes() {
+    for seed in 0..env_size("GRAVEN_TREE_READER_SEEDS", 3) {
+        run(seed, env_size("GRAVEN_TREE_READER_STEPS", 250)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
 }
 
 #[test]
 fn reuse_under_a_reader_is_found() {
-    run(1, 250, Planted::ReuseUnderReader).expect_err("a page reused under a view must be found");
+    plant(EngineFault::ReuseUnderReader);
+    run(1, 250).expect_err("a page reused under a view must be found");
 }

@@ -1,4 +1,4 @@
-//! The scrub visits everything, from whatever view it goes on in, and finds what others have verified long ago.
+//! The scrub visits every page, even across views, and detects corruption in pages that were verified earlier.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::{Model, change, checkpoint, dump, open, random, user_meta};
+use super::{Model, change, checkpoint, dump, memory_file, open, random, user_meta};
 use crate::btree::{ReadTxn, ScrubCursor, Tree};
 use crate::error::Error;
 use crate::file::{File, OsFile};
@@ -42,27 +42,27 @@ fn filled(file: &Arc<dyn File>) -> (Tree, Model) {
 #[test]
 fn every_page_in_use_is_read_again() {
     let random = &mut random(9);
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("db");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
     let os = OsFile::open(&path).unwrap();
     println!("direct: {}", os.is_direct());
     let file: Arc<dyn File> = Arc::new(os);
     let (mut tree, model) = filled(&file);
     let txn = tree.publish();
     assert_eq!(dump(&txn).unwrap(), model);
-    let whole = round(&txn, &mut ScrubCursor::default(), 1 << 30).unwrap();
+    let all_pages = round(&txn, &mut ScrubCursor::default(), 1 << 30).unwrap();
     let report = crate::btree::check(&*file).unwrap();
     let in_trees: u64 = report.buckets.values().map(|bucket| bucket.pages).sum();
-    assert_eq!(whole, in_trees + 2, "the trees and the meta pages");
-    // In small pieces it comes by the pages on the way again.
-    assert!(round(&txn, &mut ScrubCursor::default(), 1).unwrap() > whole);
-    // Somebody else's handle: the map's pages have been verified, and the tree does not hear of it.
-    let behind = std::fs::File::options().read(true).write(true).open(&path).unwrap();
+    assert_eq!(all_pages, in_trees + 2, "the trees and the meta pages");
+    // Small slices read the path to the resume position again.
+    assert!(round(&txn, &mut ScrubCursor::default(), 1).unwrap() > all_pages);
+    // Corrupt the file through a second descriptor, after the tree has verified its pages.
+    let other_handle = std::fs::File::options().read(true).write(true).open(&path).unwrap();
     let bytes = std::fs::read(&path).unwrap();
-    let (mut found, mut of_no_use) = (0, 0);
+    let (mut found, mut harmless) = (0, 0);
     for page in 0..bytes.len() / PAGE_BYTES {
         let at = page * PAGE_BYTES + random.random_range(0..PAGE_BYTES);
-        behind.write_all_at(&[bytes[at] ^ 1 << random.random_range(0..8)], at as u64).unwrap();
+        other_handle.write_all_at(&[bytes[at] ^ 1 << random.random_range(0..8)], at as u64).unwrap();
         match round(&txn, &mut ScrubCursor::default(), 1 << 30) {
             Err(Error::Damaged { page: named, reason, file }) => {
                 assert!(file.ends_with("/db"), "{file}");
@@ -71,19 +71,19 @@ fn every_page_in_use_is_read_again() {
                 found += 1;
             }
             Ok(pages) => {
-                assert_eq!(pages, whole);
-                of_no_use += 1;
+                assert_eq!(pages, all_pages);
+                harmless += 1;
             }
             Err(e) => panic!("page {page}: {e}"),
         }
-        behind.write_all_at(&bytes[at..=at], at as u64).unwrap();
+        other_handle.write_all_at(&bytes[at..=at], at as u64).unwrap();
     }
-    println!("{found} found, {of_no_use} in pages that hold nothing");
-    // What the free map is kept in is in nobody's view; it is verified when the file is opened.
-    assert_eq!(found, whole);
+    println!("{found} found, {harmless} in unused pages");
+    // No view includes the free map, which is verified when the file is opened.
+    assert_eq!(found, all_pages);
 }
 
-/// A file on a device that can't give one page back.
+/// A file with one unreadable page.
 struct Unreadable {
     file: crate::file::OsFile,
     page: u64,
@@ -121,8 +121,8 @@ impl File for Unreadable {
 
 #[test]
 fn a_failed_read_names_the_page() {
-    let memory = |page| Unreadable { file: super::disk::memory_file(), page };
-    // The topmost page of the largest tree, by its number in a file that can be read.
+    let memory = |page| Unreadable { file: memory_file(), page };
+    // Find the number of a root page in a readable copy of the file.
     let file: Arc<dyn File> = Arc::new(memory(u64::MAX));
     let (mut tree, _) = filled(&file);
     let view = tree.publish().view;
@@ -136,9 +136,9 @@ fn a_failed_read_names_the_page() {
 }
 
 #[test]
-fn a_round_goes_on_in_other_views() {
+fn a_round_continues_in_newer_views() {
     let random = &mut random(10);
-    let file: Arc<dyn File> = Arc::new(super::disk::memory_file());
+    let file: Arc<dyn File> = Arc::new(memory_file());
     let (mut tree, mut model) = filled(&file);
     let mut cursor = ScrubCursor::default();
     let (mut rounds, mut slices) = (0, 0);

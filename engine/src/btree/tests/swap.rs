@@ -1,19 +1,21 @@
-//! The swap stopped after every slice, with changes, publishes and views in between.
+//! The swap is interrupted after every slice by changes, publishes and views.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
+use mutants::EngineFault;
 use rand::RngExt;
 
-use super::disk::memory_file;
-use super::{Model, amount, assert_whole, change, dump, random, random_key, small_options, user_meta};
+use super::{
+    Model, assert_intact, change, dump, env_size, memory_file, open, plant, random, random_key, user_meta,
+};
 use crate::btree::page::Ref;
-use crate::btree::{Planted, ReadTxn, Tree, TreeOptions};
+use crate::btree::{ReadTxn, Tree};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::schema::Bucket;
 
-/// Pages of memory that the working state refers to, found by looking.
+/// Counts the arena pages that are reachable from `page`.
 fn in_memory(tree: &Tree, page: Ref) -> usize {
     let Some(slot) = page.slot() else { return 0 };
     let page = tree.arena_page(slot);
@@ -41,11 +43,10 @@ fn audit(random: &mut rand_chacha::ChaCha8Rng, tree: &Tree, model: &Model, keys:
     Ok(())
 }
 
-pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64, planted: Planted) -> Result<u64, String> {
+pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64) -> Result<u64, String> {
     let random = &mut random(seed);
     let file: Arc<dyn File> = Arc::new(memory_file());
-    let options = TreeOptions { planted, ..small_options() };
-    let mut tree = Tree::open(Arc::clone(&file), options).map_err(|e| e.to_string())?;
+    let mut tree = open(&file).map_err(|e| e.to_string())?;
     let mut model = Model::new();
     let mut held: Vec<(ReadTxn, Model)> = Vec::new();
     let mut slices = 0;
@@ -78,7 +79,7 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64, planted: Planted) -> R
                     return Err("a view has changed".into());
                 }
             }
-            assert!(tree.begin_checkpoint().is_none(), "no checkpoint before the swap is through");
+            assert!(tree.begin_checkpoint().is_none(), "no checkpoint starts during the swap");
             audit(random, &tree, &model, keys)?;
             slices += 1;
             if !tree.swap_slice(random.random_range(1..4)).map_err(|e| e.to_string())? {
@@ -92,7 +93,7 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64, planted: Planted) -> R
         if dump(&tree.publish()).map_err(|e| e.to_string())? != model {
             return Err("the contents have changed".into());
         }
-        assert_whole(&*file);
+        assert_intact(&*file);
     }
     held.clear();
     tree.publish();
@@ -106,9 +107,9 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64, planted: Planted) -> R
 #[test]
 fn a_swap_may_stop_anywhere() {
     let mut slices = 0;
-    for seed in 0..amount("GRAVEN_TREE_SWAP_SEEDS", 12) {
+    for seed in 0..env_size("GRAVEN_TREE_SWAP_SEEDS", 12) {
         let keys = if seed % 3 == 0 { 200 } else { 3000 };
-        slices += run(seed, 12, keys, Planted::Nothing).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+        slices += run(seed, 12, keys).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
     println!("{slices} slices");
     assert!(slices > 1000);
@@ -116,8 +117,9 @@ fn a_swap_may_stop_anywhere() {
 
 #[test]
 fn a_swap_that_skips_is_found() {
-    let skips = || (0..10).find_map(|seed| run(seed, 12, 3000, Planted::SwapSkips).err());
-    // A slot that is let go of and still referred to may also stop the writer.
+    plant(EngineFault::SwapSkips);
+    let skips = || (0..10).find_map(|seed| run(seed, 12, 3000).err());
+    // A retired slot that is still referenced may also make the writer panic.
     let found = std::panic::catch_unwind(skips).unwrap_or_else(|_| Some("the writer stopped".into()));
     println!("{}", found.expect("references that were left out must be found"));
 }

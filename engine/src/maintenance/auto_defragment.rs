@@ -1,0 +1,161 @@
+//! The policy for automatic defragmentation.
+//!
+//! The file should stay within 1.3 times its live data, or within 16 MiB. That is not possible at every moment: writes
+//! need free pages, and space that a compaction has freed may be needed again a minute later. So a run starts only
+//! after the waste has exceeded the threshold for a while, and runs that repeat quickly back off. An idle member needs
+//! no free pages and skips the backoff.
+
+use std::time::{Duration, Instant};
+
+use crate::mvcc::Sizes;
+
+/// Files up to this size are never defragmented automatically.
+const SMALL_BYTES: u64 = 16 << 20;
+
+/// The threshold: the file exceeds its live data by more than a quarter. A run then shrinks it as far as possible.
+const SLACK_DIVISOR: u64 = 4;
+
+/// How long waste must exceed the threshold before a run starts.
+const WASTE_DELAY: Duration = Duration::from_secs(10);
+
+/// The backoff after the first run. It doubles while further runs are needed.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(30);
+
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
+
+/// The rate of an automatic defragmentation, in bytes per second.
+pub(super) const AUTO_DEFRAGMENT_RATE: u64 = 16 << 20;
+
+/// Decides when an automatic defragmentation starts.
+#[derive(Debug)]
+pub struct AutoDefragment {
+    /// Since when the waste has exceeded the threshold.
+    since: Option<Instant>,
+    /// When the revision last changed.
+    written: Instant,
+    revision: i64,
+    backoff: Duration,
+    backoff_until: Instant,
+    /// The last run did not shrink the file, so the backoff applies to an idle member too.
+    last_run_gained_nothing: bool,
+}
+
+impl AutoDefragment {
+    /// The policy for a store that was just opened.
+    pub fn new(now: Instant) -> AutoDefragment {
+        AutoDefragment {
+            since: None,
+            written: now,
+            revision: 0,
+            backoff: INITIAL_BACKOFF,
+            backoff_until: now,
+            last_run_gained_nothing: false,
+        }
+    }
+
+    /// Whether a run should start. Call it a few times per second with the store's current revision.
+    pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
+        if revision != std::mem::replace(&mut self.revision, revision) {
+            self.written = now;
+        }
+        if !exceeds_threshold(sizes) {
+            self.since = None;
+            if now >= self.backoff_until {
+                self.backoff = INITIAL_BACKOFF;
+            }
+            return false;
+        }
+        let since = *self.since.get_or_insert(now);
+        let is_idle = now.saturating_duration_since(self.written) >= WASTE_DELAY;
+        now.saturating_duration_since(since) >= WASTE_DELAY
+            && (now >= self.backoff_until || (is_idle && !self.last_run_gained_nothing))
+    }
+
+    /// Records the end of a run.
+    pub fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
+        self.since = None;
+        self.last_run_gained_nothing = after.file_bytes >= before.file_bytes;
+        self.backoff_until = now + self.backoff;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+    }
+}
+
+fn exceeds_threshold(sizes: Sizes) -> bool {
+    let threshold = (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES);
+    sizes.file_bytes > threshold
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn sizes(file: u64, live: u64) -> Sizes {
+        Sizes { file_bytes: file * MIB, in_use_bytes: file * MIB, live_bytes: live * MIB }
+    }
+
+    #[test]
+    fn the_threshold_is_a_quarter_of_the_live_bytes_or_16_mib() {
+        for (file, live, expected) in [
+            (16, 1, false),
+            (17, 1, true),
+            (100, 80, false),
+            (101, 80, true),
+            (1000, 799, true),
+            (20, 17, false),
+        ] {
+            assert_eq!(exceeds_threshold(sizes(file, live)), expected, "{file} {live}");
+        }
+    }
+
+    #[test]
+    fn an_idle_member_is_defragmented_soon() {
+        let begun = Instant::now();
+        let mut auto = AutoDefragment::new(begun);
+        let mut seconds = 0;
+        while !auto.is_due(begun + Duration::from_secs(seconds), sizes(1000, 100), 7) {
+            seconds += 1;
+        }
+        assert_eq!(seconds, 10);
+        auto.ended(begun + Duration::from_secs(20), sizes(1000, 100), sizes(110, 100));
+        assert!(!auto.is_due(begun + Duration::from_secs(3600), sizes(110, 100), 7));
+        // A view pins the end of the file, so runs are retried with backoff.
+        let mut runs = Vec::new();
+        for second in 3600..7200 {
+            let now = begun + Duration::from_secs(second);
+            if auto.is_due(now, sizes(1000, 100), 8) {
+                runs.push(second - 3600);
+                auto.ended(now, sizes(1000, 100), sizes(1000, 100));
+            }
+        }
+        assert_eq!(runs, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
+    }
+
+    #[test]
+    fn backs_off_if_the_file_keeps_growing_back() {
+        let begun = Instant::now();
+        let mut auto = AutoDefragment::new(begun);
+        let mut runs = Vec::new();
+        let mut file = 100;
+        for second in 0..3600 {
+            let now = begun + Duration::from_secs(second);
+            // The file grows back within twenty seconds of every run.
+            if second % 20 == 0 {
+                file = 200;
+            }
+            if auto.is_due(now, sizes(file, 100), second as i64) {
+                runs.push(second);
+                auto.ended(now, sizes(file, 100), sizes(100, 100));
+                file = 100;
+            }
+        }
+        let gaps: Vec<_> = runs.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        assert_eq!(runs[0], 10);
+        assert!(gaps.windows(2).all(|pair| pair[1] >= pair[0]), "{gaps:?}");
+        assert!(*gaps.last().unwrap() >= 600 && runs.len() < 12, "{gaps:?}");
+        // An occasional burst does not keep the backoff high.
+        assert!(!auto.is_due(begun + Duration::from_secs(9999), sizes(100, 100), 1));
+        assert_eq!(auto.backoff, INITIAL_BACKOFF);
+    }
+}

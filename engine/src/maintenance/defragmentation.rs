@@ -1,0 +1,92 @@
+//! The stages of one defragmentation run.
+//!
+//! A run first repacks the extents that compaction has left sparse. It then moves pages from the end of the file into
+//! holes. Both stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is
+//! free. So a run alternates between slices and checkpoints while the store keeps serving.
+
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::{Defragment, ReadAhead, Store};
+
+/// Extents are repacked if more than this percentage is dropped. Compaction alone uses 50.
+const DEAD_PERCENT: u8 = 15;
+
+/// The bytes repacked between two checkpoints, the same limit as for moves. It bounds the temporary disk usage.
+const MAX_REPACKED_BYTES: usize = 256 << 20;
+
+/// The size of one read-ahead: enough for a few tenths of a second of slices.
+pub const READ_AHEAD_BYTES: usize = 16 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Defragmentation {
+    stage: Stage,
+    needs_checkpoint: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// Repacking, with the bytes repacked since the last checkpoint.
+    Repack(usize),
+    Move,
+}
+
+impl Default for Stage {
+    fn default() -> Stage {
+        Stage::Repack(0)
+    }
+}
+
+impl Defragmentation {
+    /// Whether a slice has work. The caller also checks `Schedule::may_repack`.
+    pub(crate) fn wants_slice(&self, store: &Store) -> bool {
+        let blocked = match self.stage {
+            Stage::Repack(_) => store.repack_awaits_read_ahead(),
+            Stage::Move => store.defragment_awaits_read_ahead(),
+        };
+        !self.needs_checkpoint && !blocked
+    }
+
+    /// The next read-ahead, if one is due.
+    pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
+        match self.stage {
+            Stage::Repack(_) => store.repack_read_ahead(DEAD_PERCENT),
+            Stage::Move => store.defragment_read_ahead(),
+        }
+    }
+
+    /// Whether the run is waiting for a checkpoint.
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        self.needs_checkpoint
+    }
+
+    /// Records that a checkpoint and its swap are complete.
+    pub(crate) fn checkpoint_completed(&mut self) {
+        self.needs_checkpoint = false;
+        if let Stage::Repack(packed) = &mut self.stage {
+            *packed = 0;
+        }
+    }
+
+    /// Repacks or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
+    pub(crate) fn slice(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
+        let moved = match &mut self.stage {
+            Stage::Repack(packed) => {
+                let bytes = pages * PAGE_BYTES;
+                *packed += bytes;
+                if store.repack_slice(DEAD_PERCENT, bytes)?.done {
+                    store.defragment_begin()?;
+                    self.stage = Stage::Move;
+                    Defragment::More
+                } else if *packed >= MAX_REPACKED_BYTES {
+                    Defragment::NeedsCheckpoint
+                } else {
+                    Defragment::More
+                }
+            }
+            Stage::Move => store.defragment_slice(pages)?,
+        };
+        store.publish();
+        self.needs_checkpoint = moved == Defragment::NeedsCheckpoint;
+        Ok(moved)
+    }
+}

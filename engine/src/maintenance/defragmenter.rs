@@ -1,0 +1,142 @@
+//! Starts and paces defragmentation runs: at full speed if a client requested one, otherwise at a limited rate.
+
+use std::time::{Duration, Instant};
+
+use super::auto_defragment::{AUTO_DEFRAGMENT_RATE, AutoDefragment};
+use super::checkpoints::Urgency;
+use super::defragmentation::Defragmentation;
+use super::pacer::Pacer;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::{Defragment, ReadAhead, Sizes, Store};
+
+/// The start of a defragmentation.
+#[derive(Clone, Copy, Debug)]
+pub struct DefragmentStarted {
+    /// Whether it started without a request.
+    pub automatic: bool,
+    /// The sizes at the start.
+    pub before: Sizes,
+}
+
+/// The end of a defragmentation.
+#[derive(Clone, Copy, Debug)]
+pub struct DefragmentFinished {
+    /// The sizes at the start.
+    pub before: Sizes,
+    /// The sizes at the end.
+    pub after: Sizes,
+    /// The total duration, including checkpoints.
+    pub took: Duration,
+}
+
+/// Controls at most one run at a time.
+pub(super) struct Defragmenter {
+    auto: Option<AutoDefragment>,
+    /// A client has requested a run, which the next poll starts.
+    requested: bool,
+    run: Option<Run>,
+}
+
+struct Run {
+    steps: Defragmentation,
+    /// The rate limit of an automatic run; `None` for a requested one.
+    automatic: Option<Pacer>,
+    /// The earliest time of the next slice.
+    not_before: Instant,
+    begun: Instant,
+    before: Sizes,
+}
+
+impl Defragmenter {
+    pub(super) fn new(auto: Option<AutoDefragment>) -> Defragmenter {
+        Defragmenter { auto, requested: false, run: None }
+    }
+
+    pub(super) fn request(&mut self) {
+        self.requested = true;
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.requested || self.run.is_some()
+    }
+
+    /// Aborts the current run and disables automatic runs. Returns the duration of the aborted run.
+    pub(super) fn stop(&mut self, now: Instant) -> Option<Duration> {
+        (self.auto, self.requested) = (None, false);
+        self.run.take().map(|run| now.saturating_duration_since(run.begun))
+    }
+
+    /// Starts a run if one is requested or due.
+    pub(super) fn poll(&mut self, store: &Store, now: Instant) -> Option<DefragmentStarted> {
+        let requested = std::mem::take(&mut self.requested);
+        if let Some(run) = &mut self.run {
+            if requested {
+                (run.automatic, run.not_before) = (None, now);
+            }
+            return None;
+        }
+        let before = store.sizes();
+        let due = self.auto.as_mut().is_some_and(|auto| auto.is_due(now, before, store.revision()));
+        if !requested && !due {
+            return None;
+        }
+        let automatic = (!requested).then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
+        let steps = Defragmentation::default();
+        self.run = Some(Run { steps, automatic, not_before: now, begun: now, before });
+        Some(DefragmentStarted { automatic: !requested, before })
+    }
+
+    /// Whether a slice should run now.
+    pub(super) fn wants_slice(&self, store: &Store, now: Instant) -> bool {
+        self.run.as_ref().is_some_and(|run| now >= run.not_before && run.steps.wants_slice(store))
+    }
+
+    /// The next read-ahead, if one is due.
+    pub(super) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
+        self.run.as_ref().and_then(|run| run.steps.next_read_ahead(store))
+    }
+
+    pub(super) fn wants_checkpoint(&self) -> Urgency {
+        match self.run.as_ref().filter(|run| run.steps.wants_checkpoint()) {
+            Some(Run { automatic: None, .. }) => Urgency::Now,
+            Some(Run { automatic: Some(_), .. }) => Urgency::Soon,
+            None => Urgency::No,
+        }
+    }
+
+    pub(super) fn checkpoint_completed(&mut self) {
+        if let Some(run) = &mut self.run {
+            run.steps.checkpoint_completed();
+        }
+    }
+
+    /// Repacks or moves about `pages` pages. Returns whether another slice can run now, and the result if the run has
+    /// ended.
+    pub(super) fn slice(
+        &mut self,
+        store: &mut Store,
+        pages: usize,
+        now: Instant,
+    ) -> Result<(bool, Option<DefragmentFinished>), Error> {
+        let Some(run) = &mut self.run else { return Ok((false, None)) };
+        match run.steps.slice(store, pages)? {
+            Defragment::More => {
+                let pause = run.automatic.as_mut().map(|pace| pace.pause((pages * PAGE_BYTES) as u64, now));
+                run.not_before = now + pause.unwrap_or_default();
+                Ok((run.not_before <= now && run.steps.wants_slice(store), None))
+            }
+            Defragment::NeedsCheckpoint => Ok((false, None)),
+            Defragment::Done { .. } => Ok((false, self.end(store, now))),
+        }
+    }
+
+    fn end(&mut self, store: &Store, now: Instant) -> Option<DefragmentFinished> {
+        let Run { begun, before, .. } = self.run.take()?;
+        let after = store.sizes();
+        if let Some(auto) = &mut self.auto {
+            auto.ended(now, before, after);
+        }
+        Some(DefragmentFinished { before, after, took: now.saturating_duration_since(begun) })
+    }
+}

@@ -1,0 +1,496 @@
+//! The maintenance step, which runs between two batches and keeps the file small and the WAL short.
+//!
+//! ```text
+//!  from background threads      one step                              to background threads
+//!  a completed write    -->     apply its result
+//!                               start a defragmentation that is due
+//!                               run slices, within the time budget
+//!  a completed read     -->     the next read-ahead             -->   ReadAhead::read
+//!                               a checkpoint or extents         -->   BackgroundWriter::begin
+//! ```
+//!
+//! The owner of the store calls [`Maintainer::step`] on its own thread. It gets a report of what happened, and does the
+//! logging and the metrics itself.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use super::auto_defragment::AutoDefragment;
+use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedule, Urgency};
+use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
+use super::pacer::CHECKPOINT_RATE;
+use super::slices::{SliceKind, SliceScheduler};
+use crate::error::Error;
+use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
+
+/// The maintenance state of one store.
+pub struct Maintainer {
+    schedule: Schedule,
+    slices: SliceScheduler,
+    defragmenter: Defragmenter,
+    rate: Arc<AtomicU64>,
+    /// A background write is in progress.
+    writing: bool,
+    /// A read-ahead is in progress.
+    reading: bool,
+    /// The swap after a checkpoint is in progress.
+    swapping: bool,
+    /// A swap has just ended, so its memory can be released.
+    release: bool,
+}
+
+/// The input of [`Maintainer::step`].
+#[derive(Default)]
+pub struct MaintenanceInput {
+    /// The result of [`MaintenanceOutput::write`], passed once.
+    pub written: Option<Result<BackgroundWriteDone, Error>>,
+    /// The completed [`MaintenanceOutput::read`].
+    pub read: Option<ReadAhead>,
+    /// Pauses compaction, because the obsolete records are still needed.
+    pub holds_compaction: bool,
+    /// Requests an immediate checkpoint.
+    pub wants_checkpoint: bool,
+}
+
+/// The output of [`Maintainer::step`]: what happened, and the work for background threads.
+#[derive(Default)]
+pub struct MaintenanceOutput {
+    /// The outcome of the background write that was passed in.
+    pub taken: Option<BackgroundWriteOutcome>,
+    /// The memory pressure before the slices, counting dirty pages and pages pinned by views.
+    pub memory: MemoryPressure,
+    /// Set if a defragmentation started.
+    pub defragmenting: Option<DefragmentStarted>,
+    /// Set if a defragmentation ended.
+    pub defragmented: Option<DefragmentFinished>,
+    /// The slices that ran, in order; at most one of each kind.
+    pub slices: Vec<TimedSlice>,
+    /// The result of the compaction slice.
+    pub compacted: Option<Slice>,
+    /// Whether the next step has work immediately.
+    pub again: bool,
+    /// A read-ahead for a background thread, which calls [`ReadAhead::read`].
+    pub read: Option<ReadAhead>,
+    /// A write for the background writer thread.
+    pub write: Option<BackgroundWrite>,
+}
+
+/// The outcome of a background write.
+#[derive(Debug)]
+pub enum BackgroundWriteOutcome {
+    /// The checkpoint is durable: see [`Store::durable_applied`].
+    Checkpoint {
+        /// The previous attempt ran out of space.
+        had_no_space: bool,
+    },
+    /// The extents were written.
+    Extents,
+    /// The extents did not fit, so a checkpoint follows to free space.
+    NoRoom,
+    /// The checkpoint ran out of space and will be retried. Reads continue, and so do writes while memory and WAL have
+    /// space.
+    NoSpace {
+        /// The cause.
+        error: Error,
+        /// The backoff before the retry.
+        retry_in: Duration,
+        /// Whether this is the first failure in a row.
+        is_first: bool,
+    },
+}
+
+/// The timing of one slice, by the clock passed to the step.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedSlice {
+    /// The kind of slice.
+    pub work: SliceKind,
+    /// When it began.
+    pub began: Instant,
+    /// When it ended.
+    pub ended: Instant,
+}
+
+impl Maintainer {
+    /// `auto` enables automatic defragmentation.
+    pub fn new(policy: CheckpointPolicy, auto: Option<AutoDefragment>, now: Instant) -> Maintainer {
+        Maintainer {
+            schedule: Schedule::new(policy, now),
+            slices: SliceScheduler::new(now),
+            defragmenter: Defragmenter::new(auto),
+            rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
+            writing: false,
+            reading: false,
+            swapping: false,
+            release: false,
+        }
+    }
+
+    /// The checkpoint rate in bytes per second, updated by every step: see [`CheckpointPolicy::rate`].
+    pub fn rate(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.rate)
+    }
+
+    /// The memory pressure at `bytes` bytes in memory.
+    pub fn load(&self, bytes: usize) -> MemoryPressure {
+        self.schedule.policy().load(bytes)
+    }
+
+    /// Requests a defragmentation, which the next step starts. A request during a run joins that run.
+    pub fn defragment(&mut self) {
+        self.defragmenter.request();
+    }
+
+    /// Whether a defragmentation is requested or in progress.
+    pub fn is_defragmenting(&self) -> bool {
+        self.defragmenter.is_running()
+    }
+
+    /// Aborts the current defragmentation and disables automatic ones. Returns the duration of the aborted run.
+    pub fn stop_defragmenting(&mut self, now: Instant) -> Option<Duration> {
+        self.defragmenter.stop(now)
+    }
+
+    /// Runs one maintenance step, which takes at most about a millisecond.
+    pub fn step(
+        &mut self,
+        store: &mut Store,
+        input: MaintenanceInput,
+        clock: &mut dyn FnMut() -> Instant,
+    ) -> Result<MaintenanceOutput, Error> {
+        let MaintenanceInput { written, read, holds_compaction, wants_checkpoint } = input;
+        let mut output = MaintenanceOutput::default();
+        store.require_read_ahead();
+        if let Some(ahead) = read {
+            self.reading = false;
+            store.finish_read_ahead(ahead);
+        }
+        let now = clock();
+        if let Some(written) = written {
+            output.taken = Some(self.complete_write(store, written, now)?);
+        }
+        self.slices.observe_applied(store.applied().index, now);
+        output.defragmenting = self.defragmenter.poll(store, now);
+        let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
+        // Pages pinned by views use memory too, although a checkpoint cannot free them.
+        output.memory = self.load(usize::try_from(store.memory_bytes()).unwrap_or(usize::MAX));
+        self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
+        if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
+            self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
+        }
+        output.read = self.next_read_ahead(store);
+        output.write = self.begin_writing(store, now, wants_checkpoint);
+        Ok(output)
+    }
+
+    /// Runs one slice of each kind that has work, until the time budget is used.
+    fn run_slices(
+        &mut self,
+        store: &mut Store,
+        begun: Instant,
+        budget: Duration,
+        holds_compaction: bool,
+        clock: &mut dyn FnMut() -> Instant,
+        output: &mut MaintenanceOutput,
+    ) -> Result<(), Error> {
+        let mut now = begun;
+        for kind in self.slices.order() {
+            if !self.is_wanted(kind, store, now) || (kind == SliceKind::Compact && holds_compaction) {
+                continue;
+            }
+            if now.saturating_duration_since(begun) >= budget {
+                output.again = true;
+                break;
+            }
+            let full = self.slice(kind, store, now, output)?;
+            output.again |= full;
+            let ended = clock();
+            output.slices.push(TimedSlice { work: kind, began: now, ended });
+            self.slices.took(kind, ended.saturating_duration_since(now), budget, full);
+            now = ended;
+        }
+        self.slices.ended(now, now.saturating_duration_since(begun));
+        Ok(())
+    }
+
+    fn is_wanted(&self, kind: SliceKind, store: &Store, now: Instant) -> bool {
+        match kind {
+            SliceKind::Swap => self.swapping,
+            SliceKind::Compact => {
+                store.compaction_pending()
+                    && !store.compaction_awaits_read_ahead()
+                    && (!store.compaction_is_repacking() || self.may_repack(store))
+            }
+            SliceKind::Defragment => self.may_repack(store) && self.defragmenter.wants_slice(store, now),
+            // Under load, free memory is needed again before the next checkpoint.
+            SliceKind::Release => self.release || self.slices.is_idle(now),
+        }
+    }
+
+    fn may_repack(&self, store: &Store) -> bool {
+        !self.swapping && self.schedule.may_repack(store.checkpoint_backlog())
+    }
+
+    /// Runs one slice. Returns whether more work of this kind is ready.
+    fn slice(
+        &mut self,
+        kind: SliceKind,
+        store: &mut Store,
+        now: Instant,
+        output: &mut MaintenanceOutput,
+    ) -> Result<bool, Error> {
+        let size = self.slices.size(kind);
+        match kind {
+            SliceKind::Swap => self.swap(store, size),
+            SliceKind::Compact => {
+                let slice = store.compact_slice(size)?;
+                output.compacted = Some(slice);
+                // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
+                // publish lets the end of the scan become durable.
+                store.publish();
+                Ok(!slice.done && !store.compaction_awaits_read_ahead())
+            }
+            SliceKind::Defragment => {
+                let (more, ended) = self.defragmenter.slice(store, size, now)?;
+                output.defragmented = ended;
+                Ok(more)
+            }
+            SliceKind::Release => {
+                self.release = false;
+                Ok(store.release_memory())
+            }
+        }
+    }
+
+    fn swap(&mut self, store: &mut Store, pages: usize) -> Result<bool, Error> {
+        let more = store.swap_slice(pages)?;
+        // The published view still pins the memory of the written pages.
+        store.publish();
+        if !more {
+            self.swapping = false;
+            self.release = true;
+            self.defragmenter.checkpoint_completed();
+        }
+        Ok(more)
+    }
+
+    /// The next read-ahead, unless one is in progress.
+    fn next_read_ahead(&mut self, store: &Store) -> Option<ReadAhead> {
+        if self.reading {
+            return None;
+        }
+        let ahead = store.compaction_read_ahead().or_else(|| self.defragmenter.next_read_ahead(store));
+        self.reading = ahead.is_some();
+        ahead
+    }
+
+    fn complete_write(
+        &mut self,
+        store: &mut Store,
+        written: Result<BackgroundWriteDone, Error>,
+        now: Instant,
+    ) -> Result<BackgroundWriteOutcome, Error> {
+        self.writing = false;
+        match written {
+            Ok(BackgroundWriteDone::Checkpoint(done)) => {
+                store.swap_begin(*done);
+                self.swapping = true;
+                Ok(BackgroundWriteOutcome::Checkpoint { had_no_space: self.schedule.completed(now) })
+            }
+            Ok(BackgroundWriteDone::Extents(done)) => {
+                store.end_extents(done)?;
+                // The published view still pins the memory of the written extents.
+                store.publish();
+                Ok(BackgroundWriteOutcome::Extents)
+            }
+            Ok(BackgroundWriteDone::NoRoom) => {
+                self.schedule.extents_found_no_space();
+                Ok(BackgroundWriteOutcome::NoRoom)
+            }
+            Err(error @ (Error::NoSpace { .. } | Error::Limit { .. })) => {
+                let (retry_in, is_first) = self.schedule.found_no_space(now);
+                Ok(BackgroundWriteOutcome::NoSpace { error, retry_in, is_first })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn begin_writing(
+        &mut self,
+        store: &mut Store,
+        now: Instant,
+        wants_checkpoint: bool,
+    ) -> Option<BackgroundWrite> {
+        if self.writing || self.swapping {
+            return None;
+        }
+        let urgency = if wants_checkpoint { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
+        let backlog = store.checkpoint_backlog();
+        if self.schedule.is_due(now, backlog, urgency) {
+            return self.begin_checkpoint(store, now);
+        }
+        let repacking = store.compaction_is_repacking() || self.defragmenter.wants_slice(store, now);
+        let extents =
+            self.schedule.extents_are_due(backlog, repacking).then(|| store.begin_extents(EXTENTS_BYTES));
+        let writing = extents.flatten().map(BackgroundWrite::Extents);
+        self.writing = writing.is_some();
+        writing
+    }
+
+    /// Starts a checkpoint regardless of the schedule, if there is anything to write. For callers outside the step
+    /// loop. No background write or swap may be in progress: see [`Maintainer::finish`].
+    pub fn begin_checkpoint(&mut self, store: &mut Store, now: Instant) -> Option<BackgroundWrite> {
+        match store.begin_checkpoint() {
+            Some(checkpoint) => {
+                self.schedule.begun(now);
+                self.writing = true;
+                return Some(BackgroundWrite::Checkpoint(Box::new(checkpoint)));
+            }
+            None if store.is_checkpointed() => {
+                self.schedule.found_nothing(now);
+                self.defragmenter.checkpoint_completed();
+            }
+            // A change is unpublished, or storage has failed. Nothing has become durable.
+            None => {}
+        }
+        None
+    }
+
+    /// Applies the result of a background write and completes any swap, without a time budget.
+    pub fn finish(
+        &mut self,
+        store: &mut Store,
+        written: Option<Result<BackgroundWriteDone, Error>>,
+        now: Instant,
+    ) -> Result<Option<BackgroundWriteOutcome>, Error> {
+        let taken = written.map(|written| self.complete_write(store, written, now)).transpose()?;
+        while self.swapping {
+            self.swap(store, self.slices.size(SliceKind::Swap))?;
+        }
+        Ok(taken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mvcc::{Applied, Options};
+    use crate::{OsFile, READ_AHEAD_BYTES};
+
+    const KEYS: u64 = 4096;
+
+    /// Runs the background work between two steps, with a fake clock that advances on each read.
+    struct Fixture {
+        store: Store,
+        maintainer: Maintainer,
+        input: MaintenanceInput,
+        now: Instant,
+        /// The time between two reads of the clock.
+        tick: Duration,
+        _dir: tempfile::TempDir,
+    }
+
+    impl Fixture {
+        /// A store with 16 MiB of changes.
+        fn new(policy: CheckpointPolicy, tick: Duration) -> Fixture {
+            let dir = tempfile::tempdir().unwrap();
+            let file = OsFile::open(&dir.path().join("db")).unwrap();
+            let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
+            for key in 0..KEYS {
+                let mut write = store.begin();
+                write.put(&key.to_be_bytes(), &[b'v'; 4 << 10], 0).unwrap();
+                write.finish().unwrap();
+            }
+            store.publish();
+            let now = Instant::now();
+            let maintainer = Maintainer::new(policy, None, now);
+            Fixture { store, maintainer, input: MaintenanceInput::default(), now, tick, _dir: dir }
+        }
+
+        fn step(&mut self) -> MaintenanceOutput {
+            let Fixture { store, maintainer, input, now, tick, .. } = self;
+            let mut clock = || {
+                *now += *tick;
+                *now
+            };
+            let mut output = maintainer.step(store, std::mem::take(input), &mut clock).unwrap();
+            input.written = output.write.take().map(|writing| writing.run(&mut |_| ()));
+            let read = output.read.take().map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
+            input.read = read.transpose().unwrap();
+            output
+        }
+
+        /// Runs steps until `condition` holds, and returns the last output. The clock advances after an idle step.
+        fn until(
+            &mut self,
+            what: &str,
+            condition: impl Fn(&MaintenanceOutput, &Store) -> bool,
+        ) -> MaintenanceOutput {
+            for _ in 0..10_000 {
+                let output = self.step();
+                if condition(&output, &self.store) {
+                    return output;
+                }
+                self.now += Duration::from_millis(if output.again { 0 } else { 10 });
+            }
+            panic!("never: {what}");
+        }
+
+        fn compact(&mut self) {
+            for key in (0..KEYS).filter(|key| key % 4 != 0) {
+                let mut write = self.store.begin();
+                write.delete(&key.to_be_bytes()).unwrap();
+                write.finish().unwrap();
+            }
+            self.store.publish();
+            self.store.compact(self.store.revision()).unwrap();
+        }
+    }
+
+    #[test]
+    fn steps_checkpoint_compact_and_defragment_a_store() {
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+        let changed = fixture.store.memory_bytes();
+        fixture.until("extents", |output, _| matches!(output.taken, Some(BackgroundWriteOutcome::Extents)));
+        fixture.until("readers find them in the file", |_, store| store.memory_bytes() < changed / 2);
+        fixture.until("a checkpoint", |output, _| {
+            matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. }))
+        });
+        fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
+
+        fixture.compact();
+        for _ in 0..100 {
+            fixture.input.holds_compaction = true;
+            assert!(fixture.step().compacted.is_none(), "compaction is paused");
+        }
+        fixture
+            .until("the end of the compaction", |output, _| output.compacted.is_some_and(|slice| slice.done));
+        fixture.maintainer.defragment();
+        let run = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
+        assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
+        assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
+    }
+
+    #[test]
+    fn requests_come_first_unless_memory_runs_out() {
+        // Longer than the time budget under load.
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
+        fixture.compact();
+        let slices = |fixture: &mut Fixture, index| {
+            fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
+            fixture.step().slices.len()
+        };
+        let worked: Vec<usize> = (1..=100).map(|index| slices(&mut fixture, index)).collect();
+        assert!(worked.iter().all(|&slices| slices <= 1), "{worked:?}");
+        let share = worked.iter().sum::<usize>();
+        assert!((10..=50).contains(&share), "{worked:?}");
+        assert_eq!(fixture.maintainer.rate().load(Ordering::Relaxed), CHECKPOINT_RATE);
+
+        // Writes are rejected at 32 MiB at the earliest, and three quarters of that is urgent.
+        let small = CheckpointPolicy { dirty_bytes: 1 << 20, ..CheckpointPolicy::default() };
+        let mut fixture = Fixture::new(small, Duration::from_micros(300));
+        let output = fixture.step();
+        assert!(output.memory > MemoryPressure::Normal);
+        assert!(fixture.maintainer.rate().load(Ordering::Relaxed) > CHECKPOINT_RATE);
+    }
+}

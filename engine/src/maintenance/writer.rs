@@ -1,0 +1,124 @@
+//! The background thread that writes checkpoints and extents.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::pacer::{CHECKPOINT_RATE, Pacer};
+use crate::error::Error;
+use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
+
+/// A progress event from the background writer's thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriterEvent {
+    /// The thread starts to wait for the device: for a chunk of at most 256 KiB, or for a sync.
+    Waits(Instant),
+    /// The wait has ended after this time.
+    Waited(Duration),
+    /// A checkpoint has ended after this time, including its pauses.
+    Checkpoint(Duration),
+}
+
+/// Runs one background write at a time. On drop it finishes the current write without a rate limit, because the file
+/// must not be reopened while it is being written.
+pub struct BackgroundWriter {
+    jobs: Option<Sender<BackgroundWrite>>,
+    done: Receiver<Result<BackgroundWriteDone, Error>>,
+    /// Bytes per second.
+    rate: Arc<AtomicU64>,
+    thread: Option<JoinHandle<()>>,
+    running: bool,
+}
+
+impl BackgroundWriter {
+    /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `prepare`
+    /// once and `notify` for each event. It reads the system clock and sleeps.
+    pub fn start(
+        name: &str,
+        rate: Arc<AtomicU64>,
+        prepare: impl FnOnce() + Send + 'static,
+        notify: impl Fn(WriterEvent) + Send + 'static,
+    ) -> io::Result<BackgroundWriter> {
+        let (jobs, work) = channel::<BackgroundWrite>();
+        let (report, done) = channel();
+        let allowed = Arc::clone(&rate);
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            prepare();
+            for writing in work {
+                let (begun, is_checkpoint) =
+                    (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
+                let result = write(writing, &allowed, &notify);
+                if is_checkpoint {
+                    notify(WriterEvent::Checkpoint(begun.elapsed()));
+                }
+                if report.send(result).is_err() {
+                    break;
+                }
+            }
+        })?;
+        Ok(BackgroundWriter { jobs: Some(jobs), done, rate, thread: Some(thread), running: false })
+    }
+
+    /// Starts a write that a maintenance step has returned.
+    pub fn begin(&mut self, writing: BackgroundWrite) {
+        let jobs = self.jobs.as_ref().expect("the queue exists until drop");
+        jobs.send(writing).expect("the writer thread runs until its queue is dropped");
+        self.running = true;
+    }
+
+    /// The result of the write if it has finished, returned once.
+    pub fn finished(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
+        match self.done.try_recv() {
+            Ok(done) => {
+                self.running = false;
+                Some(done)
+            }
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Disconnected) => panic!("the writer panicked: nothing can be stored"),
+        }
+    }
+
+    /// Removes the rate limit and waits for the result of the write in progress, if there is one.
+    pub fn wait(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
+        self.rate.store(u64::MAX, Ordering::Relaxed);
+        std::mem::take(&mut self.running)
+            .then(|| self.done.recv().expect("the writer panicked: nothing can be stored"))
+    }
+}
+
+impl Drop for BackgroundWriter {
+    fn drop(&mut self) {
+        self.rate.store(u64::MAX, Ordering::Relaxed);
+        drop(self.jobs.take());
+        if let Some(thread) = self.thread.take() {
+            // The thread has already reported its own panic.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn write(
+    writing: BackgroundWrite,
+    rate: &AtomicU64,
+    notify: &dyn Fn(WriterEvent),
+) -> Result<BackgroundWriteDone, Error> {
+    let mut since = Instant::now();
+    let (mut pace, factor) = (Pacer::new(CHECKPOINT_RATE, since), writing.rate(1));
+    notify(WriterEvent::Waits(since));
+    let written = writing.run(&mut |bytes| {
+        let now = Instant::now();
+        notify(WriterEvent::Waited(now - since));
+        pace.set_rate(rate.load(Ordering::Relaxed).saturating_mul(factor));
+        let pause = pace.pause(bytes, now);
+        if !pause.is_zero() {
+            thread::sleep(pause);
+        }
+        since = Instant::now();
+        notify(WriterEvent::Waits(since));
+    });
+    notify(WriterEvent::Waited(since.elapsed()));
+    written
+}

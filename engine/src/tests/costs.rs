@@ -1,0 +1,121 @@
+//! Costs in machine-independent units: pages read, and bytes per write.
+
+use std::sync::Arc;
+
+use engine::{Defragment, File, KeyRange, Options, Store};
+use fake_disk::{Disk, Image, Op};
+
+use super::memory_file;
+use super::read_ahead::verifying;
+use crate::limits::{TRUNCATE_BYTES, WRITE_BYTES};
+use crate::maintenance::Defragmentation;
+
+const KEYS: u64 = 100_000;
+const OPTIONS: Options = Options { reserve_bytes: 1 << 30, grow_bytes: 1 << 20 };
+
+fn key(number: u64) -> Vec<u8> {
+    format!("/registry/pods/{number:08}").into_bytes()
+}
+
+fn put(store: &mut Store, numbers: impl Iterator<Item = u64>, value: &[u8]) {
+    for number in numbers {
+        let mut write = store.begin();
+        write.put(&key(number), value, 0).unwrap();
+        write.finish().unwrap();
+    }
+    store.publish();
+}
+
+/// A count needs one descent per bound, and a page of results needs only its own keys. The cost is the number of pages
+/// verified in a newly opened file.
+#[test]
+fn counts_and_pages_do_not_cost_more_in_a_larger_store() {
+    const BACK: u64 = 200;
+    let cost = |keys: u64| {
+        let file: Arc<dyn File> = Arc::new(memory_file());
+        let mut store = Store::open(Arc::clone(&file), OPTIONS).unwrap();
+        put(&mut store, 0..keys, b"value");
+        put(&mut store, keys / 2..keys / 2 + BACK, b"again");
+        let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
+        store.end_checkpoint(done).unwrap();
+        let all = KeyRange::prefix(b"/registry/");
+        let rest = KeyRange { start: key(keys / 3).into(), ..all.clone() };
+        let fresh = |action: &dyn Fn(&engine::View)| {
+            let view = Store::open(Arc::clone(&file), OPTIONS).unwrap().reader().view();
+            verifying(|| action(&view))
+        };
+        let then = store.revision() - BACK as i64;
+        let page = |view: &engine::View, at| {
+            let mut range = view.range(&rest, at);
+            for _ in 0..500 {
+                range.try_next().unwrap().unwrap().value().unwrap();
+            }
+            assert_eq!(view.count(&rest, at).unwrap(), keys - keys / 3);
+        };
+        [
+            fresh(&|view| assert_eq!(view.count(&all, 0).unwrap(), keys)),
+            fresh(&|view| page(view, 0)),
+            fresh(&|view| assert_eq!(view.count(&all, then).unwrap(), keys)),
+            fresh(&|view| page(view, then)),
+            fresh(&|view| {
+                let mut range = view.range(&all, 0);
+                while range.try_next().unwrap().is_some() {}
+            }),
+        ]
+    };
+    let (small, large) = (cost(KEYS / 10), cost(KEYS));
+    println!("pages verified: {small:?} of {} keys, {large:?} of {KEYS}", KEYS / 10);
+    let [count, page, older_count, older_page, walk] = large;
+    assert!(walk > 500 && walk > 8 * small[4], "a walk sees every leaf: {walk}");
+    assert!(count <= 8 && page <= 60 && older_count <= 60 && older_page <= 100, "{large:?}");
+    // Allow one more tree level at each bound.
+    for (small, large) in small.iter().zip(large).take(4) {
+        assert!(large <= small + 8, "{small} {large}");
+    }
+}
+
+/// Checks the size of every write and of every truncation step.
+#[test]
+fn writes_and_truncates_in_small_paced_chunks() {
+    let disk = Disk::recording(Image::default());
+    let mut store = Store::open(Arc::new(disk.database()), OPTIONS).unwrap();
+    let mut paced = 0;
+    let mut checkpoint = |store: &mut Store| {
+        store.publish();
+        let Some(checkpoint) = store.begin_checkpoint() else { return };
+        let done = checkpoint.run(&mut |bytes| paced += bytes).unwrap();
+        store.end_checkpoint(done).unwrap();
+        store.publish();
+    };
+    put(&mut store, 0..10_000, &[7; 4000]);
+    checkpoint(&mut store);
+    put(&mut store, 0..9_000, b"short");
+    store.compact(store.revision()).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
+    checkpoint(&mut store);
+    let mut run = Defragmentation::default();
+    while !matches!(run.slice(&mut store, 1000).unwrap(), Defragment::Done { .. }) {
+        if run.wants_checkpoint() {
+            checkpoint(&mut store);
+            run.checkpoint_completed();
+        }
+    }
+    let (mut written, mut length, mut truncations) = (0, 0, 0);
+    for op in disk.journal() {
+        match op {
+            Op::Write { bytes, .. } => {
+                assert!(bytes.len() <= WRITE_BYTES, "{} bytes at once", bytes.len());
+                written += bytes.len() as u64;
+            }
+            Op::SetLen { len, .. } => {
+                assert!(len + TRUNCATE_BYTES as u64 >= length, "truncated from {length} to {len}");
+                truncations += u64::from(len < length);
+                length = len;
+            }
+            _ => {}
+        }
+    }
+    assert!(written > 40 << 20 && truncations >= 3, "{written} bytes, {truncations} truncations");
+    // Creating the file is not paced.
+    assert!(paced + 64 * 1024 >= written, "{paced} of {written} bytes");
+}

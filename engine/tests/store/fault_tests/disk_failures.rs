@@ -1,0 +1,175 @@
+//! Every disk operation of every script fails once: with EIO, with ENOSPC, or as a short write. Writing stops and
+//! reading continues. Whichever unsynced writes survive, the store opens to the last completed checkpoint or the one in
+//! progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use engine::{Error, Store};
+use fake_disk::{Disk, Fault, Image, Note, Op, Sampling, crash_points};
+use mutants::EngineFault;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+
+use super::power_cuts::recover;
+use super::script::{NoLog, Runner, Step, fingerprint, options};
+use super::scripts::SCRIPTS;
+use crate::campaign::{on_all_cores, plant};
+use crate::crash_loop::ImageLoader;
+
+const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
+
+/// The result of a run: the fingerprints by state, and the error with the store that returned it.
+struct RunResult {
+    states: BTreeMap<u64, u32>,
+    failure: Option<(Error, Option<Runner<NoLog>>)>,
+}
+
+fn open(disk: &Disk) -> Result<Store, Error> {
+    Store::open(Arc::new(disk.database()), options())
+}
+
+fn drive(disk: &Disk, script: &[Step]) -> RunResult {
+    let mut left = RunResult { states: BTreeMap::from([(0, 0)]), failure: None };
+    let begin = |seed| open(disk).map(|store| Runner::new(disk.clone(), store, NoLog, seed));
+    let mut runner = match begin(1) {
+        Ok(runner) => runner,
+        Err(e) => {
+            left.states = empty();
+            left.failure = Some((e, None));
+            return left;
+        }
+    };
+    for (number, step) in script.iter().enumerate() {
+        let mut result = runner.step(*step);
+        left.states.extend(runner.states.iter());
+        if let Err(Error::NoSpace { .. }) = result {
+            // Running out of space has no effect, so retry the step.
+            result = runner.step(*step);
+            left.states.extend(runner.states.iter());
+        }
+        match result {
+            Err(e) => {
+                left.failure = Some((e, Some(runner)));
+                return left;
+            }
+            Ok(()) if *step == Step::Reopen => {
+                drop(runner);
+                runner = match begin(number as u64 + 2) {
+                    Ok(runner) => runner,
+                    Err(e) => {
+                        left.failure = Some((e, None));
+                        return left;
+                    }
+                };
+            }
+            Ok(()) => {}
+        }
+    }
+    left
+}
+
+/// The fingerprint of an empty store.
+fn empty() -> BTreeMap<u64, u32> {
+    let disk = Disk::recording(Image::default());
+    let store = open(&disk).unwrap();
+    BTreeMap::from([(0, fingerprint(&store.reader().view()).unwrap())])
+}
+
+/// Runs a script in which operation `number` fails. Returns false if it has fewer operations.
+fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) -> Result<bool, String> {
+    let disk = Disk::recording(Image::default());
+    disk.note(Note::Durable(0));
+    disk.fail_at(number, fault);
+    let left = drive(&disk, script);
+    let Some(failed) = disk.failed() else {
+        return left.failure.map_or(Ok(false), |(e, _)| Err(format!("failed without a fault: {e}")));
+    };
+    // ENOSPC while growing the file or writing free pages is recoverable: the engine retries later or with less.
+    let recoverable = fault == Fault::Enospc && failed.takes_space();
+    match left.failure {
+        None if recoverable => {}
+        None => return Err("the failure was not noticed".into()),
+        Some((Error::NoSpace { .. }, None)) if recoverable => {}
+        Some((Error::Io { .. }, None)) => {}
+        Some((Error::Io { .. }, Some(runner))) => {
+            let early = script.iter().any(|step| matches!(step, Step::Extents(_)));
+            poisoned(&disk, runner, &failed, early)?;
+        }
+        Some((error, _)) => return Err(format!("the failure became: {error}")),
+    }
+    let journal = disk.journal();
+    let mut allowed = Vec::new();
+    let mut images = vec![disk.image()];
+    let random = &mut ChaCha8Rng::seed_from_u64(number);
+    crash_points(Image::default(), &journal, |point| {
+        // Only the last crash point matters here. The power cut tests cover the others.
+        (allowed, images) = (point.checkpoints(), vec![disk.image(), point.durable.clone()]);
+        point.images(random, SAMPLING, |image| {
+            images.push(image.clone());
+            Ok::<_, String>(())
+        })?;
+        Ok::<_, String>(())
+    })?;
+    for image in images {
+        recover(loader, &image, &left.states, &allowed, true)?;
+    }
+    Ok(true)
+}
+
+/// Checks that writing has stopped and reading continues, even after the kernel drops the unsynced writes. Only extents
+/// that were written `early` may then be reported as corrupt.
+fn poisoned(disk: &Disk, mut runner: Runner<NoLog>, failed: &Op, early: bool) -> Result<(), String> {
+    let view = runner.store.reader().view();
+    let before = fingerprint(&view).map_err(|e| format!("after the failure: {e}"))?;
+    let rejected = runner.store.begin().put(b"k", b"v", 0).map(drop);
+    if !matches!(rejected, Err(Error::Poisoned)) {
+        return Err(format!("a put after the failure: {rejected:?}"));
+    }
+    if runner.store.begin_checkpoint().is_some() {
+        return Err("a checkpoint after the failure".into());
+    }
+    if matches!(failed, Op::Sync { .. }) {
+        disk.drop_unsynced_pages();
+        match fingerprint(&view) {
+            Ok(after) if before == after => {}
+            Ok(_) => return Err("a view has changed when what was not synced was lost".into()),
+            Err(Error::Damaged { .. }) if early => {}
+            Err(e) => return Err(format!("after losing what was not synced: {e}")),
+        }
+    }
+    Ok(())
+}
+
+/// Runs all scripts and returns the number of failures injected.
+pub(crate) fn campaign() -> Result<u64, String> {
+    let runs = on_all_cores(0..SCRIPTS.len() as u64, |at| {
+        let (name, script) = SCRIPTS[at as usize];
+        let mut loader = ImageLoader::new();
+        let mut runs = 0;
+        for fault in [Fault::Eio, Fault::Enospc, Fault::Short] {
+            for number in 0.. {
+                let injected = fail(&mut loader, script, number, fault)
+                    .map_err(|e| format!("{name}, {fault:?} at operation {number}: {e}"))?;
+                if !injected {
+                    break;
+                }
+                runs += 1;
+            }
+        }
+        Ok(runs)
+    })?;
+    Ok(runs.iter().sum())
+}
+
+#[test]
+fn a_failure_at_every_operation_of_every_script() {
+    assert!(SCRIPTS.len() >= 60, "{} scripts", SCRIPTS.len());
+    let names: BTreeSet<_> = SCRIPTS.iter().map(|(name, _)| name).collect();
+    let steps: BTreeSet<_> = SCRIPTS.iter().map(|(_, steps)| format!("{steps:?}")).collect();
+    assert_eq!((names.len(), steps.len()), (SCRIPTS.len(), SCRIPTS.len()), "names and scripts are unique");
+    plant(EngineFault::DenseLabels);
+    let all = campaign().unwrap();
+    println!("{all} failures in {} scripts", SCRIPTS.len());
+    assert!(all >= 3000, "{all}");
+}

@@ -1,0 +1,83 @@
+//! On a nearly full disk, maintenance never uses the last free pages before it has freed others.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use engine::{
+    BackgroundWriteOutcome, CheckpointPolicy, Error, Maintainer, MaintenanceInput, Options, READ_AHEAD_BYTES,
+    Store,
+};
+
+use fake_disk::FailingFile;
+
+const KEYS: usize = 16 << 10;
+
+struct Driver {
+    maintainer: Maintainer,
+    input: MaintenanceInput,
+    now: Instant,
+}
+
+impl Driver {
+    /// Simulates the slowest possible disk: compaction repacks as much as it may before each write completes. Returns
+    /// how often a checkpoint ran out of space.
+    fn compact(&mut self, store: &mut Store) -> Result<u32, Error> {
+        let Driver { maintainer, input, now } = self;
+        let (mut writing, mut no_space) = (None, 0);
+        while no_space < 20 {
+            if !store.compaction_pending() && store.is_checkpointed() {
+                return Ok(no_space);
+            }
+            *now += Duration::from_millis(1);
+            let output = maintainer.step(store, std::mem::take(input), &mut || *now)?;
+            no_space += u32::from(matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })));
+            writing = writing.or(output.write);
+            let read = output.read.map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
+            input.read = read.transpose()?;
+            if output.compacted.is_none() && input.read.is_none() {
+                input.written = writing.take().map(|writing| writing.run(&mut |_| ()));
+                *now += Duration::from_secs(u64::from(input.written.is_none()));
+            }
+        }
+        panic!(
+            "compaction does not end: {:?}, {no_space} checkpoints without space",
+            store.checkpoint_backlog()
+        );
+    }
+}
+
+/// A quarter of each extent stays live: 16 of 64 MiB.
+#[test]
+fn a_compaction_leaves_space_for_its_final_checkpoint() {
+    for free_bytes in [3 << 20, 12 << 20] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let mut store = Store::open(file.clone(), Options::default()).unwrap();
+        let now = Instant::now();
+        let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
+        let mut driver = Driver {
+            maintainer: Maintainer::new(policy, None, now),
+            input: MaintenanceInput::default(),
+            now,
+        };
+        for key in 0..KEYS {
+            let mut write = store.begin();
+            write.put(format!("{key:05}").as_bytes(), &[b'v'; 4 << 10], 0).unwrap();
+            write.finish().unwrap();
+        }
+        for key in (0..KEYS).filter(|key| key % 4 != 0) {
+            let mut write = store.begin();
+            write.delete(format!("{key:05}").as_bytes()).unwrap();
+            write.finish().unwrap();
+        }
+        store.publish();
+        driver.compact(&mut store).unwrap();
+        file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
+        store.compact(store.revision()).unwrap();
+        let no_space = driver.compact(&mut store).unwrap();
+        assert_eq!(no_space, 0, "with {free_bytes} bytes left");
+        let sizes = store.sizes();
+        assert!(sizes.in_use_bytes < 24 << 20, "{sizes:?}");
+    }
+}

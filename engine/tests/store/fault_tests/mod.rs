@@ -1,0 +1,14 @@
+//! Fault tests: power cuts, disk failures, corruption and planted faults. `docs/RELIABILITY.md` lists what they cover
+//! and how to run larger campaigns.
+
+mod corruption;
+mod disk_failures;
+mod full_disk;
+mod planted;
+mod power_cuts;
+mod readers;
+mod replay;
+mod restart;
+mod script;
+mod scripts;
+mod with_wal;

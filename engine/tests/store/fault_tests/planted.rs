@@ -1,0 +1,45 @@
+//! Each planted fault of the store, and the campaign that must find it. The faults that only the tree's tests find are
+//! in `src/btree/tests`, and those between WAL and store are in `with_wal`.
+
+use mutants::EngineFault;
+
+use super::{corruption, disk_failures, power_cuts, restart};
+use crate::campaign::{Campaign, assert_all_found};
+use crate::model::canaries;
+
+const POWER_CUTS: Campaign = || power_cuts::campaign(60).map(drop);
+const RESTARTS: Campaign = || restart::campaign(30).map(drop);
+const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
+const CORRUPTION: Campaign = || corruption::campaign(20_000).map(drop);
+const MODEL: Campaign = canaries::model;
+
+#[test]
+fn every_planted_fault_is_found() {
+    assert_all_found(&[
+        (EngineFault::MetaBeforeData, "power cuts", POWER_CUTS),
+        (EngineFault::ReuseBeforeDurable, "power cuts", POWER_CUTS),
+        (EngineFault::NoMetaSync, "power cuts", POWER_CUTS),
+        (EngineFault::FreeMapOmitsPages, "power cuts", POWER_CUTS),
+        (EngineFault::OpensUnsynced, "restarts, then power cuts", RESTARTS),
+        (EngineFault::OpensFromCache, "restarts, then power cuts", RESTARTS),
+        (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
+        (EngineFault::TrustsAfterFailure, "disk failures", DISK_FAILURES),
+        (EngineFault::FreesInFlightValue, "power cuts", POWER_CUTS),
+        (EngineFault::ChecksumUnchecked, "corruption", CORRUPTION),
+        (EngineFault::IgnoresParentChecksum, "corruption", CORRUPTION),
+        (EngineFault::CountDrifts, "the model", MODEL),
+        (EngineFault::DropsNewestTombstone, "the model", MODEL),
+        (EngineFault::SkipsKeptTombstones, "the model", MODEL),
+        (EngineFault::WalkTooFar, "the model", MODEL),
+        (EngineFault::LeaseNotDetached, "the model", MODEL),
+        (EngineFault::LabelTooHigh, "the model", MODEL),
+        (EngineFault::StaleLongKeyLease, "the model", MODEL),
+        (EngineFault::TailNotInCheckpoint, "the model", MODEL),
+        (EngineFault::BitmapLost, "the model", MODEL),
+        (EngineFault::RepackLosesRecord, "the model", MODEL),
+        (EngineFault::RepackedAsAppended, "the model", MODEL),
+        (EngineFault::ContinuedAsAppended, "the model", MODEL),
+        (EngineFault::SearchOffByOne, "the model", MODEL),
+        (EngineFault::TailGrowsInView, "the model", MODEL),
+    ]);
+}

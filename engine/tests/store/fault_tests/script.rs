@@ -1,0 +1,387 @@
+//! Scripts that drive a store with batches of log entries and maintenance. Entries are deterministic, so a store that
+//! has lost its newest state recovers it by replaying them.
+
+use engine::{Applied, CompactError, Defragment, Error, KeyRange, Options, Store, View};
+use fake_disk::{Disk, Note};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+/// The number of keys in a script.
+const KEYS: u64 = 40;
+
+/// The value sizes of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Values {
+    /// Up to 120 bytes.
+    Small,
+    /// Mostly small, and some of a few pages.
+    Mixed,
+    /// Pages to tens of pages.
+    Large,
+    /// Small values under long keys that differ only at the end.
+    LongKeys,
+}
+
+/// One entry of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Entry {
+    /// A few puts and deletions derived from the seed.
+    Write(u64, Values),
+    /// Deletes a range derived from the seed.
+    DeleteRange(u64),
+    /// Compacts at this revision, if it is valid.
+    Compact(i64),
+}
+
+impl Entry {
+    /// Applies the entry at `index`. The applied term stores `state`, the number of the resulting state.
+    pub(crate) fn apply(self, store: &mut Store, index: u64, state: u64) -> Result<(), Error> {
+        match self {
+            Entry::Write(seed, values) => {
+                let random = &mut ChaCha8Rng::seed_from_u64(seed);
+                let mut write = store.begin();
+                for _ in 0..random.random_range(1..5) {
+                    let number = random.random_range(0..KEYS);
+                    let key = if values == Values::LongKeys { long_key(number) } else { key(number) };
+                    if random.random_range(0..4) == 0 {
+                        write.delete(&key)?;
+                    } else {
+                        let lease = [0, 0, 5, 6][random.random_range(0..4)];
+                        write.put(&key, &value(random, values), lease)?;
+                    }
+                }
+                write.finish()?;
+            }
+            Entry::DeleteRange(seed) => {
+                let first = seed % KEYS;
+                let mut write = store.begin();
+                for number in first..(first + KEYS / 3).min(KEYS) {
+                    write.delete(&key(number))?;
+                    write.delete(&long_key(number))?;
+                }
+                write.finish()?;
+            }
+            Entry::Compact(revision) => match store.compact(revision) {
+                Ok(()) | Err(CompactError::Compacted | CompactError::Future) => {}
+            },
+        }
+        store.set_applied(Applied { index, term: state });
+        Ok(())
+    }
+}
+
+fn key(number: u64) -> Vec<u8> {
+    match number % 8 {
+        0 => [b"/registry/".to_vec(), vec![b'k'; number as usize * 11]].concat(),
+        _ => format!("/registry/{}/{number:03}", ["pods", "leases"][number as usize % 2]).into_bytes(),
+    }
+}
+
+fn long_key(number: u64) -> Vec<u8> {
+    [b"/registry/".to_vec(), vec![b'l'; 1900], vec![number as u8]].concat()
+}
+
+fn value(random: &mut ChaCha8Rng, values: Values) -> Vec<u8> {
+    let len = match (values, random.random_range(0..20)) {
+        (Values::Mixed, 0) | (Values::Large, 0..14) => random.random_range(3000..15_000),
+        (Values::Large, 14) => random.random_range(60_000..90_000),
+        (Values::Mixed, 1..4) => random.random_range(500..2500),
+        _ => random.random_range(0..120),
+    };
+    let byte: u8 = random.random();
+    (0..len).map(|at: usize| (at as u8).wrapping_mul(7) ^ byte).collect()
+}
+
+/// One step of a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// This many entries, published as one batch.
+    Batch(u64, Values),
+    DeleteRange,
+    /// Compacts this percentage of the uncompacted revisions.
+    Compact(i64),
+    /// One compaction slice of this many records.
+    Slice(usize),
+    /// Compaction slices until the compaction is done.
+    Slices,
+    Checkpoint,
+    /// A checkpoint with this many batches before it runs and while it runs, and one after each slice of its swap.
+    CheckpointUnderLoad(u64),
+    /// An early write of extents with this many concurrent batches, each followed by a full compaction.
+    Extents(u64),
+    /// Repacks all extents that are more than this percentage dropped.
+    Repack(u8),
+    /// A full defragmentation in slices of this many pages, with batches and checkpoints between them.
+    Defragment(usize),
+    /// Holds the newest view.
+    Hold,
+    /// Checks and drops all held views.
+    Release,
+    ReleaseMemory,
+    Reopen,
+}
+
+/// The log in which entries become durable before they are applied.
+pub(crate) trait Log {
+    /// The error type of the script.
+    type Failure: From<Error>;
+
+    /// Appends entries, starting at index `first`.
+    fn append(&mut self, first: u64, entries: &[Entry]) -> Result<(), Self::Failure>;
+    /// Called when a checkpoint up to `index` is durable.
+    fn checkpointed(&mut self, index: u64) -> Result<(), Self::Failure>;
+    /// Called after each publish.
+    fn published(&mut self, _view: &View) {}
+}
+
+/// No log: changes after the last checkpoint are lost.
+pub(crate) struct NoLog;
+
+impl Log for NoLog {
+    type Failure = Error;
+
+    fn append(&mut self, _: u64, _: &[Entry]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn checkpointed(&mut self, _: u64) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+/// Runs a script on a store.
+pub(crate) struct Runner<L> {
+    pub(crate) disk: Disk,
+    pub(crate) store: Store,
+    pub(crate) log: L,
+    pub(crate) random: ChaCha8Rng,
+    /// The fingerprints of the states that a checkpoint may hold, by state number.
+    pub(crate) states: std::collections::BTreeMap<u64, u32>,
+    held: Vec<(View, u32)>,
+    state: u64,
+}
+
+pub(crate) fn options() -> Options {
+    Options { reserve_bytes: 64 << 20, grow_bytes: 16 << 10 }
+}
+
+impl<L: Log> Runner<L> {
+    /// Wraps an open store, whose applied term is its state number.
+    pub(crate) fn new(disk: Disk, store: Store, log: L, seed: u64) -> Runner<L> {
+        let state = store.applied().term;
+        let mut runner = Runner {
+            disk,
+            store,
+            log,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            states: Default::default(),
+            held: Vec::new(),
+            state,
+        };
+        runner.remember();
+        runner
+    }
+
+    pub(crate) fn step(&mut self, step: Step) -> Result<(), L::Failure> {
+        match step {
+            Step::Batch(entries, values) => {
+                let entries: Vec<_> =
+                    (0..entries).map(|_| Entry::Write(self.random.random(), values)).collect();
+                self.batch(&entries)
+            }
+            Step::DeleteRange => {
+                let seed = self.random.random();
+                self.batch(&[Entry::DeleteRange(seed)])
+            }
+            Step::Compact(percent) => {
+                let (low, high) = (self.store.compact_revision().max(0), self.store.revision());
+                self.batch(&[Entry::Compact(low + (high - low) * percent / 100)])
+            }
+            Step::Slice(records) => {
+                self.store.compact_slice(records)?;
+                self.publish()
+            }
+            Step::Slices => {
+                while !self.store.compact_slice(7)?.done {}
+                self.publish()
+            }
+            Step::Checkpoint => self.checkpoint(0),
+            Step::CheckpointUnderLoad(batches) => self.checkpoint(batches),
+            Step::Extents(batches) => self.extents(batches),
+            Step::Repack(percent) => {
+                while !self.store.repack_slice(percent, 20_000)?.done {}
+                self.publish()
+            }
+            Step::Defragment(pages) => self.defragment(pages),
+            Step::Hold => {
+                let view = self.store.reader().view();
+                let checksum = fingerprint(&view)?;
+                self.held.push((view, checksum));
+                Ok(())
+            }
+            Step::Release => {
+                for (view, checksum) in self.held.drain(..) {
+                    assert_eq!(fingerprint(&view)?, checksum, "a view has changed");
+                }
+                Ok(())
+            }
+            Step::ReleaseMemory => {
+                while self.store.release_memory() {}
+                Ok(())
+            }
+            // Only the caller knows how to reopen.
+            Step::Reopen => Ok(()),
+        }
+    }
+
+    fn batch(&mut self, entries: &[Entry]) -> Result<(), L::Failure> {
+        let first = self.store.applied().index + 1;
+        self.log.append(first, entries)?;
+        for (index, entry) in (first..).zip(entries) {
+            entry.apply(&mut self.store, index, self.state)?;
+        }
+        self.publish()
+    }
+
+    /// Replays a log entry that the store lacks.
+    pub(crate) fn replay(&mut self, index: u64, entry: Entry) -> Result<(), L::Failure> {
+        Ok(entry.apply(&mut self.store, index, self.state)?)
+    }
+
+    /// Publishes the replayed entries.
+    pub(crate) fn publish_replayed(&mut self) -> Result<(), L::Failure> {
+        self.publish()
+    }
+
+    fn publish(&mut self) -> Result<(), L::Failure> {
+        self.state += 1;
+        self.store.set_applied(Applied { term: self.state, ..self.store.applied() });
+        self.store.publish();
+        self.log.published(&self.store.reader().view());
+        Ok(())
+    }
+
+    fn checkpoint(&mut self, batches: u64) -> Result<(), L::Failure> {
+        let (state, index) = (self.state, self.store.applied().index);
+        let Some(checkpoint) = self.store.begin_checkpoint() else { return Ok(()) };
+        self.remember();
+        self.disk.note(Note::Begun(state));
+        self.concurrent(batches)?;
+        let (mut left, mut concurrent) = (batches, Ok(()));
+        let done = checkpoint.run(&mut |_| {
+            if left > 0 && concurrent.is_ok() {
+                left -= 1;
+                concurrent = self.concurrent(1);
+            }
+        });
+        concurrent?;
+        let done = done?;
+        self.disk.note(Note::Durable(state));
+        if batches == 0 {
+            self.store.end_checkpoint(done)?;
+        } else {
+            self.store.swap_begin(done);
+            while self.store.swap_slice(3)? {
+                self.concurrent(1)?;
+            }
+        }
+        self.publish()?;
+        self.log.checkpointed(index)
+    }
+
+    fn extents(&mut self, batches: u64) -> Result<(), L::Failure> {
+        let Some(extents) = self.store.begin_extents(usize::MAX) else { return Ok(()) };
+        let (mut left, mut concurrent) = (batches, Ok(()));
+        let done = extents.run(&mut |_| {
+            if left > 0 && concurrent.is_ok() {
+                left -= 1;
+                // Make some of the extents obsolete while they are being written.
+                let steps = [Step::Batch(2, Values::Mixed), Step::Compact(100), Step::Slices];
+                concurrent = steps.into_iter().try_for_each(|step| self.step(step));
+            }
+        });
+        concurrent?;
+        self.store.end_extents(done?)?;
+        self.publish()
+    }
+
+    fn defragment(&mut self, pages: usize) -> Result<(), L::Failure> {
+        self.store.defragment_begin()?;
+        // Held views can keep it from finishing. Give up then, like the server.
+        for _ in 0..60 {
+            match self.store.defragment_slice(pages)? {
+                Defragment::Done { .. } => break,
+                Defragment::More => self.publish()?,
+                Defragment::NeedsCheckpoint => {
+                    self.publish()?;
+                    self.checkpoint(1)?;
+                }
+            }
+        }
+        self.publish()
+    }
+
+    fn concurrent(&mut self, batches: u64) -> Result<(), L::Failure> {
+        (0..batches).try_for_each(|_| self.step(Step::Batch(2, Values::Mixed)))
+    }
+
+    fn remember(&mut self) {
+        let checksum = fingerprint(&self.store.reader().view()).expect("what was just written can be read");
+        self.states.insert(self.state, checksum);
+    }
+}
+
+/// A checksum of everything readable in a view, including obsolete records that are not yet dropped.
+pub(crate) fn fingerprint(view: &View) -> Result<u32, Error> {
+    let mut sum = 0;
+    let mut add = |bytes: &[u8]| sum = crc32c::crc32c_append(sum, bytes);
+    add(&view.revision().to_le_bytes());
+    add(&view.compact_revision().to_le_bytes());
+    add(&view.applied().index.to_le_bytes());
+    let mut range = view.range(&KeyRange::all(), 0);
+    while let Some(item) = range.try_next()? {
+        add(item.key);
+        add(item.record()?);
+        add(&item.head.sub.to_le_bytes());
+    }
+    for change in view.changes(0) {
+        let change = change?;
+        add(&change.revision.sub.to_le_bytes());
+        add(change.record);
+    }
+    for lease in [5, 6] {
+        view.lease_keys(lease)?.iter().for_each(|key| add(key));
+    }
+    // Also count at an older revision.
+    let middle = i64::midpoint(view.compact_revision().max(1), view.revision());
+    add(&view.count(&KeyRange::all(), middle)?.to_le_bytes());
+    Ok(sum)
+}
+
+/// A random script of `steps` steps.
+pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
+    let values = |random: &mut ChaCha8Rng| match random.random_range(0..12) {
+        0 => Values::Large,
+        1 => Values::LongKeys,
+        2..6 => Values::Small,
+        _ => Values::Mixed,
+    };
+    (0..steps)
+        .map(|_| match random.random_range(0..35) {
+            0..11 => Step::Batch(random.random_range(1..12), values(random)),
+            11..13 => Step::DeleteRange,
+            13..16 => Step::Compact(random.random_range(10..=100)),
+            16..18 => Step::Slice(random.random_range(1..40)),
+            18 => Step::Slices,
+            19 => Step::Repack(random.random_range(1..60)),
+            20 => Step::Defragment(random.random_range(1..30)),
+            21..24 => Step::Checkpoint,
+            24..27 => Step::CheckpointUnderLoad(random.random_range(1..4)),
+            27 => Step::Hold,
+            28 => Step::Release,
+            29 => Step::ReleaseMemory,
+            30..33 => Step::Extents(random.random_range(0..3)),
+            _ => Step::Reopen,
+        })
+        .collect()
+}

@@ -1,0 +1,157 @@
+//! Compares a view with the model. Every difference is an `Err`, and `canaries` proves that the checks can fail.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use engine::{ChangeKind, Contents, End, Head, KeyRange, View};
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+
+use super::check;
+use super::naive::{Model, Record};
+
+pub(crate) type Check = Result<(), String>;
+
+/// `Err` unless both sides are equal.
+macro_rules! agree {
+    ($actual:expr, $expected:expr, $($context:tt)+) => {{
+        let (actual, expected) = ($actual, $expected);
+        if actual != expected {
+            let texts = [format!("{actual:?}"), format!("{expected:?}")];
+            return Err(check::difference(&format!($($context)+), texts));
+        }
+    }};
+}
+pub(crate) use agree;
+
+/// Shortens two long texts to the part where they differ.
+pub(crate) fn difference(context: &str, texts: [String; 2]) -> String {
+    let same = texts[0].bytes().zip(texts[1].bytes()).take_while(|(one, other)| one == other).count();
+    let [actual, expected] = texts.map(|text| {
+        let around = same.saturating_sub(200).min(text.len())..(same + 200).min(text.len());
+        String::from_utf8_lossy(&text.as_bytes()[around]).into_owned()
+    });
+    format!("{context}: the store has {actual}, the model has {expected}")
+}
+
+/// The compared state of a key: key, head and stored record.
+type Seen<'a> = (Vec<u8>, Head, &'a [u8]);
+
+fn expected(record: &Record) -> Seen<'_> {
+    let head = Head {
+        create: record.create,
+        modified: record.main,
+        sub: record.sub,
+        version: record.version,
+        lease: record.lease,
+    };
+    (record.key.clone(), head, &record.stored)
+}
+
+pub(crate) fn seen<'v>(contents: &Contents<'v>, range: &KeyRange, at: i64) -> Result<Vec<Seen<'v>>, String> {
+    let mut keys = contents.range(range, at);
+    let mut all = Vec::new();
+    while let Some(item) = keys.try_next().map_err(|error| error.to_string())? {
+        let record = item.record().map_err(|error| error.to_string())?;
+        all.push((item.key.to_vec(), item.head, record));
+    }
+    Ok(all)
+}
+
+/// Checks all reads at one revision, for one random range and one random key.
+pub(crate) fn check_reads(
+    contents: &Contents<'_>,
+    model: &Model,
+    at: i64,
+    keys: &[Vec<u8>],
+    rng: &mut ChaCha8Rng,
+) -> Check {
+    let effective = contents.check(at).map_err(|error| format!("{at} is readable: {error}"))?;
+    let range = random_range(keys, rng);
+    let expected: Vec<_> = model.range(&range, effective).into_iter().map(expected).collect();
+    agree!(seen(contents, &range, at)?, &expected[..], "range {range:?} at {at}");
+    let count = contents.count(&range, at).map_err(|error| error.to_string())?;
+    agree!(count, expected.len() as u64, "count of {range:?} at {at}");
+    if let Some((last, _, _)) = expected.first() {
+        let mut start = last.clone();
+        start.push(0);
+        let rest = KeyRange { start: start.into(), end: range.end.clone() };
+        if range.end != End::Single {
+            agree!(seen(contents, &rest, at)?, &expected[1..], "rest of {range:?} at {at}");
+        }
+    }
+    let key = &keys[rng.random_range(0..keys.len())];
+    let item = contents.get(key, at).map_err(|error| error.to_string())?;
+    let found = match &item {
+        Some(item) => Some((item.head, item.value().map_err(|error| error.to_string())?)),
+        None => None,
+    };
+    let record = model.get(key, effective);
+    agree!(
+        found,
+        record.map(|record| (self::expected(record).1, &record.value[..])),
+        "get {} at {at}",
+        key.escape_ascii()
+    );
+    Ok(())
+}
+
+/// Checks hashes, history and leases of a published view.
+pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut ChaCha8Rng) -> Check {
+    let (revision, compact) = (view.revision(), view.compact_revision());
+    let at = rng.random_range(compact.max(1)..=revision);
+    let hash = view.hash_kv(at).map_err(|error| error.to_string())?;
+    agree!(hash.hash, model.hash_kv(at, compact), "hash at {at}, compacted at {compact}");
+    let hash = view.hash_at_compaction(at).map_err(|error| error.to_string())?;
+    let expected = model.hash_at_compaction(at, compact);
+    agree!(hash.hash, expected, "hash of a compaction at {at} after one at {compact}");
+
+    let kept = model.kept(compact, revision);
+    let mut stored = Vec::new();
+    for change in view.changes(0) {
+        let change = change.map_err(|error| error.to_string())?;
+        stored.push((change.revision.main, change.revision.sub, change.kind, Cow::Borrowed(change.record)));
+    }
+    // During a compaction, obsolete records that are not yet scanned still exist.
+    let from = if pending { compact + 1 } else { 0 };
+    let after = |main: &i64| *main >= from;
+    let expected: Vec<_> = kept
+        .iter()
+        .filter(|record| after(&record.main))
+        .map(|record| (record.main, record.sub, record.kind, record.event()))
+        .collect();
+    let actual: Vec<_> = stored.iter().filter(|stored| after(&stored.0)).cloned().collect();
+    agree!(actual, expected, "records from {from} on, compacted at {compact}");
+    let stored: BTreeSet<_> = stored.iter().map(|stored| (stored.0, stored.1)).collect();
+    for record in kept {
+        let there = stored.contains(&(record.main, record.sub));
+        agree!(there, true, "record {}.{} is kept", record.main, record.sub);
+    }
+
+    for lease in 0..4 {
+        let keys = view.lease_keys(lease).map_err(|error| error.to_string())?;
+        let expected = if lease == 0 { Vec::new() } else { model.lease_keys(lease, revision) };
+        agree!(keys.iter().map(|key| &key[..]).collect::<Vec<_>>(), expected, "keys of lease {lease}");
+    }
+    Ok(())
+}
+
+pub(crate) fn random_range(keys: &[Vec<u8>], rng: &mut ChaCha8Rng) -> KeyRange {
+    let key = |rng: &mut ChaCha8Rng| keys[rng.random_range(0..keys.len())].clone();
+    match rng.random_range(0..7) {
+        0 => KeyRange::single(key(rng)),
+        1 => KeyRange::all(),
+        2 => KeyRange { start: key(rng).into(), end: End::Unbounded },
+        3 => KeyRange::prefix(&key(rng)[..1]),
+        4 => {
+            let key = key(rng);
+            KeyRange::prefix(&key[..rng.random_range(0..=key.len())])
+        }
+        _ => KeyRange::from_etcd(key(rng).into(), key(rng).into()),
+    }
+}
+
+/// A change as the finished write reports it, for comparison with the model's records.
+pub(crate) fn change_of(record: &Record) -> (i64, i64, ChangeKind, &[u8], Cow<'_, [u8]>, i64) {
+    (record.main, record.sub, record.kind, &record.key, record.event(), record.lease)
+}
