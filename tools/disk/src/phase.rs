@@ -1,26 +1,8 @@
 //! What a phase of `graven-disk qualify` is, and what it works with.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use measure::{Result, Stop, WorkDir};
-
-use super::document::Document;
-use super::outcome::Outcome;
-use super::{commit, matrix};
-
-/// One part of the run.
-pub(crate) struct Phase {
-    /// As --phases knows it.
-    pub(crate) name: &'static str,
-    /// What it finds out, in a few words.
-    pub(crate) about: &'static str,
-    /// What it takes.
-    pub(crate) cost: fn(&Settings) -> Cost,
-    /// Measures, and puts the result into the session's document.
-    pub(crate) run: fn(&mut Session) -> Result<()>,
-    /// What the terminal shows of the document's part, at most 80 columns wide; empty if it has none.
-    pub(crate) table: fn(&Document) -> String,
-}
+use measure::{Stop, WorkDir};
 
 /// What a phase takes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,35 +50,10 @@ impl Settings {
     }
 }
 
-/// What phases work with.
-pub(crate) struct Session {
+/// The inputs that all phases share.
+pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) stop: Stop,
-    pub(crate) document: Document,
-    /// Set by the phase that judges.
-    pub(crate) outcome: Outcome,
-    /// What the log's probe picked, once it was asked.
-    pub(super) probed: Option<wal::Method>,
-    /// When the run began: the same for every series.
-    pub(crate) begun: Instant,
-    /// The log under test, from the first phase on that needs it. Goes before the directory.
-    pub(crate) rig: Option<commit::Rig>,
-    /// The only place to write to; gone at the end.
+    /// The only directory that phases write to. It is removed at the end.
     pub(crate) dir: WorkDir,
-}
-
-impl Session {
-    /// How the log under test makes its appends durable, the same in all phases: what the user asked for; else what the matrix says
-    /// of the log's probe; else, as in the server, what that probe says by itself. It is asked once.
-    pub(crate) fn method(&mut self) -> wal::Method {
-        if self.settings.method != wal::Method::Auto {
-            return self.settings.method;
-        }
-        let picked = self.document.matrix.as_ref().and_then(|matrix| matrix.picked.as_ref());
-        if let Some(method) = picked.and_then(matrix::Picked::method) {
-            return method;
-        }
-        let dir = self.dir.path();
-        *self.probed.get_or_insert_with(|| wal::probe(dir, &wal::OsIo::new(), Instant::now).picked)
-    }
 }

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use measure::{Error, Result, check_outputs_beside, hdr_log};
+use measure::report::Page;
+use measure::{Error, Result, check_outputs_beside, hdr_log, say};
 
 use super::document::Document;
 use super::outcome::Outcome;
-use super::qualify::{show, write_page};
+use super::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
 
 /// Options of `graven-disk report`.
 #[derive(Args, Clone, Debug)]
@@ -55,4 +56,57 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     let mut log = Vec::new();
     hdr_log::write_from(&mut log, begun, &tracks).map_err(Error::io("write", path))?;
     fs::write(path, log).map_err(Error::io("write", path))
+}
+
+/// The document in the terminal.
+pub(crate) fn show(document: &Document) {
+    if let Some(complaint) = document.ending.complaint() {
+        say(format_args!("{complaint}\n"));
+    }
+    if document.quick {
+        say("A quick run: it shows that everything works, and proves little.\n");
+    }
+    let tables = [
+        document.environment.as_ref().map(environment::table),
+        document.matrix.as_ref().map(matrix::table),
+        document.recipes.as_ref().map(recipes::table),
+        document.commit.as_ref().map(commit::table),
+        document.disturbance.as_ref().map(disturb::table),
+        document.over_time.as_ref().map(overtime::table),
+        document.prediction.as_ref().map(predict::table),
+        document.verdict.as_ref().map(|found| verdict::table(document, found)),
+    ];
+    tables.into_iter().flatten().for_each(say);
+}
+
+/// The document as a page.
+pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
+    fs::write(path, page(document).html()).map_err(Error::io("write", path))
+}
+
+/// Everything a document holds, as one page.
+fn page(document: &Document) -> Page {
+    let mut page = Page {
+        title: format!("What the disk of {} is worth to a control plane", document.dir),
+        subtitle: {
+            let quick = "A quick run: it shows that everything works, and proves little.";
+            let said = [document.ending.complaint(), document.quick.then_some(quick)];
+            said.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        },
+        verdict: document.verdict.as_ref().map(|found| verdict::headline(document, found)),
+        footer: format!("Made by graven-disk {}.", document.program),
+        ..Page::default()
+    };
+    let sections = [
+        document.verdict.as_ref().map(|found| verdict::section(document, found)),
+        document.environment.as_ref().map(environment::section),
+        document.matrix.as_ref().map(matrix::section),
+        document.recipes.as_ref().map(recipes::section),
+        document.commit.as_ref().map(commit::section),
+        document.disturbance.as_ref().and_then(disturb::section),
+        document.over_time.as_ref().map(overtime::section),
+        document.prediction.as_ref().and_then(predict::section),
+    ];
+    page.sections = sections.into_iter().flatten().collect();
+    page
 }

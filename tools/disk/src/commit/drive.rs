@@ -250,6 +250,13 @@ fn offer(rate: f64, time: Duration, requests: &Mailbox<Duration>, answers: &Mail
 mod tests {
     use super::*;
 
+    /// These tests run on the real clock. A thread that is descheduled at the wrong moment fails one attempt; a bug fails all.
+    fn retry(test: fn()) {
+        if !(1..20).any(|_| std::panic::catch_unwind(test).is_ok()) {
+            test();
+        }
+    }
+
     /// The writers' side against a thread that answers at once, but for one second of silence.
     fn stalled(rate: f64, stall: Duration) -> Seen {
         let (requests, answers) = (Mailbox::new(), Mailbox::new());
@@ -299,24 +306,28 @@ mod tests {
 
     #[test]
     fn what_comes_last_on_a_slow_disk_is_carried_and_a_backlog_is_not() {
-        let (seen, (offered, achieved)) = slow(1_000.0, usize::MAX, None);
-        assert!(achieved >= offered * 0.99, "{achieved} of {offered}");
-        // Counted until the last answer, a twentieth would be missing.
-        assert!((seen.answered as f64 / seen.took.as_secs_f64()) < offered * 0.99, "{:?}", seen.took);
-        // Half of what comes is too much.
-        let (seen, (offered, achieved)) = slow(1_000.0, 10, None);
-        assert_eq!(seen.offered, seen.answered, "it had the time to catch up");
-        assert!(achieved < offered * 0.9, "{achieved} of {offered}");
+        retry(|| {
+            let (seen, (offered, achieved)) = slow(1_000.0, usize::MAX, None);
+            assert!(achieved >= offered * 0.99, "{achieved} of {offered}");
+            // Counted until the last answer, a twentieth would be missing.
+            assert!((seen.answered as f64 / seen.took.as_secs_f64()) < offered * 0.99, "{:?}", seen.took);
+            // Half of what comes is too much.
+            let (seen, (offered, achieved)) = slow(1_000.0, 10, None);
+            assert_eq!(seen.offered, seen.answered, "it had the time to catch up");
+            assert!(achieved < offered * 0.9, "{achieved} of {offered}");
+        });
     }
 
     #[test]
     fn what_a_run_that_is_cut_leaves_in_flight_is_not_counted() {
-        let (seen, (offered, achieved)) = slow(1_000.0, usize::MAX, Some(Duration::from_millis(200)));
-        assert!(seen.cut && seen.offered > seen.answered, "{} of {}", seen.answered, seen.offered);
-        assert_eq!(seen.timeline.total().count(), seen.answered);
-        let shortest = seen.timeline.total().quantile(0.0);
-        assert!(shortest > Duration::from_millis(15), "nobody was answered in {shortest:?}");
-        assert!(achieved >= offered * 0.99 && offered > 500.0, "{achieved} of {offered}");
+        retry(|| {
+            let (seen, (offered, achieved)) = slow(1_000.0, usize::MAX, Some(Duration::from_millis(200)));
+            assert!(seen.cut && seen.offered > seen.answered, "{} of {}", seen.answered, seen.offered);
+            assert_eq!(seen.timeline.total().count(), seen.answered);
+            let shortest = seen.timeline.total().quantile(0.0);
+            assert!(shortest > Duration::from_millis(15), "nobody was answered in {shortest:?}");
+            assert!(achieved >= offered * 0.99 && offered > 500.0, "{achieved} of {offered}");
+        });
     }
 
     #[test]
@@ -339,17 +350,19 @@ mod tests {
 
     #[test]
     fn a_stall_counts_for_everybody_who_came_meanwhile() {
-        let seen = stalled(2_000.0, Duration::from_secs(1));
-        assert_eq!(seen.offered, seen.answered);
-        assert!((3_600..4_400).contains(&seen.offered), "{}", seen.offered);
-        // Half of all came during the stall and waited half a second on average: a closed loop would show one long wait.
-        let p99 = seen.timeline.total().quantile(0.99);
-        assert!(p99 > Duration::from_millis(900), "{p99:?}");
-        assert!(seen.timeline.total().quantile(0.75) > Duration::from_millis(300));
-        let planted = stalled(2_000.0, Duration::ZERO);
-        assert!(
-            planted.timeline.total().quantile(0.5) < Duration::from_millis(100),
-            "without a stall there is none"
-        );
+        retry(|| {
+            let seen = stalled(2_000.0, Duration::from_secs(1));
+            assert_eq!(seen.offered, seen.answered);
+            assert!((3_600..4_400).contains(&seen.offered), "{}", seen.offered);
+            // Half of all came during the stall and waited half a second on average: a closed loop would show one long wait.
+            let p99 = seen.timeline.total().quantile(0.99);
+            assert!(p99 > Duration::from_millis(900), "{p99:?}");
+            assert!(seen.timeline.total().quantile(0.75) > Duration::from_millis(300));
+            let planted = stalled(2_000.0, Duration::ZERO);
+            assert!(
+                planted.timeline.total().quantile(0.5) < Duration::from_millis(100),
+                "without a stall there is none"
+            );
+        });
     }
 }

@@ -22,19 +22,11 @@ use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use drive::{Driven, Load};
-pub(crate) use rig::{Rig, cost, settle_files};
-pub(crate) use show::section;
+pub(crate) use rig::{Rig, load_cost, settle_files};
+pub(crate) use series::{Doubt, LongWrite, Second, Span};
+pub(crate) use show::{section, table};
 
-use crate::phase::{Cost, Phase, Session, Settings};
-
-/// See the module.
-pub(crate) const PHASE: Phase = Phase {
-    name: "log",
-    about: "Graven's own log: closed loop to 1,024 writers, open loop up to the knee",
-    cost: phase_cost,
-    run,
-    table: show::table,
-};
+use crate::phase::{Context, Cost, Settings};
 
 /// Bytes of a record: a put of 256 bytes with its key, as the server proposes it.
 pub(crate) const RECORD: usize = 300;
@@ -121,16 +113,16 @@ fn point(settings: &Settings) -> Duration {
     settings.scaled(POINT).max(SHORTEST)
 }
 
-fn phase_cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let points = WRITERS.len() + knee::MOST_POINTS;
-    cost(point(settings) * points as u32)
+    load_cost(point(settings) * points as u32)
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let time = point(&session.settings);
-    let stop = session.stop.clone();
+pub(crate) fn run(context: &Context, rig: &mut Rig) -> Result<Commit> {
+    let time = point(&context.settings);
+
     let mut progress = Progress::new(WRITERS.len() + knee::MOST_POINTS);
-    let rig = Rig::of(session)?;
+
     rig.series.phase("log");
     let mut measure = |load: Load| -> Result<Point> {
         match load {
@@ -142,7 +134,7 @@ fn run(session: &mut Session) -> Result<()> {
                 progress.stage(&format!("open loop, {} records a second", rounded(rate)))
             }
         }
-        Ok(Point::of(rig.drive(load, time, &stop, &mut progress)?, load))
+        Ok(Point::of(rig.drive(load, time, &context.stop, &mut progress)?, load))
     };
     let mut closed = Vec::new();
     for writers in WRITERS {
@@ -159,6 +151,5 @@ fn run(session: &mut Session) -> Result<()> {
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
     let method = rig.method();
     let knee = ladder.knee();
-    session.document.commit = Some(Commit { method, record_bytes: RECORD, closed, open, knee });
-    Ok(())
+    Ok(Commit { method, record_bytes: RECORD, closed, open, knee })
 }

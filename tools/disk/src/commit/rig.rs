@@ -14,7 +14,7 @@ use wal::{Entry, HardState, Metadata, Method, OsIo, Start, Wal};
 use super::RECORD;
 use super::schedule::Waiting;
 use super::series::Series;
-use crate::phase::{Cost, Session};
+use crate::phase::Cost;
 
 /// Bytes a second that a point writes at most; it ends early on a disk that is faster.
 pub(super) const MOST_A_SECOND: u64 = 300_000_000;
@@ -40,7 +40,7 @@ pub(crate) struct Rig {
 }
 
 /// What loads of so long a time write.
-pub(crate) fn cost(time: Duration) -> Cost {
+pub(crate) fn load_cost(time: Duration) -> Cost {
     Cost {
         written: (time.as_secs_f64() * MOST_A_SECOND as f64) as u64,
         at_once: SEGMENTS * wal::Options::default().segment_bytes,
@@ -49,18 +49,8 @@ pub(crate) fn cost(time: Duration) -> Cost {
 }
 
 impl Rig {
-    /// The session's; made when it is first asked for.
-    pub(crate) fn of(session: &mut Session) -> Result<&mut Rig> {
-        if session.rig.is_none() {
-            let method = session.method();
-            let dir = session.dir.fresh("log")?;
-            session.rig = Some(Rig::create(dir, method, session.begun)?);
-        }
-        Ok(session.rig.as_mut().expect("it was made above"))
-    }
-
     /// In an empty directory.
-    fn create(dir: Scratch, method: Method, begun: Instant) -> Result<Rig> {
+    pub(crate) fn create(dir: Scratch, method: Method, begun: Instant) -> Result<Rig> {
         let io = Arc::new(OsIo::new());
         let options = wal::Options { method, ..wal::Options::default() };
         let metadata = Metadata("graven-disk".into());

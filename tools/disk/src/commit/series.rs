@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use measure::{Latencies, Timeline};
+use serde::{Deserialize, Serialize};
 
 use super::others::Others;
 use super::schedule::Waiting;
-use crate::overtime::{Doubt, LongWrite, Second, Span};
 
 /// Up to here a write costs as much as the smallest, on a device that deserves the name: what larger batches take says
 /// something about the load, not about the second.
@@ -22,6 +22,59 @@ const FEWEST: u64 = 5;
 const MISSING: Duration = Duration::from_millis(30);
 /// ...if it is more than this share of the time of its durable writes: on a slow disk it does not matter.
 const MISSING_SHARE: f64 = 0.2;
+
+/// One second of the run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Second {
+    /// Since the run began.
+    pub(crate) at: u32,
+    /// Durable writes of small batches that ended in it.
+    pub(crate) syncs: u64,
+    /// One in ten was shorter, microseconds: what a sync takes when nobody is in its way.
+    pub(crate) p10_us: f64,
+    /// Their median.
+    pub(crate) p50_us: f64,
+    /// Their 99th percentile.
+    pub(crate) p99_us: f64,
+    /// The longest, of batches of any size.
+    pub(crate) max_us: f64,
+    /// Why it says nothing about the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) doubt: Option<Doubt>,
+}
+
+/// Why a second says nothing about the disk by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Doubt {
+    /// The writing thread, or one that only sleeps and wakes, waited for a CPU.
+    CpuMissing,
+    /// Other processes of this machine wrote to the same device.
+    OthersWrote,
+    /// This program disturbed the disk on purpose.
+    Disturbed,
+    /// Too few small writes to say what one costs.
+    Quiet,
+}
+
+/// A durable write that took long.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LongWrite {
+    /// When it began, seconds since the run began.
+    pub(crate) at: f64,
+    /// How long it took, milliseconds.
+    pub(crate) ms: f64,
+    /// How long of it the writing thread waited for a CPU, at most, milliseconds.
+    pub(crate) cpu_ms: f64,
+}
+
+/// A phase of the run, in seconds since it began.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) name: String,
+    pub(crate) from: f64,
+    pub(crate) to: f64,
+}
 
 /// Seconds and long writes since the run began.
 pub(crate) struct Series {

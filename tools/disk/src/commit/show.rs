@@ -5,15 +5,12 @@ use measure::units::{bytes, micros, number, rounded};
 use measure::{Align, Table};
 
 use super::{Commit, Knee, Point};
-use crate::document::Document;
 
-pub(super) fn table(document: &Document) -> String {
-    document.commit.as_ref().map_or(String::new(), |commit| {
-        let mut text =
-            format!("Graven's own log ({}), records of {} bytes\n", commit.method, commit.record_bytes);
-        text += &points(commit).to_string();
-        text + &format!("\n{}\n", knee_text(commit))
-    })
+pub(crate) fn table(commit: &Commit) -> String {
+    let mut text =
+        format!("Graven's own log ({}), records of {} bytes\n", commit.method, commit.record_bytes);
+    text += &points(commit).to_string();
+    text + &format!("\n{}\n", knee_text(commit))
 }
 
 fn points(commit: &Commit) -> Table {
@@ -144,8 +141,7 @@ fn percentiles_title(commit: &Commit) -> String {
 }
 
 /// For the page.
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let commit = document.commit.as_ref()?;
+pub(crate) fn section(commit: &Commit) -> Section {
     let title = match commit.knee {
         Some(knee) => {
             let (at_least, rate) = (at_least(commit, knee), rounded(knee.per_second));
@@ -175,8 +171,8 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
     let curves =
         commit.closed.iter().map(|point| Curve { name: load_text(point), latencies: point.latency.clone() });
     let percentiles = Percentiles { curves: curves.collect(), ..Percentiles::default() };
-    Some(
-        Section::new("log", title)
+
+    Section::new("log", title)
             .with("Graven's own commit path: its log with segments and group commit, writers on a thread of their own. Open loop: records come at random moments, and latency counts from the moment a record was meant to come, so that a stall counts for everybody who came meanwhile.")
             .with(
                 Figure::new(bend_title(commit), Picture::Knee(bend))
@@ -190,8 +186,7 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
                 Figure::new(percentiles_title(commit), Picture::Percentiles(percentiles))
                     .caption("Latency of a record by its percentile, closed loop."),
             )
-            .with(points(commit)),
-    )
+            .with(points(commit))
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@ use measure::Tone;
 use measure::units::{micros, number, rounded};
 
 use super::Disk;
-use crate::document::{Document, Ending};
+use crate::document::{Answer, Document, Ending};
 use crate::predict::CLIENTS;
-use crate::verdict::Answer;
 
 /// Runs of one disk differ by less.
 const NOISE: f64 = 1.1;

@@ -15,19 +15,10 @@ use std::time::Duration;
 use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::commit::{Load, Rig};
-use crate::phase::{Cost, Phase, Session, Settings};
+use crate::commit::{Knee, Load, Rig, load_cost};
+use crate::phase::{Context, Cost, Settings};
 use companions::Companion;
-pub(crate) use show::section;
-
-/// See the module.
-pub(crate) const PHASE: Phase = Phase {
-    name: "disturbance",
-    about: "the log alone, and beside a checkpoint, a reader and a neighbor that syncs",
-    cost,
-    run,
-    table: show::table,
-};
+pub(crate) use show::{section, table};
 
 const SLICE: Duration = Duration::from_secs(2);
 const SHORTEST: Duration = Duration::from_millis(300);
@@ -78,9 +69,9 @@ fn slice(settings: &Settings) -> Duration {
     settings.scaled(SLICE).max(SHORTEST)
 }
 
-fn cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let time = slice(settings) * ROUNDS * (1 + Companion::ALL.len() as u32);
-    let log = crate::commit::cost(time);
+    let log = load_cost(time);
     Cost {
         written: log.written / 8 + companions::written(slice(settings) * ROUNDS),
         at_once: log.at_once + companions::AT_ONCE,
@@ -88,22 +79,22 @@ fn cost(settings: &Settings) -> Cost {
     }
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let time = slice(&session.settings);
-    let stop = session.stop.clone();
-    let knee = session.document.commit.as_ref().and_then(|commit| commit.knee);
+pub(crate) fn run(context: &Context, rig: &mut Rig, knee: Option<Knee>) -> Result<Disturbance> {
+    let time = slice(&context.settings);
+    let stop = &context.stop;
+
     let rate = knee.map_or(RATE, |knee| (knee.per_second * SHARE).min(MOST));
-    let dir = session.dir.fresh("companions")?;
+    let dir = context.dir.fresh("companions")?;
     let mut progress = Progress::new(ROUNDS as usize * (1 + Companion::ALL.len()));
-    let mut companions = Companion::prepare(dir.path(), &stop)?;
-    let rig = Rig::of(session)?;
+    let mut companions = Companion::prepare(dir.path(), stop)?;
+
     rig.series.phase("disturbance");
     let mut alone = Slices::named("alone");
     let mut beside: Vec<Slices> = Companion::ALL.iter().map(|kind| Slices::named(kind.name())).collect();
     for round in 1..=ROUNDS {
         progress.stage(&format!("alone, round {round}"));
         rig.settle()?;
-        let driven = rig.drive(Load::PerSecond(rate), time, &stop, &mut progress)?;
+        let driven = rig.drive(Load::PerSecond(rate), time, stop, &mut progress)?;
         alone.latency.merge(&driven.latency);
         alone.sync.merge(&driven.sync);
         for (companion, slices) in companions.iter_mut().zip(&mut beside) {
@@ -111,7 +102,7 @@ fn run(session: &mut Session) -> Result<()> {
             rig.settle()?;
             rig.series.disturb(true);
             let (driven, moved) =
-                companion.beside(|_| rig.drive(Load::PerSecond(rate), time, &stop, &mut progress))?;
+                companion.beside(|_| rig.drive(Load::PerSecond(rate), time, stop, &mut progress))?;
             rig.series.disturb(false);
             let driven = driven?;
             slices.latency.merge(&driven.latency);
@@ -119,6 +110,5 @@ fn run(session: &mut Session) -> Result<()> {
             slices.companion_bytes += moved / f64::from(ROUNDS);
         }
     }
-    session.document.disturbance = Some(Disturbance { rate, alone, beside });
-    Ok(())
+    Ok(Disturbance { rate, alone, beside })
 }

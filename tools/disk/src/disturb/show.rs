@@ -5,16 +5,13 @@ use measure::units::{bytes, micros, rounded};
 use measure::{Align, Table};
 
 use super::{Disturbance, Slices};
-use crate::document::Document;
 
-pub(super) fn table(document: &Document) -> String {
-    document.disturbance.as_ref().map_or(String::new(), |disturbance| {
-        let rate = rounded(disturbance.rate);
-        format!(
-            "Under disturbance, {rate} records/s offered; times of records (ratio: to alone)\n{}",
-            slices(disturbance)
-        )
-    })
+pub(crate) fn table(disturbance: &Disturbance) -> String {
+    let rate = rounded(disturbance.rate);
+    format!(
+        "Under disturbance, {rate} records/s offered; times of records (ratio: to alone)\n{}",
+        slices(disturbance)
+    )
 }
 
 fn all(disturbance: &Disturbance) -> impl Iterator<Item = &Slices> {
@@ -49,8 +46,7 @@ fn slices(disturbance: &Disturbance) -> Table {
 }
 
 /// For the page.
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let disturbance = document.disturbance.as_ref()?;
+pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
     let worst = disturbance
         .beside
         .iter()

@@ -20,17 +20,9 @@ use measure::disks::Stack;
 use measure::{Mount, Place, Result, Root, virtualization};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use show::section;
+pub(crate) use show::{section, table};
 
-use super::phase::{Cost, Phase, Session, Settings};
-
-pub(crate) const PHASE: Phase = Phase {
-    name: "environment",
-    about: "the device, the file system and what limits them",
-    cost: |_: &Settings| Cost { written: tried::BYTES, at_once: tried::BYTES, time: Duration::from_secs(2) },
-    run,
-    table: show::table,
-};
+use super::phase::{Context, Cost, Settings};
 
 /// Everything that was found.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -66,13 +58,16 @@ impl Fact {
     }
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let scratch = session.dir.fresh("environment")?;
+pub(crate) fn cost(_: &Settings) -> Cost {
+    Cost { written: tried::BYTES, at_once: tried::BYTES, time: Duration::from_secs(2) }
+}
+
+pub(crate) fn run(context: &Context) -> Result<Environment> {
+    let scratch = context.dir.fresh("environment")?;
     let at = Place::of(scratch.path());
     let mut facts = look(&Root::real(), &at);
-    facts.extend(tried::facts(scratch.path(), &session.stop)?);
-    session.document.environment = Some(Environment { facts });
-    Ok(())
+    facts.extend(tried::facts(scratch.path(), &context.stop)?);
+    Ok(Environment { facts })
 }
 
 /// What files say.

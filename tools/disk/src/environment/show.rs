@@ -4,7 +4,6 @@ use measure::Tone;
 use measure::report::{self, Section};
 
 use super::{Environment, Fact, Level};
-use crate::document::Document;
 use crate::terminal::wrapped;
 
 /// Columns of a terminal, less those of mark and name.
@@ -12,10 +11,9 @@ const NAME: usize = 22;
 const TEXT: usize = 80 - NAME - 2;
 
 /// One line a fact; those that matter with their reason below.
-pub(super) fn table(document: &Document) -> String {
-    let Some(Environment { facts }) = &document.environment else { return String::new() };
+pub(crate) fn table(environment: &Environment) -> String {
     let mut out = String::from("Environment (! worth changing, * worth knowing)\n");
-    for fact in facts {
+    for fact in &environment.facts {
         let mark = match fact.level {
             Level::Fine => ' ',
             Level::Note => '*',
@@ -40,15 +38,15 @@ fn spaced(text: &str) -> String {
     text.replace(',', ", ").replace(",  ", ", ")
 }
 
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let facts = &document.environment.as_ref()?.facts;
+pub(crate) fn section(environment: &Environment) -> Section {
+    let facts = &environment.facts;
     let title = match facts.iter().filter(|fact| fact.level == Level::Warning).count() {
         0 => "Nothing about the machine speaks against it".to_owned(),
         1 => "One thing about the machine is worth changing".to_owned(),
         several => format!("{several} things about the machine are worth changing"),
     };
     let shown: Vec<_> = facts.iter().map(shown).collect();
-    Some(Section::new("environment", title).with(shown))
+    Section::new("environment", title).with(shown)
 }
 
 fn shown(fact: &Fact) -> report::Fact {

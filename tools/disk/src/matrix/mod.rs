@@ -26,19 +26,11 @@ use rand_chacha::rand_core::SeedableRng;
 use wal::OsIo;
 
 pub(crate) use measured::{Cell, Extents, Matrix, Picked};
-pub(crate) use show::section;
+pub(crate) use show::{section, table};
 pub(crate) use ways::Way;
 
-use super::phase::{Cost, Phase, Session, Settings};
+use super::phase::{Context, Cost, Settings};
 use rounds::Rounds;
-
-pub(crate) const PHASE: Phase = Phase {
-    name: "matrix",
-    about: "which way of making a write durable is fastest here",
-    cost,
-    run,
-    table: show::table,
-};
 
 /// Bytes of the writes that are compared.
 pub(crate) const SIZES: [usize; 6] = [512, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
@@ -56,14 +48,14 @@ fn rounds(settings: &Settings) -> usize {
     ((ROUNDS * settings.scale) as usize).max(FEWEST_ROUNDS)
 }
 
-fn cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let written = Rounds::bytes(rounds(settings)) + places::BYTES;
     Cost { written, at_once: places::BYTES, time: settings.scaled(TIME) }
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let settings = &session.settings;
-    let scratch = session.dir.fresh("matrix")?;
+pub(crate) fn run(context: &Context) -> Result<Matrix> {
+    let settings = &context.settings;
+    let scratch = context.dir.fresh("matrix")?;
     let probe = wal::probe(scratch.path(), &OsIo::new(), Instant::now);
     let generator = ChaCha8Rng::seed_from_u64(SEED);
     let mut all = Rounds::prepare(scratch.path(), generator)?;
@@ -74,7 +66,7 @@ fn run(session: &mut Session) -> Result<()> {
     // Slow disks get fewer rounds, but never none.
     while done < most && (done == 0 || begun.elapsed() < time) {
         let visit_time = time / (FEWEST_ROUNDS * all.cells()) as u32;
-        all.round(done, visit_time, &session.stop)?;
+        all.round(done, visit_time, &context.stop)?;
         done += 1;
         if done == 1 || done % 10 == 0 {
             note(format_args!("matrix: {done} of up to {most} rounds"));
@@ -85,6 +77,5 @@ fn run(session: &mut Session) -> Result<()> {
     if let Some(best) = matrix.find(Extents::Written, Way::DirectDsync, 4096).and_then(Cell::measured) {
         note(format_args!("matrix: 4 KiB, written space, direct-dsync: {}", micros(best.median_us)));
     }
-    session.document.matrix = Some(matrix);
-    Ok(())
+    Ok(matrix)
 }

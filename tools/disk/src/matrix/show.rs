@@ -6,7 +6,6 @@ use measure::units::{micros, number};
 use super::measured::{Cell, Extents, Matrix, Measured, Outcome};
 use super::statistics::CONFIDENCE;
 use super::{SIZES, Way};
-use crate::document::Document;
 use crate::terminal::wrapped;
 
 /// Sizes as heads of columns.
@@ -19,8 +18,7 @@ fn head(bytes: usize) -> String {
 }
 
 /// For each kind of space one table, at most 80 columns wide.
-pub(super) fn table(document: &Document) -> String {
-    let Some(matrix) = &document.matrix else { return String::new() };
+pub(crate) fn table(matrix: &Matrix) -> String {
     let mut out = "Ways of making a write durable: median in microseconds, and by how many percent\n\
                    its interval reaches from it.\n"
         .to_owned();
@@ -118,8 +116,7 @@ fn capital(text: &str) -> String {
 }
 
 /// The same as a colored picture.
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let matrix = document.matrix.as_ref()?;
+pub(crate) fn section(matrix: &Matrix) -> Section {
     let title = match &matrix.picked {
         Some(picked) => capital(&picked.text),
         None => "Ways of making a write durable".to_owned(),
@@ -178,7 +175,7 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
         }
     }
     let ways: Vec<_> = Way::ALL.iter().map(|way| report::Fact::new(way.name(), about(*way))).collect();
-    Some(section.with(ways))
+    section.with(ways)
 }
 
 fn about(way: Way) -> String {
@@ -225,9 +222,7 @@ mod tests {
 
     #[test]
     fn an_interval_is_shown_where_it_is_one_and_with_its_own_certainty() {
-        let mut document = Document::new(std::path::Path::new("/data"), false);
-        document.matrix = Some(matrix([10, 10, 10, 10, 3, 3]));
-        let text = table(&document);
+        let text = table(&matrix([10, 10, 10, 10, 3, 3]));
         let flat = |text: &str| text.replace('\n', " ");
         assert!(flat(&text).contains("hold the true medians in 97 % of cases; where the visits"), "{text}");
         let row = text.lines().find(|line| line.starts_with("+ fdatasync")).unwrap();
@@ -237,13 +232,12 @@ mod tests {
         let logs: Vec<&str> =
             text.lines().filter_map(|line| line.strip_prefix("+ ")?.split(' ').next()).collect();
         assert_eq!(logs[..4], ["fdatasync", "dsync", "direct-dsync", "ring"], "{text}");
-        document.matrix = Some(matrix([20, 20, 20, 20, 7, 7]));
-        let text = table(&document);
+        let text = table(&matrix([20, 20, 20, 20, 7, 7]));
         assert!(flat(&text).contains("in 95 to 98 % of") && !text.contains('~'), "{text}");
         // Of a slow disk's five rounds even the widest interval is not sure enough.
-        document.matrix = Some(matrix([5, 5, 5, 5, 1, 1]));
-        let text = table(&document);
+        let slow = matrix([5, 5, 5, 5, 1, 1]);
+        let text = table(&slow);
         assert!(flat(&text).contains("no intervals (~)") && !flat(&text).contains("% of cases"), "{text}");
-        assert!(!format!("{:?}", section(&document)).contains("95 %"));
+        assert!(!format!("{:?}", section(&slow)).contains("95 %"));
     }
 }

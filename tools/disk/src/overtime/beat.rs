@@ -5,9 +5,9 @@
 
 use std::f64::consts::TAU;
 
+use super::Finding;
 use super::levels::median;
-use super::stalls::LongWrite;
-use super::{Doubt, Finding, Second};
+use crate::commit::{Doubt, LongWrite, Second};
 
 /// Periods that are looked for, seconds; the longest also fits three times into what was seen.
 const SHORTEST: f64 = 1.5;

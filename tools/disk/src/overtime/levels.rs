@@ -1,6 +1,7 @@
 //! What the level of the seconds does: falls, drifts, tails.
 
-use super::{Finding, Second};
+use super::Finding;
+use crate::commit::Second;
 
 /// Seconds that a level must be seen before and after a fall.
 const BEFORE: usize = 5;

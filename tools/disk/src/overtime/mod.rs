@@ -13,7 +13,7 @@
 //! | [`Finding::Drift`] | syncs that become slower and slower, without a step |
 //!
 //! A second in which this program did not get the CPU, or in which other processes of this machine wrote to the device,
-//! says nothing about the disk. Such seconds are marked ([`Doubt`]) and left out; so are the long writes in them. The
+//! says nothing about the disk. Such seconds are marked ([`crate::commit::Doubt`]) and left out; so are the long writes in them. The
 //! thresholds are such that a plain disk on a noisy machine has no finding in ten runs.
 
 mod beat;
@@ -24,43 +24,10 @@ mod stalls;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use run::{OverTime, PHASE, Span};
-pub(crate) use show::section;
-pub(crate) use stalls::LongWrite;
+pub(crate) use run::{OverTime, cost, run};
+pub(crate) use show::{section, table};
 
-/// One second of the run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Second {
-    /// Since the run began.
-    pub(crate) at: u32,
-    /// Durable writes of small batches that ended in it.
-    pub(crate) syncs: u64,
-    /// One in ten was shorter, microseconds: what a sync takes when nobody is in its way.
-    pub(crate) p10_us: f64,
-    /// Their median.
-    pub(crate) p50_us: f64,
-    /// Their 99th percentile.
-    pub(crate) p99_us: f64,
-    /// The longest, of batches of any size.
-    pub(crate) max_us: f64,
-    /// Why it says nothing about the disk.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) doubt: Option<Doubt>,
-}
-
-/// Why a second says nothing about the disk by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Doubt {
-    /// The writing thread, or one that only sleeps and wakes, waited for a CPU.
-    CpuMissing,
-    /// Other processes of this machine wrote to the same device.
-    OthersWrote,
-    /// This program disturbed the disk on purpose.
-    Disturbed,
-    /// Too few small writes to say what one costs.
-    Quiet,
-}
+use crate::commit::{LongWrite, Second};
 
 /// Something the disk does beside its plain work. Times are seconds since the run began.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -6,18 +6,9 @@ use measure::units::rounded;
 use measure::{Latencies, Progress, Result, Timeline};
 use serde::{Deserialize, Serialize};
 
-use super::{Doubt, Finding, LongWrite, Second, findings};
-use crate::commit::{Load, Rig};
-use crate::phase::{Cost, Phase, Session, Settings};
-
-/// See the module.
-pub(crate) const PHASE: Phase = Phase {
-    name: "time",
-    about: "a steady load at half the knee, 20,000 a second at most, second by second",
-    cost,
-    run,
-    table: super::show::table,
-};
+use super::{Finding, findings};
+use crate::commit::{Doubt, Knee, Load, LongWrite, Rig, Second, Span, load_cost};
+use crate::phase::{Context, Cost, Settings};
 
 const STEADY: Duration = Duration::from_secs(60);
 const SHORTEST: Duration = Duration::from_secs(2);
@@ -53,14 +44,6 @@ pub(crate) struct OverTime {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// A phase of the run, in seconds since it began.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Span {
-    pub(crate) name: String,
-    pub(crate) from: f64,
-    pub(crate) to: f64,
-}
-
 impl OverTime {
     /// Share of the seconds, those disturbed on purpose left out, that say nothing for this reason.
     pub(crate) fn doubtful(&self, doubt: Doubt) -> f64 {
@@ -89,28 +72,27 @@ impl OverTime {
     }
 }
 
-fn cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let time = settings.scaled(STEADY).max(SHORTEST);
-    let log = crate::commit::cost(time);
+    let log = load_cost(time);
     Cost { written: log.written / 4, ..log }
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let time = session.settings.scaled(STEADY).max(SHORTEST);
-    let stop = session.stop.clone();
-    let knee = session.document.commit.as_ref().and_then(|commit| commit.knee);
+pub(crate) fn run(context: &Context, rig: &mut Rig, knee: Option<Knee>) -> Result<OverTime> {
+    let time = context.settings.scaled(STEADY).max(SHORTEST);
+
     let rate = knee.map_or(RATE, |knee| (knee.per_second * SHARE).min(MOST));
     let mut progress = Progress::new(1);
     progress.stage(&format!("a steady {} records a second", rounded(rate)));
-    let rig = Rig::of(session)?;
+
     rig.series.phase("time");
-    let driven = rig.drive(Load::PerSecond(rate), time, &stop, &mut progress)?;
+    let driven = rig.drive(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
     let seconds = rig.series.seconds().to_vec();
     let mut long = rig.series.long();
     let findings = findings(&seconds, &long);
     long.sort_by(|one, other| other.ms.total_cmp(&one.ms));
     long.truncate(MOST_LONG);
-    session.document.over_time = Some(OverTime {
+    Ok(OverTime {
         rate,
         achieved: driven.achieved,
         steady: driven.timeline,
@@ -120,6 +102,5 @@ fn run(session: &mut Session) -> Result<()> {
         seconds,
         long,
         findings,
-    });
-    Ok(())
+    })
 }

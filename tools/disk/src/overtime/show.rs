@@ -4,26 +4,24 @@ use measure::Tone;
 use measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan};
 use measure::units::{micros, percent, rounded};
 
-use super::{Doubt, OverTime};
-use crate::document::Document;
+use super::OverTime;
+use crate::commit::{Doubt, Second};
 
-pub(super) fn table(document: &Document) -> String {
-    document.over_time.as_ref().map_or(String::new(), |time| {
-        let latency = time.steady.total().summary();
-        let mut text = format!(
-            "Over time: {} records/s for {} s, p50 {}, p99 {}, p99.9 {}, max {}\n",
-            rounded(time.rate),
-            time.steady.len(),
-            micros(latency.p50_us),
-            micros(latency.p99_us),
-            micros(latency.p999_us),
-            micros(latency.max_us)
-        );
-        for line in findings(time).into_iter().chain(conditions(time)) {
-            text += &format!("  {line}\n");
-        }
-        text
-    })
+pub(crate) fn table(time: &OverTime) -> String {
+    let latency = time.steady.total().summary();
+    let mut text = format!(
+        "Over time: {} records/s for {} s, p50 {}, p99 {}, p99.9 {}, max {}\n",
+        rounded(time.rate),
+        time.steady.len(),
+        micros(latency.p50_us),
+        micros(latency.p99_us),
+        micros(latency.p999_us),
+        micros(latency.max_us)
+    );
+    for line in findings(time).into_iter().chain(conditions(time)) {
+        text += &format!("  {line}\n");
+    }
+    text
 }
 
 fn findings(time: &OverTime) -> Vec<String> {
@@ -50,8 +48,7 @@ fn conditions(time: &OverTime) -> Vec<String> {
 }
 
 /// For the page.
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let time = document.over_time.as_ref()?;
+pub(crate) fn section(time: &OverTime) -> Section {
     let title = match &time.findings[..] {
         [] => "Over time the disk stays as it is".to_owned(),
         [one] => format!("Over time: {}", headline(one)),
@@ -71,7 +68,7 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
         .collect();
     let whole = HeatMap { timeline: time.syncs.clone(), spans: spans.clone(), ..HeatMap::default() };
     let steady = HeatMap { timeline: time.steady.clone(), ..HeatMap::default() };
-    let line = |name: &str, value: fn(&super::Second) -> f64| Line {
+    let line = |name: &str, value: fn(&Second) -> f64| Line {
         name: name.to_owned(),
         points: time
             .seconds
@@ -92,8 +89,8 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
         spans,
         ..Lines::default()
     };
-    Some(
-        section
+
+    section
             .with(
                 Figure::new(
                     format!(
@@ -119,8 +116,7 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
                     Picture::HeatMap(steady),
                 )
                 .caption("Records of the steady section, from their intended start."),
-            ),
-    )
+            )
 }
 
 /// What the lines by the second show.

@@ -1,9 +1,8 @@
 //! Single writes that took very long.
 
-use serde::{Deserialize, Serialize};
-
+use super::Finding;
 use super::levels::median;
-use super::{Doubt, Finding, Second};
+use crate::commit::{Doubt, LongWrite, Second};
 
 /// Shorter ones are not looked at, milliseconds.
 const SHORTEST_MS: f64 = 20.0;
@@ -18,17 +17,6 @@ const SINGLE_TIMES_QUIET: f64 = 50.0;
 const CPU_SHARE: f64 = 0.3;
 /// More single ones than this are not a list but noise: only the longest are told.
 const MOST: usize = 3;
-
-/// A durable write that took long.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LongWrite {
-    /// When it began, seconds since the run began.
-    pub(crate) at: f64,
-    /// How long it took, milliseconds.
-    pub(crate) ms: f64,
-    /// How long of it the writing thread waited for a CPU, at most, milliseconds.
-    pub(crate) cpu_ms: f64,
-}
 
 /// The long writes that are the disk's, long compared with the quiet sync. From `slow_from` on writes are slow for another
 /// reason.

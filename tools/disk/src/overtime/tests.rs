@@ -4,6 +4,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::commit::Doubt;
 
 const SEEDS: u64 = 20;
 const QUIET_US: f64 = 90.0;

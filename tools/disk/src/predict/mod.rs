@@ -26,21 +26,13 @@ use measure::{Latencies, Progress, Result, WalMethod};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use serve::{Arguments as ServeArguments, run as serve};
-pub(crate) use show::section;
+pub(crate) use show::{section, table};
 
 use crate::commit::settle_files;
-use crate::phase::{Cost, Phase, Session, Settings};
+use crate::overtime::OverTime;
+use crate::phase::{Context, Cost, Settings};
 use member::Member;
 use sustained::Level;
-
-/// See the module.
-pub(crate) const PHASE: Phase = Phase {
-    name: "prediction",
-    about: "puts a second of a real server: a Graven of its own, under load",
-    cost,
-    run,
-    table: show::table,
-};
 
 /// Clients that a prediction is made for.
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 1_000];
@@ -123,7 +115,7 @@ fn warm_up(settings: &Settings) -> Duration {
     settings.scaled(WARM_UP).clamp(SHORTEST, WARM_UP)
 }
 
-fn cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let each = time(settings) + warm_up(settings);
     // A lone client's puts, of which each is a block of the log, are less than what is left out of account below.
     let puts = (each * (CLIENTS.len() as u32 - 1)).as_secs_f64() * MOST_PUTS;
@@ -135,16 +127,18 @@ fn cost(settings: &Settings) -> Cost {
     }
 }
 
-fn run(session: &mut Session) -> Result<()> {
-    let (time, warm_up) = (time(&session.settings), warm_up(&session.settings));
-    let method = session.method();
-    // The log of the sections before has done its work, and its files would be in the way.
-    session.rig = None;
-    settle_files(session.dir.path())?;
-    let stop = session.stop.clone();
+pub(crate) fn run(
+    context: &Context,
+    method: wal::Method,
+    over_time: Option<&OverTime>,
+) -> Result<Prediction> {
+    let (time, warm_up) = (time(&context.settings), warm_up(&context.settings));
+
+    settle_files(context.dir.path())?;
+    let stop = &context.stop;
     let mut progress = Progress::new(CLIENTS.len());
-    let dir = session.dir.fresh("member")?;
-    let mut member = Member::start(dir.path(), method, &stop)?;
+    let dir = context.dir.fresh("member")?;
+    let mut member = Member::start(dir.path(), method, stop)?;
     let mut prediction = Prediction {
         connections: None,
         method: WalMethod::from(method).name(),
@@ -153,18 +147,16 @@ fn run(session: &mut Session) -> Result<()> {
     };
     for clients in CLIENTS {
         progress.stage(&format!("a server, {clients} {}", if clients == 1 { "client" } else { "clients" }));
-        let (puts, connections) = served::load(&mut member, clients, warm_up, time, &stop, &mut progress)?;
+        let (puts, connections) = served::load(&mut member, clients, warm_up, time, stop, &mut progress)?;
         prediction.connections = Some(connections);
         prediction.puts.push(puts);
     }
     // It ends before its directory does.
     drop(member);
     drop(dir);
-    prediction.level =
-        session.document.over_time.as_ref().and_then(|time| sustained::level(&prediction, time));
+    prediction.level = over_time.and_then(|time| sustained::level(&prediction, time));
     if let Some(level) = prediction.level {
         sustained::bring_down(&mut prediction.puts, level);
     }
-    session.document.prediction = Some(prediction);
-    Ok(())
+    Ok(prediction)
 }

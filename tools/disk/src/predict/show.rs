@@ -5,17 +5,14 @@ use measure::units::{micros, number, percent, rounded};
 use measure::{Align, Table};
 
 use super::{Prediction, Puts};
-use crate::document::Document;
 
-pub(super) fn table(document: &Document) -> String {
-    document.prediction.as_ref().map_or(String::new(), |prediction| {
-        let mut text =
-            format!("A real Graven here, puts of 256 bytes, clients on this machine\n{}\n", puts(prediction));
-        for line in lines(prediction) {
-            text += &format!("  {line}\n");
-        }
-        text
-    })
+pub(crate) fn table(prediction: &Prediction) -> String {
+    let mut text =
+        format!("A real Graven here, puts of 256 bytes, clients on this machine\n{}\n", puts(prediction));
+    for line in lines(prediction) {
+        text += &format!("  {line}\n");
+    }
+    text
 }
 
 fn puts(prediction: &Prediction) -> Table {
@@ -103,8 +100,7 @@ fn uneven(one: &Puts) -> Option<String> {
 }
 
 /// For the page.
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let prediction = document.prediction.as_ref()?;
+pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let many = prediction.at(64)?;
     let title = format!("A server reaches {} puts a second with 64 clients", rounded(many.per_second));
     let mut section = Section::new("prediction", title);

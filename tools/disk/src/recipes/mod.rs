@@ -16,17 +16,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};
 use follow::{Job, follow};
-pub(crate) use show::section;
+pub(crate) use show::{section, table};
 
-use super::phase::{Cost, Phase, Session, Settings};
-
-pub(crate) const PHASE: Phase = Phase {
-    name: "recipes",
-    about: "the fio recipes of IBM and OpenShift, for comparison",
-    cost,
-    run,
-    table: show::table,
-};
+use super::phase::{Context, Cost, Settings};
 
 /// A recipe as it was published.
 #[derive(Clone, Copy, Debug)]
@@ -97,18 +89,18 @@ fn longest(settings: &Settings) -> Duration {
     if settings.scale < 1.0 { settings.scaled(4 * USUAL).max(Duration::from_secs(2)) } else { LONGEST }
 }
 
-fn cost(settings: &Settings) -> Cost {
+pub(crate) fn cost(settings: &Settings) -> Cost {
     let written = RECIPES.iter().map(|recipe| recipe.job.total).sum();
     let at_once = RECIPES.iter().map(|recipe| recipe.job.total).max().unwrap_or(0);
     let time = USUAL.min(longest(settings)) * RECIPES.len() as u32;
     Cost { written, at_once, time }
 }
 
-fn run(session: &mut Session) -> Result<()> {
+pub(crate) fn run(context: &Context) -> Result<Recipes> {
     let mut rows = Vec::new();
     for recipe in RECIPES {
-        let scratch = session.dir.fresh(recipe.name)?;
-        let followed = follow(recipe.job, scratch.path(), longest(&session.settings), &session.stop)?;
+        let scratch = context.dir.fresh(recipe.name)?;
+        let followed = follow(recipe.job, scratch.path(), longest(&context.settings), &context.stop)?;
         note(format_args!("recipes: {}: p99 {}", recipe.name, micros(followed.sync.micros(0.99))));
         rows.push(Row {
             name: recipe.name.to_owned(),
@@ -121,6 +113,5 @@ fn run(session: &mut Session) -> Result<()> {
             sync: followed.sync,
         });
     }
-    session.document.recipes = Some(Recipes { rows });
-    Ok(())
+    Ok(Recipes { rows })
 }

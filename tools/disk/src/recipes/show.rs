@@ -4,11 +4,10 @@ use measure::report::Section;
 use measure::units::{micros, rounded};
 use measure::{Align, Cell, Table, Tone};
 
-use crate::document::Document;
+use super::Recipes;
 use crate::terminal::wrapped;
 
-fn rows(document: &Document) -> Option<Table> {
-    let recipes = document.recipes.as_ref()?;
+fn rows(recipes: &Recipes) -> Table {
     let heads = [
         ("recipe", Align::Left),
         ("syncs", Align::Right),
@@ -34,11 +33,11 @@ fn rows(document: &Document) -> Option<Table> {
             Cell::new(says, tone),
         ]);
     }
-    Some(table)
+    table
 }
 
-pub(super) fn table(document: &Document) -> String {
-    let (Some(recipes), Some(table)) = (&document.recipes, rows(document)) else { return String::new() };
+pub(crate) fn table(recipes: &Recipes) -> String {
+    let table = rows(recipes);
     let mut out = format!("Known recipes (one writer, write + fdatasync; times of the fdatasync)\n{table}\n");
     for row in &recipes.rows {
         let end = if row.complete { "" } else { ", cut off before its end" };
@@ -49,8 +48,7 @@ pub(super) fn table(document: &Document) -> String {
     out
 }
 
-pub(crate) fn section(document: &Document) -> Option<Section> {
-    let recipes = document.recipes.as_ref()?;
+pub(crate) fn section(recipes: &Recipes) -> Section {
     let passed = recipes.rows.iter().filter(|row| row.passes()).count();
     let title = match (passed, recipes.rows.len()) {
         (passed, all) if passed == all => "The known recipes say yes".to_owned(),
@@ -59,10 +57,10 @@ pub(crate) fn section(document: &Document) -> Option<Section> {
     };
     let text = "What fio does with these recipes: one writer, each write followed by one fdatasync, whose time is shown. \
                 They say nothing about several writers, disturbance, or the minutes after.";
-    let mut section = Section::new("recipes", title).with(text).with(rows(document)?);
+    let mut section = Section::new("recipes", title).with(text).with(rows(recipes));
     for row in &recipes.rows {
         let end = if row.complete { "" } else { ", cut off before its end" };
         section = section.with(format!("{}: {}{end}.", row.name, row.by));
     }
-    Some(section)
+    section
 }

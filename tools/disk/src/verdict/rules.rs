@@ -19,9 +19,9 @@
 use measure::Latencies;
 use measure::units::{micros, number, rounded};
 
-use super::{Answer, Demand, Size, Timeouts, Verdict};
-use crate::document::Document;
-use crate::overtime::{Doubt, Finding};
+use crate::commit::Doubt;
+use crate::document::{Answer, Demand, Document, Size, Timeouts, Verdict};
+use crate::overtime::Finding;
 use crate::phase::Thresholds;
 
 /// etcd's bounds.
@@ -95,7 +95,7 @@ struct Figures {
     quick: bool,
 }
 
-pub(super) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
+pub(crate) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
     let figures = Figures::of(document);
     let doubts = doubts(document, &figures);
     // Where the CPU was missing or others wrote for most of the time, the figures are those of the machine's other work: what is bad
@@ -278,9 +278,9 @@ mod tests {
     use measure::Timeline;
 
     use super::*;
-    use crate::commit::{Commit, Knee};
+    use crate::commit::{Commit, Knee, Second};
     use crate::disturb::{Disturbance, Slices};
-    use crate::overtime::{OverTime, Second};
+    use crate::overtime::OverTime;
 
     fn latencies(count: u64, us: u64) -> Latencies {
         let mut latencies = Latencies::new();

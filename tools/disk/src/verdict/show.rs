@@ -1,23 +1,19 @@
 //! The verdict in the terminal, and the page made of a whole document.
 
-use measure::report::{Fact, Page, Section, Verdict as PageVerdict};
+use measure::report::{Fact, Section, Verdict as PageVerdict};
 use measure::units::{micros, rounded};
 use measure::{Align, Cell, Table, Tone};
 
-use super::{Answer, Size, Verdict};
-use crate::document::Document;
-use crate::{commit, disturb, environment, matrix, overtime, predict, recipes};
+use crate::document::{Answer, Document, Size, Verdict};
+use crate::overtime;
 
-pub(super) fn table(document: &Document) -> String {
-    document.verdict.as_ref().map_or(String::new(), |verdict| {
-        let mut text =
-            format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), of_whom(verdict), demands(verdict));
-        for doubt in &verdict.doubts {
-            text += &format!("  but: {doubt}\n");
-        }
-        timeouts(document, verdict).into_iter().for_each(|line| text += &format!("{line}\n"));
-        text
-    })
+pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
+    let mut text = format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), of_whom(verdict), demands(verdict));
+    for doubt in &verdict.doubts {
+        text += &format!("  but: {doubt}\n");
+    }
+    timeouts(document, verdict).into_iter().for_each(|line| text += &format!("{line}\n"));
+    text
 }
 
 /// For whom it is said, and who is told otherwise.
@@ -72,40 +68,15 @@ fn tone(answer: Answer) -> Tone {
     }
 }
 
-/// Everything a document holds, as one page.
-pub(crate) fn page(document: &Document) -> Page {
-    let mut page = Page {
-        title: format!("What the disk of {} is worth to a control plane", document.dir),
-        subtitle: {
-            let quick = "A quick run: it shows that everything works, and proves little.";
-            let said = [document.ending.complaint(), document.quick.then_some(quick)];
-            said.into_iter().flatten().collect::<Vec<_>>().join(" ")
-        },
-        verdict: document.verdict.as_ref().map(|verdict| headline(document, verdict)),
-        footer: format!("Made by graven-disk {}.", document.program),
-        ..Page::default()
-    };
-    let sections = [
-        document.verdict.as_ref().map(|verdict| {
-            let section = Section::new("verdict", "For which size, and why").with(demands(verdict));
-            match timeouts(document, verdict) {
-                Some(line) => section.with(line.as_str()),
-                None => section,
-            }
-        }),
-        environment::section(document),
-        matrix::section(document),
-        recipes::section(document),
-        commit::section(document),
-        disturb::section(document),
-        overtime::section(document),
-        predict::section(document),
-    ];
-    page.sections = sections.into_iter().flatten().collect();
-    page
+pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
+    let section = Section::new("verdict", "For which size, and why").with(demands(verdict));
+    match timeouts(document, verdict) {
+        Some(line) => section.with(line.as_str()),
+        None => section,
+    }
 }
 
-fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
+pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     let asked = verdict.sizes.first().map_or("", |size| size.name.as_str());
     let largest = verdict
         .sizes
@@ -163,8 +134,8 @@ fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Timeouts;
     use super::*;
+    use crate::document::Timeouts;
 
     fn verdict(outcome: Answer, kubernetes: Answer) -> Verdict {
         let size = |name: &str, answer| Size { name: name.to_owned(), answer, demands: Vec::new() };

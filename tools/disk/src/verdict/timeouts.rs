@@ -5,16 +5,7 @@
 //! own. So the heartbeat covers the p99.9 of a sync twice, and the election timeout the longest that was seen, twice;
 //! never below etcd's defaults, never above etcd's limit of 50 s.
 
-use serde::{Deserialize, Serialize};
-
-/// Milliseconds, as the flags take them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Timeouts {
-    /// `--heartbeat-interval`
-    pub(crate) heartbeat_ms: u64,
-    /// `--election-timeout`
-    pub(crate) election_ms: u64,
-}
+use crate::document::Timeouts;
 
 /// etcd's defaults, and its limit.
 const HEARTBEAT_MS: u64 = 100;

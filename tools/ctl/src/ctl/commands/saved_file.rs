@@ -98,10 +98,7 @@ impl SavedFile {
             format!("could not rename {part} to {path} (rename {part} {path}: {why})")
         })?;
         self.is_complete = true;
-        // The name has to be durable too.
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(parent.unwrap_or(Path::new(".")))
-            .and_then(|directory| directory.sync_all())
+        files::sync_parent(&self.path)
             .map_err(|error| format!("could not fsync the directory of {path}: {error}"))
     }
 

@@ -1,6 +1,6 @@
 //! etcd's data directory in the making: there as a whole, or not at all.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, BufWriter};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -67,21 +67,14 @@ impl Target {
             if scratch.exists() {
                 fs::remove_file(&scratch)?;
             }
-            [self.snap(), self.wal(), self.part.clone()].iter().try_for_each(|dir| sync(dir))?;
-            fs::rename(&self.part, self.dir.join("member"))?;
-            sync(&self.dir)?;
-            let parent = self.dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-            sync(parent.unwrap_or(Path::new(".")))
+            [self.snap(), self.wal(), self.part.clone()].iter().try_for_each(|dir| files::sync_dir(dir))?;
+            files::rename_synced(&self.part, &self.dir.join("member"))?;
+            files::sync_parent(&self.dir)
         };
         finished().map_err(|error| said(&self.dir, &error))?;
         self.is_complete = true;
         Ok(())
     }
-}
-
-/// Makes the names in a directory durable.
-fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 impl Drop for Target {

@@ -240,11 +240,7 @@ impl Book {
             length = head.len() as u64;
         }
         file.sync_all().map_err(fail)?;
-        let dir = match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(fail)?;
+        files::sync_parent(path).map_err(fail)?;
         Ok(Book { file, path: path.to_owned(), runs, length, limit, broken: false })
     }
 

@@ -115,15 +115,10 @@ fn prepare(folder: &Path, claim: &Claim, plan: &Plan, run: &Run, begun: Instant)
         }
         hands.push(lane);
     }
-    sync(folder)?;
-    if let Some(parent) = folder.parent() {
-        sync(parent)?;
+    for dir in folder.ancestors().take(2) {
+        files::sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
     Ok(hands)
-}
-
-fn sync(path: &Path) -> Result<()> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(Error::io("sync", path))
 }
 
 /// Runs the lanes until one of them fails, or the end.

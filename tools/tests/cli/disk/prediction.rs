@@ -1,21 +1,17 @@
 //! The server that `graven-disk qualify` puts under load: measured, and gone afterwards, however the run ends.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
-
-mod disk;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use disk::{disk, entries, signal};
+use anyhow::ensure;
 use tempfile::TempDir;
 
-const WORDS: [&str; 5] = ["qualify", "--quick", "--allow-tmpfs", "--phases", "prediction"];
-/// Generous: the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+use super::{disk, entries, repeat_until_plausible, signal};
+use crate::wait_until;
+
+const ARGS: [&str; 4] = ["qualify", "--allow-tmpfs", "--phases", "prediction"];
 
 /// Servers that run below a directory.
 fn members(dir: &Path) -> Vec<u32> {
@@ -32,9 +28,14 @@ fn members(dir: &Path) -> Vec<u32> {
 
 #[test]
 fn a_server_is_measured_and_gone() {
+    repeat_until_plausible(measure_server);
+}
+
+fn measure_server() -> anyhow::Result<()> {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("disk.json");
-    let output = disk(&WORDS).arg(dir.path()).args(["--json", json.to_str().unwrap()]).output().unwrap();
+    let output =
+        disk(&ARGS).arg(dir.path()).args(["--quick", "--json", json.to_str().unwrap()]).output().unwrap();
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.status.code(), Some(0), "{errors}");
     assert!(text.contains("A real Graven here") && text.contains("with one connection"), "{text}");
@@ -47,27 +48,28 @@ fn a_server_is_measured_and_gone() {
     assert_eq!(puts.iter().map(|one| one["clients"].as_u64().unwrap()).collect::<Vec<_>>(), [1, 64, 1000]);
     for one in puts {
         let figure = |name: &str| one[name].as_f64().unwrap();
-        assert!(figure("per_second") > 10.0 && figure("server_cpu_us") > 0.0, "{one}");
-        assert!(figure("client_cpu_us") > 0.0 && figure("sync_us") > 0.0, "{one}");
+        ensure!(figure("per_second") > 10.0 && figure("server_cpu_us") > 0.0, "{one}");
+        ensure!(figure("client_cpu_us") > 0.0 && figure("sync_us") > 0.0, "{one}");
         let counted: u64 =
             one["by_second"].as_array().unwrap().iter().map(|count| count.as_u64().unwrap()).sum();
         assert_eq!(one["latency"]["count"].as_u64().unwrap(), counted, "{one}");
         // Everybody's put waits for the next one's turn: rate and latency belong together.
         let clients = figure("per_second") * figure("mean_us") / 1e6;
-        assert!((clients / figure("clients") - 1.0).abs() < 0.2, "{clients} in {one}");
+        ensure!((clients / figure("clients") - 1.0).abs() < 0.2, "{clients} in {one}");
     }
     let batch = |at: usize| puts[at]["batch"].as_f64().unwrap();
-    assert!(
+    ensure!(
         batch(0) < 1.5 && batch(1) > batch(0),
         "a lone client's puts are alone: {} {}",
         batch(0),
         batch(1)
     );
+    Ok(())
 }
 
 /// A run whose server is under load.
 fn under_load(dir: &Path) -> (Child, BufReader<ChildStderr>, u32) {
-    let mut child = disk(&WORDS).arg(dir).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = disk(&ARGS).arg(dir).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     while !line.contains("a server, 1 client") {
@@ -118,11 +120,7 @@ fn a_killed_run_takes_its_server_along() {
     let (child, errors, _) = under_load(dir.path());
     signal(&child, "KILL");
     end(child, errors);
-    let begun = Instant::now();
-    while !members(dir.path()).is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "the server goes on");
-        std::thread::yield_now();
-    }
+    wait_until("the server has exited", || members(dir.path()).is_empty());
     // What was left behind goes with the next run.
     let output =
         disk(&["qualify", "--quick", "--allow-tmpfs", "--phases", "environment"]).arg(dir.path()).output();

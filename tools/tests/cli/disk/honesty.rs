@@ -1,25 +1,21 @@
 //! The power-cut protocol, over a disk of ours that loses its power: an honest one is never accused, a lying one is found,
 //! with what it lost.
-#![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
 
 use layer::{Cut, Layer, Options};
 use tempfile::TempDir;
 
-/// Generous: the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::{TIMEOUT, reserve_port, wait_until};
 
-fn disk() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-disk"));
-    command.arg("honesty").stdin(Stdio::null());
-    command
+fn honesty() -> Command {
+    super::disk(&["honesty"])
 }
 
 /// A process that is killed when dropped.
@@ -64,6 +60,8 @@ struct Bench {
     layer: Option<Layer>,
     witness: Option<Running>,
     address: String,
+    /// Keeps `address` reserved while the witness restarts.
+    _port: OwnedFd,
     mountpoint: TempDir,
     backing: TempDir,
     elsewhere: TempDir,
@@ -73,14 +71,8 @@ impl Bench {
     fn new(settings: &[(&str, &str)]) -> Bench {
         let (backing, mountpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let elsewhere = tempfile::tempdir().unwrap();
-        let mut bench = Bench {
-            layer: None,
-            witness: None,
-            address: "127.0.0.1:0".to_owned(),
-            mountpoint,
-            backing,
-            elsewhere,
-        };
+        let (_port, address) = reserve_port();
+        let mut bench = Bench { layer: None, witness: None, address, _port, mountpoint, backing, elsewhere };
         bench.mount(settings);
         bench.start_witness();
         bench
@@ -107,30 +99,40 @@ impl Bench {
     /// On the same port as before.
     fn start_witness(&mut self) {
         self.witness = None;
-        let mut command = disk();
+        let mut command = honesty();
         command.args(["witness", "--listen", &self.address, "--record"]).arg(self.record());
-        let (witness, line) = Running::start(&mut command);
-        self.address = line.split([' ', ',']).nth(2).unwrap().to_owned();
-        self.witness = Some(witness);
+        self.witness = Some(Running::start(&mut command).0);
     }
 
     fn writer(&self, seed: u64) -> Command {
-        let mut command = disk();
+        let mut command = honesty();
         command.arg("write").arg(self.mountpoint.path()).args(["--witness", &self.address]);
-        command.args(["--size", "32MiB", "--seed", &seed.to_string(), "--duration", "1m"]);
+        command.args(["--size", "32MiB", "--seed", &seed.to_string(), "--duration", "5m"]);
         command
     }
 
-    /// A writer that has begun.
-    fn write(&self, seed: u64) -> Running {
-        let (writer, line) = Running::start(&mut self.writer(seed));
+    /// Starts a writer and waits until the witness has recorded one of its writes, without which `verify` rejects the run.
+    fn write(&self, seed: u64, args: &[&str]) -> Running {
+        let (writer, line) = Running::start(self.writer(seed).args(args));
         assert!(line.contains("is writing"), "{line}");
+        self.wait_for_acks(1);
         writer
+    }
+
+    /// Waits until the record has `count` complete acks of its newest run.
+    fn wait_for_acks(&self, count: usize) {
+        wait_until("the witness has recorded the writes", || {
+            let record = fs::read_to_string(self.record()).unwrap();
+            let (_, newest) = record.rsplit_once("\nrun ").unwrap();
+            let ack = format!("ack {} ", newest.split(' ').nth(1).unwrap());
+            newest.split_inclusive('\n').filter(|line| line.starts_with(&ack) && line.ends_with('\n')).count()
+                >= count
+        });
     }
 
     /// Writes until the power fails at the sync of that number.
     fn write_until_cut(&self, seed: u64, lie: Option<&str>, syncs: u64, cut: Cut) {
-        let writer = self.write(seed);
+        let writer = self.write(seed, &[]);
         if let Some(share) = lie {
             self.layer().set("drop-syncs", share).unwrap();
         }
@@ -142,7 +144,7 @@ impl Bench {
     }
 
     fn verify(&self, dir: &Path, more: &[&str]) -> (Option<i32>, String) {
-        let mut command = disk();
+        let mut command = honesty();
         command.arg("verify").arg(dir).arg("--record").arg(self.record()).args(more);
         let Output { status, stdout, stderr } = command.output().unwrap();
         (status.code(), String::from_utf8(stdout).unwrap() + &String::from_utf8(stderr).unwrap())
@@ -158,11 +160,8 @@ impl Bench {
             let counted = self.layer().counted();
             counted.syncs + counted.durable_writes
         };
-        let (goal, begun) = (counted() + more, Instant::now());
-        while counted() < goal {
-            assert!(begun.elapsed() < PATIENCE, "no progress");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        let goal = counted() + more;
+        wait_until("the writer has synced", || counted() >= goal);
     }
 }
 
@@ -246,7 +245,7 @@ fn a_disk_that_lost_everything_is_found_too() {
 #[test]
 fn a_killed_writer_has_lost_nothing() {
     let bench = Bench::new(&[]);
-    let mut writer = bench.write(5);
+    let mut writer = bench.write(5, &[]);
     bench.wait_for_syncs(300);
     writer.child.kill().unwrap();
     drop(writer);
@@ -257,7 +256,7 @@ fn a_killed_writer_has_lost_nothing() {
     let (code, said) = bench.verify(bench.mountpoint.path(), &["--no-reboot"]);
     assert_eq!(code, Some(0), "{said}");
     // What is there stays until somebody says otherwise.
-    let (again, _) = Running::start(bench.writer(6).arg("--clean"));
+    let again = bench.write(6, &["--clean"]);
     bench.wait_for_syncs(50);
     drop(again);
     let refused = bench.writer(7).output().unwrap();
@@ -271,16 +270,16 @@ fn a_killed_writer_has_lost_nothing() {
 #[test]
 fn evidence_survives_requests_that_come_to_nothing() {
     let bench = Bench::new(&[]);
-    let writer = bench.write(11);
+    let writer = bench.write(11, &[]);
     bench.wait_for_syncs(100);
     drop(writer);
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_port, closed) = reserve_port();
     let nobody = ["--witness", &closed];
     let much = ["--witness", &bench.address, "--size", "900TiB"];
     for (words, expected) in
         [(&nobody[..], "honesty witness` there first"), (&much[..], "has too little space")]
     {
-        let mut command = disk();
+        let mut command = honesty();
         command.arg("write").arg(bench.mountpoint.path()).arg("--clean").args(words);
         let refused = command.output().unwrap();
         let said = String::from_utf8(refused.stderr).unwrap();
@@ -294,14 +293,14 @@ fn evidence_survives_requests_that_come_to_nothing() {
 fn a_folder_that_is_written_to_belongs_to_its_writer() {
     let bench = Bench::new(&[]);
     // A second writer that has looked for the folder, and hears of its witness only once the first has made it.
-    let (slow, gate) = delayed(&bench.address);
-    let mut late = disk();
+    let (slow, dialed) = delayed(&bench.address, bench.mountpoint.path().join("graven-disk.honesty"));
+    let mut late = honesty();
     late.arg("write").arg(bench.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);
     let late = late.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    gate.dialed.recv_timeout(PATIENCE).unwrap();
-    let writer = bench.write(13);
+    dialed.recv_timeout(TIMEOUT).unwrap();
+    let writer = bench.write(13, &[]);
     bench.wait_for_syncs(100);
-    gate.open.send(()).unwrap();
+
     let refused = late.wait_with_output().unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(refused.status.code() == Some(2) && said.contains("is in use by another"), "{said}");
@@ -318,23 +317,17 @@ fn a_folder_that_is_written_to_belongs_to_its_writer() {
     assert_eq!(code, Some(0), "{said}");
 }
 
-/// See [`delayed`].
-struct Gate {
-    dialed: mpsc::Receiver<()>,
-    open: mpsc::Sender<()>,
-}
-
-/// An address at which the witness is heard only once the gate is opened; for one connection.
-fn delayed(witness: &str) -> (String, Gate) {
+/// A proxy for one connection to the witness. It reports the connection, and forwards nothing until `run_dir` exists.
+fn delayed(witness: &str, run_dir: PathBuf) -> (String, mpsc::Receiver<()>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let witness = witness.to_owned();
-    let ((tell, dialed), (open, opened)) = (mpsc::channel(), mpsc::channel());
+    let (tell, dialed) = mpsc::channel();
     std::thread::spawn(move || {
         let (near, _) = listener.accept().unwrap();
         let far = TcpStream::connect(witness).unwrap();
         tell.send(()).unwrap();
-        opened.recv().unwrap();
+        wait_until("the first writer has created its directory", || run_dir.exists());
         let pass = |mut from: TcpStream, mut to: TcpStream| {
             std::thread::spawn(move || {
                 let _ = std::io::copy(&mut from, &mut to);
@@ -344,19 +337,18 @@ fn delayed(witness: &str) -> (String, Gate) {
         pass(near.try_clone().unwrap(), far.try_clone().unwrap());
         pass(far, near);
     });
-    (address, Gate { dialed, open })
+    (address, dialed)
 }
 
 /// A disk that goes back to the run before, whole and well.
 #[test]
 fn a_folder_of_an_earlier_run_that_comes_back_is_a_lie() {
     let bench = Bench::new(&[]);
-    let writer = bench.write(15);
+    let writer = bench.write(15, &[]);
     bench.wait_for_syncs(200);
     drop(writer);
     bench.layer().set("drop-syncs", "1").unwrap();
-    let (writer, line) = Running::start(bench.writer(16).arg("--clean"));
-    assert!(line.contains("is writing"), "{line}");
+    let writer = bench.write(16, &["--clean"]);
     bench.layer().cut_after(300, Cut::Lost, 16).unwrap();
     writer.end();
     let json = bench.elsewhere.path().join("found.json");
@@ -374,7 +366,7 @@ fn a_folder_of_an_earlier_run_that_comes_back_is_a_lie() {
 #[test]
 fn a_file_that_cannot_be_opened_is_a_finding_like_another() {
     let bench = Bench::new(&[]);
-    let writer = bench.write(17);
+    let writer = bench.write(17, &[]);
     bench.wait_for_syncs(200);
     drop(writer);
     let file = bench.backing.path().join("graven-disk.honesty/in-place-fsync.0000000000");
@@ -393,19 +385,26 @@ fn a_file_that_cannot_be_opened_is_a_finding_like_another() {
 #[test]
 fn a_killed_witness_may_come_back() {
     let mut bench = Bench::new(&[]);
-    let writer = bench.write(8);
+    let writer = bench.write(8, &[]);
     for _ in 0..3 {
         bench.wait_for_syncs(200);
         bench.start_witness();
     }
     bench.wait_for_syncs(200);
+    bench.wait_for_acks(401);
     bench.layer().cut_after(100, Cut::Lost, 8).unwrap();
     let (code, said) = writer.end();
     assert_eq!(code, Some(2), "{said}");
+    // After a restart no late ack can change the record between the two verifications.
+    bench.start_witness();
     let (code, said) = bench.after_cut();
     assert_eq!(code, Some(0), "{said}");
-    let again =
-        disk().arg("verify").arg(bench.backing.path()).args(["--witness", &bench.address]).output().unwrap();
+    let again = honesty()
+        .arg("verify")
+        .arg(bench.backing.path())
+        .args(["--witness", &bench.address])
+        .output()
+        .unwrap();
     assert_eq!(String::from_utf8(again.stdout).unwrap(), said, "as the witness itself tells it");
     let acknowledged: u64 = said.split(": ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
     assert!(acknowledged > 400, "{said}");
@@ -414,7 +413,7 @@ fn a_killed_witness_may_come_back() {
 #[test]
 fn a_witness_that_stays_away_ends_the_run() {
     let mut bench = Bench::new(&[]);
-    let (writer, _) = Running::start(bench.writer(9).args(["--patience", "300ms"]));
+    let writer = bench.write(9, &["--patience", "300ms"]);
     bench.wait_for_syncs(100);
     bench.witness = None;
     let (code, said) = writer.end();
@@ -433,7 +432,7 @@ fn a_witness_survives_what_strangers_say() {
         [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\0\xff\n\n\n", b"", &long, b"graven-disk-witness 1 ~00000000\n"]
     {
         let mut stream = TcpStream::connect(&bench.address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let _ = stream.write_all(said);
         let _ = stream.shutdown(std::net::Shutdown::Write);
         let mut answer = Vec::new();
@@ -452,8 +451,7 @@ fn bad_requests_are_one_line_and_leave_nothing() {
     let address = bench.address.as_str();
     let garbage = format!("{elsewhere}/garbage");
     fs::write(&garbage, "no record").unwrap();
-    // Nobody listens on a port that was just closed.
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let (_port, closed) = reserve_port();
     for (arguments, expected) in [
         (&["write", "/nowhere", "--witness", address][..], "/nowhere cannot be used"),
         (&["write", "/dev/null", "--witness", address], "is not a directory"),
@@ -464,7 +462,7 @@ fn bad_requests_are_one_line_and_leave_nothing() {
         (&["write", dir, "--witness", address, "--size", "900TiB"], "has too little space"),
         (&["write", dir, "--witness", address, "--size", "many"], "--size"),
         (&["write", dir], "--witness"),
-        (&["witness", "--listen", "nowhere:1:2", "--record", record], "--listen"),
+        (&["witness", "--listen", "127.0.0.1:1:x", "--record", record], "--listen"),
         (&["witness", "--listen", "127.0.0.1:0", "--record", record], "is in use"),
         (&["witness", "--listen", "127.0.0.1:0", "--record", &garbage], "is not a witness's record"),
         (&["witness", "--listen", "127.0.0.1:0", "--record", "/nowhere/record"], "cannot be written"),
@@ -478,7 +476,7 @@ fn bad_requests_are_one_line_and_leave_nothing() {
         (&["verify", dir, "--record", record, "--json", "/nowhere/x.json"], "--json"),
         (&["nothing"], "nothing"),
     ] {
-        let out = disk().args(arguments).output().unwrap();
+        let out = honesty().args(arguments).output().unwrap();
         let said = String::from_utf8(out.stderr).unwrap();
         assert_eq!((out.status.code(), said.lines().count()), (Some(2), 1), "{arguments:?}: {said}");
         assert!(said.contains(expected), "{arguments:?}: {said}");

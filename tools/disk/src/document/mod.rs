@@ -1,11 +1,15 @@
 //! What a run found, as it is written to JSON. Tables, pages and comparisons are made from it, also from a file of another day.
 
+mod verdict;
+
 use std::fs;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use measure::{Error, Format, Result};
 use serde::{Deserialize, Serialize};
+
+pub(crate) use verdict::{Answer, Demand, Size, Timeouts, Verdict};
 
 use super::commit::Commit;
 use super::disturb::Disturbance;
@@ -14,7 +18,6 @@ use super::matrix::Matrix;
 use super::overtime::OverTime;
 use super::predict::Prediction;
 use super::recipes::Recipes;
-use super::verdict::Verdict;
 
 /// Version 1 had a prediction computed from a model, with what the model knew of the machine; all else is as it was, and its files
 /// are read.

@@ -1,15 +1,14 @@
 //! The first phases of `graven-disk qualify` as people run them: facts, matrix, recipes; and Ctrl-C in the midst of them.
 //! How fast anything is, is not asserted.
 
-mod disk;
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use disk::{disk, entries, signal};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use super::{disk, entries, signal};
 
 #[test]
 fn facts_matrix_and_recipes_end_in_the_document_and_nothing_is_left() {

@@ -1,13 +1,13 @@
 //! `graven-disk report` and `compare` of files: what they show, and what they refuse.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Output;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use super::assert_refused;
 
 /// A run on an ordinary disk, as each version of the format has it. Later versions have to read it too. Beside each a list of what
 /// it holds: a path and a kind of value a line.
@@ -20,8 +20,7 @@ fn file(name: &str, ending: &str) -> PathBuf {
 }
 
 fn disk(words: &[&str], files: &[&Path]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-disk"));
-    command.args(words).args(files).stdin(Stdio::null()).output().unwrap()
+    super::disk(words).args(files).output().unwrap()
 }
 
 fn read(name: &str) -> Value {
@@ -37,14 +36,6 @@ fn written(dir: &TempDir, name: &str, report: &Value) -> PathBuf {
     let path = dir.path().join(name);
     fs::write(&path, report.to_string()).unwrap();
     path
-}
-
-fn assert_refused(output: &Output, expected: &str) {
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{errors}");
-    assert_eq!(errors.lines().count(), 1, "{errors}");
-    assert!(errors.starts_with("graven-disk: ") && errors.contains(expected), "{expected} in {errors}");
-    assert_eq!(output.stdout, b"");
 }
 
 /// Every path to a value with its kind; elements of lists share a path.

@@ -1,23 +1,13 @@
 //! `graven-disk` with what cannot work: one line that says what and what to do, exit code 2, nothing written.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
-
-mod disk;
-
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use disk::{disk, entries, quick};
 use tempfile::TempDir;
 
-fn assert_refused(output: &Output, expected: &str) {
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{errors}");
-    assert_eq!(errors.lines().count(), 1, "{errors}");
-    assert!(errors.starts_with("graven-disk: ") && errors.contains(expected), "{expected} in {errors}");
-    assert_eq!(output.stdout, b"");
-}
+use super::{assert_refused, disk, entries, quick};
+use crate::reserve_port;
 
 #[test]
 fn places_that_are_no_directory_on_a_disk() {
@@ -121,16 +111,17 @@ fn a_watch_in_a_members_data() {
 
 #[test]
 fn honesty_says_what_is_missing() {
+    let (_port, closed) = reserve_port();
     let dir = TempDir::new().unwrap();
     let refused = |words: &[&str], expected: &str| {
         assert_refused(&disk(&["honesty"]).args(words).arg(dir.path()).output().unwrap(), expected);
     };
     refused(&["verify"], "--record <FILE>|--witness <HOST:PORT>");
-    refused(&["verify", "--witness", "127.0.0.1:1"], "or give a copy of that by --record");
+    refused(&["verify", "--witness", &closed], "or give a copy of that by --record");
     for command in ["verify", "write"] {
         refused(&[command, "--witness", "foo"], "give HOST:PORT of the machine");
     }
-    refused(&["write", "--witness", "127.0.0.1:1"], "start `graven-disk honesty witness` there first");
+    refused(&["write", "--witness", &closed], "start `graven-disk honesty witness` there first");
     let help = disk(&["honesty", "write", "--help"]).output().unwrap();
     assert!(String::from_utf8_lossy(&help.stdout).contains("32MiB or more"));
 }
@@ -205,20 +196,9 @@ fn too_little_space() {
 
 #[test]
 fn a_block_device() {
-    // Every machine has one somewhere in /dev; which one does not matter, as it is only looked at.
-    use std::os::unix::fs::FileTypeExt;
-    let devices = fs::read_dir("/dev").unwrap().filter_map(Result::ok);
-    let block = devices
-        .map(|entry| entry.path())
-        .find(|path| fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_block_device()));
-    match block {
-        Some(path) => assert_refused(&quick(&path, &[]), "is a block device, and writing to it"),
-        None => {
-            // In a container without devices: one that leads nowhere is as good.
-            let script =
-                r#"mount -t tmpfs none "$1"; mknod "$1/disk" b 259 0; exec "$2" qualify --quick "$1/disk""#;
-            assert_refused(&in_namespace(script), "is a block device, and writing to it");
-        }
-    }
+    // The test's own device node, which `nodev` keeps from being opened.
+    let script =
+        r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0; exec "$2" qualify --quick "$1/disk""#;
+    assert_refused(&in_namespace(script), "is a block device, and writing to it");
     assert_refused(&quick(Path::new("/dev/null"), &[]), "is not a directory");
 }

@@ -1,29 +1,22 @@
 //! `graven-disk qualify`: phases one after the other, into one document.
 
+mod arguments;
+mod phases;
+
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use measure::units::bytes;
-use measure::{Error, Maker, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note, say};
+use measure::{Error, Maker, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
 
-use super::arguments::QualifyArguments;
-use super::document::{Document, Ending};
-use super::outcome::Outcome;
-use super::phase::{Phase, Session, Settings, Thresholds};
-use super::terminal::time_text;
-use super::{commit, disturb, environment, matrix, overtime, predict, recipes, report, verdict};
+pub(crate) use arguments::{QualifyArguments, phases_help};
+use phases::{PHASES, Phase, Session};
 
-/// All phases, in the order in which they run. A later one may look at what an earlier one put into the document.
-pub(crate) const PHASES: &[Phase] = &[
-    environment::PHASE,
-    matrix::PHASE,
-    recipes::PHASE,
-    commit::PHASE,
-    disturb::PHASE,
-    overtime::PHASE,
-    predict::PHASE,
-    verdict::PHASE,
-];
+use crate::document::{Answer, Document, Ending};
+use crate::outcome::Outcome;
+use crate::phase::{Context, Settings, Thresholds};
+use crate::report::{self, show, write_page};
+use crate::terminal::time_text;
 
 /// For the name of the directory.
 const MAKER: Maker = Maker { program: "graven-disk", option: "another DIR" };
@@ -42,16 +35,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     announce(&phases, &settings, &arguments.dir)?;
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     let document = Document::new(&arguments.dir, arguments.quick);
-    let mut session = Session {
-        settings,
-        stop,
-        document,
-        outcome: Outcome::Fit,
-        probed: None,
-        begun: Instant::now(),
-        rig: None,
-        dir,
-    };
+    let mut session = Session::new(Context { settings, stop, dir }, document);
     match measure(&phases, &mut session, arguments.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
         Err((phase, Error::Interrupted)) => return interrupted(phase, session, arguments),
@@ -59,7 +43,11 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     }
     show(&session.document);
     write_files(&session.document, arguments)?;
-    Ok(session.outcome)
+    Ok(match session.document.verdict.map(|verdict| verdict.outcome) {
+        None | Some(Answer::Fit) => Outcome::Fit,
+        Some(Answer::Unfit) => Outcome::Unfit,
+        Some(Answer::CouldNotTell) => Outcome::CouldNotTell,
+    })
 }
 
 /// Phase after phase; if one ends early, its name and why.
@@ -70,9 +58,7 @@ fn measure(
 ) -> std::result::Result<(), (&'static str, Error)> {
     for phase in phases {
         let failed = |error| (phase.name, error);
-        session.stop.check().map_err(failed)?;
-        note(format_args!("{}: {}", phase.name, phase.about));
-        (phase.run)(session).map_err(failed)?;
+        session.run(phase).map_err(failed)?;
         // A file holds what was measured even if a later phase fails.
         if let Some(path) = json {
             session.document.write(path).map_err(failed)?;
@@ -84,9 +70,7 @@ fn measure(
 /// Shows and keeps the phases before the one that was interrupted. Files that there is nothing for are not written.
 fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) -> Result<Outcome> {
     session.document.ending = Ending::Interrupted;
-    let Session { document, rig, dir, .. } = session;
-    // The log's files are open until here.
-    drop((rig, dir));
+    let document = session.finish();
     let clean = format!("what was written to {} is removed", arguments.dir.display());
     if document.is_empty() {
         note(format_args!("graven-disk: interrupted before anything was measured; {clean}"));
@@ -125,31 +109,8 @@ fn check_files(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
     let files = [("--json", json), ("--html", html), ("--hdr", hdr)];
     check_outputs(files.map(|(option, path)| (option, path.as_deref())))?;
     match hdr {
-        Some(path) if !phases.iter().any(|phase| phase.name == overtime::PHASE.name) => {
-            Err(report::no_latencies(path))
-        }
+        Some(path) if !phases.iter().any(|phase| phase.name == "time") => Err(report::no_latencies(path)),
         _ => Ok(()),
-    }
-}
-
-/// The document as a page.
-pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
-    std::fs::write(path, verdict::page(document).html()).map_err(Error::io("write", path))
-}
-
-/// The document in the terminal.
-pub(crate) fn show(document: &Document) {
-    if let Some(complaint) = document.ending.complaint() {
-        say(format_args!("{complaint}\n"));
-    }
-    if document.quick {
-        say("A quick run: it shows that everything works, and proves little.\n");
-    }
-    for phase in PHASES {
-        let table = (phase.table)(document);
-        if !table.is_empty() {
-            say(table);
-        }
     }
 }
 

@@ -1,18 +1,18 @@
 //! `graven-disk watch` as a process: scraped, written to a file, ended.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
-
-mod disk;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use disk::{disk, entries, signal};
 use tempfile::TempDir;
+
+use super::{disk, entries, signal};
+use crate::{TIMEOUT, wait_until};
+
+const WRITES: &str = "graven_disk_watch_sync_duration_seconds_count";
 
 /// A watch that serves, and its address.
 fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
@@ -32,7 +32,7 @@ fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
 /// The whole answer to one request.
 fn ask(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -46,16 +46,14 @@ fn value(text: &str, name: &str) -> f64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Scrapes until so many writes were seen.
-fn scrape_until(address: &str, count: f64) -> String {
-    let begun = Instant::now();
-    loop {
-        let text = ask(address, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
-        if value(&text, "graven_disk_watch_sync_duration_seconds_count") >= count {
-            return text;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "{text}");
-    }
+/// Scrapes until the metric `name` reaches `min`, and returns that response.
+fn scrape_until(address: &str, name: &str, min: f64) -> String {
+    let mut text = String::new();
+    wait_until(name, || {
+        text = ask(address, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+        value(&text, name) >= min
+    });
+    text
 }
 
 #[test]
@@ -63,7 +61,7 @@ fn is_scraped_and_leaves_nothing() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let file = out.path().join("graven_disk.prom");
     let (mut child, address) = watch(dir.path(), &["--textfile", file.to_str().unwrap()]);
-    let text = scrape_until(&address, 3.0);
+    let text = scrape_until(&address, WRITES, 3.0);
     assert!(text.starts_with("HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4"), "{text}");
     let buckets: Vec<_> = text.lines().filter(|line| line.contains("_bucket{")).collect();
     assert_eq!(buckets.len(), 44, "six decades of seven, ten seconds, and all: {buckets:#?}");
@@ -76,8 +74,7 @@ fn is_scraped_and_leaves_nothing() {
     assert_eq!(value(&text, "graven_disk_watch_errors_total"), 0.0);
     assert!(value(&text, "graven_disk_watch_last_success_timestamp_seconds") > 1e9);
     assert!(text.contains("graven_disk_watch_info{bytes=\"4096\""), "{text}");
-    let written = fs::read_to_string(&file).unwrap();
-    assert!(value(&written, "graven_disk_watch_sync_duration_seconds_count") >= 1.0);
+    wait_until("the file shows a write", || value(&fs::read_to_string(&file).unwrap(), WRITES) >= 1.0);
     assert_eq!(entries(dir.path()), ["graven-disk-watch.work"]);
 
     assert!(ask(&address, "GET / HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404 "));
@@ -97,16 +94,12 @@ fn stalls_and_missed_writes_are_counted() {
     let dir = TempDir::new().unwrap();
     // Every write takes longer than a nanosecond.
     let (mut child, address) = watch(dir.path(), &["--stall", "1ns"]);
-    let text = scrape_until(&address, 2.0);
-    assert!(value(&text, "graven_disk_watch_stalls_total") >= 2.0, "{text}");
+    scrape_until(&address, "graven_disk_watch_stalls_total", 2.0);
     // A process that stands still is a stall like another: what was due meanwhile is not made up for.
     signal(&child, "STOP");
     std::thread::sleep(Duration::from_millis(500));
     signal(&child, "CONT");
-    let begun = Instant::now();
-    while value(&ask(&address, "GET /metrics HTTP/1.1\r\n\r\n"), "graven_disk_watch_missed_total") < 3.0 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "nothing was missed");
-    }
+    scrape_until(&address, "graven_disk_watch_missed_total", 3.0);
     signal(&child, "TERM");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!(entries(dir.path()), Vec::<String>::new());

@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
+use crate::{reserve_port, wait_until};
+
 fn run(line: &str, variables: &[(&str, &str)], stdin: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gravenctl"));
     command.env_clear().envs(variables.iter().copied()).args(line.split_whitespace());
@@ -197,11 +199,8 @@ fn environment() {
 
 #[test]
 fn with_nobody_to_answer_it_gives_up_in_time() {
-    // Nobody listens here any more.
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = taken.local_addr().expect("an address");
-    drop(taken);
-    for (line, code, expected) in [
+    let (_port, address) = reserve_port();
+    let cases = [
         ("get a", 1, "Error: context deadline exceeded".to_owned()),
         ("put a b", 1, "Error: context deadline exceeded".to_owned()),
         ("lease grant 5", 1, "Error: failed to grant lease (context deadline exceeded)".to_owned()),
@@ -217,16 +216,24 @@ fn with_nobody_to_answer_it_gives_up_in_time() {
                 "{address} is unhealthy: failed to commit proposal: context deadline exceeded\nError: unhealthy cluster"
             ),
         ),
-    ] {
-        let line = format!("{line} --endpoints {address} --command-timeout 200ms");
-        let output = run(&line, &[], "");
-        assert_eq!(texts(&output), (String::new(), expected, code), "{line}");
-        let log = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(log.contains("\"msg\":\"no answer in time\"") && log.contains("Connection refused"), "{log}");
-    }
+    ];
+    // In parallel, because each waits for a timeout that leaves time for a connection attempt on a busy machine.
+    std::thread::scope(|scope| {
+        for (line, code, expected) in cases {
+            let line = format!("{line} --endpoints {address} --command-timeout 3s");
+            scope.spawn(move || {
+                let output = run(&line, &[], "");
+                assert_eq!(texts(&output), (String::new(), expected, code), "{line}");
+                let log = String::from_utf8_lossy(&output.stderr).into_owned();
+                assert!(
+                    log.contains("\"msg\":\"no answer in time\"") && log.contains("Connection refused"),
+                    "{log}"
+                );
+            });
+        }
+    });
 }
 
-/// etcdctl passes over them: it stores half a value, and answers for an endpoint that nobody asked about.
 #[test]
 fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -236,6 +243,7 @@ fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
     assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s", 5));
 }
 
+/// etcdctl ignores them: it stores half a value, or reports on an endpoint that the user did not mean.
 #[test]
 fn words_too_many_are_refused() {
     for line in [
@@ -278,7 +286,8 @@ fn called_as_etcdctl_it_has_etcdctls_manner() {
 /// Starts it with a terminal for its stdin, which is given.
 fn at_a_terminal(line: &str) -> (std::fs::File, std::process::Child) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-    let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
+    let terminal =
+        openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
     grantpt(&terminal).and_then(|()| unlockpt(&terminal)).expect("it is ours");
     let path = ptsname(&terminal, Vec::new()).expect("it has a name").into_string().expect("text");
     let typed = std::fs::File::options().read(true).write(true).open(path).expect("its other end");
@@ -316,9 +325,7 @@ fn passwords_are_not_shown_and_the_terminal_stays_as_it_was() {
         for line in typed {
             // Two prompts, which end alike.
             while !said(&mut stderr).ends_with(": ") {}
-            while modes(&terminal).contains(LocalModes::ECHO) {
-                std::thread::yield_now();
-            }
+            wait_until("echo is off", || !modes(&terminal).contains(LocalModes::ECHO));
             terminal.write_all(line.as_bytes()).expect("it is read");
         }
         let mut rest = String::new();

@@ -1,22 +1,18 @@
 //! `graven-disk qualify` from the log's curve to the verdict, in ten seconds: that the parts come together. What the figures
 //! are is nobody's business here.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests may stop at once")]
-
-mod disk;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
-use disk::{entries, signal};
 use tempfile::TempDir;
+
+use super::{disk, entries, signal};
 
 const PHASES: &str = "log,disturbance,time,prediction,verdict";
 
 fn run(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-disk"));
-    command.args(arguments).stdin(Stdio::null()).output().unwrap()
+    disk(arguments).output().unwrap()
 }
 
 #[test]
@@ -101,13 +97,14 @@ fn an_interrupted_run_says_so_wherever_it_is_shown() {
     fs::create_dir(&measured).unwrap();
     let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (json, html, hdr) = (file("disk.json"), file("disk.html"), file("disk.hdr"));
-    let mut child = disk::disk(&["qualify", "--phases", "environment,log,time", "--allow-tmpfs"])
-        .args(["--json", &json, "--html", &html, "--hdr", &hdr])
-        .arg(&measured)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child =
+        disk(&["qualify", "--duration", "1h", "--phases", "environment,log,time", "--allow-tmpfs"])
+            .args(["--json", &json, "--html", &html, "--hdr", &hdr])
+            .arg(&measured)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     while !line.starts_with("log: ") {

@@ -1,0 +1,155 @@
+//! The list of phases, and the state that passes from one to the next.
+
+use std::time::Instant;
+
+use measure::Result;
+
+use crate::commit::{Knee, Rig};
+use crate::document::Document;
+use crate::phase::{Context, Cost, Settings};
+use crate::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
+
+/// One step of a run.
+pub(super) struct Phase {
+    /// The name that `--phases` accepts.
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    pub(super) cost: fn(&Settings) -> Cost,
+    /// Runs the phase and stores its result in the session's document.
+    pub(super) run: fn(&mut Session) -> Result<()>,
+}
+
+/// All phases, in the order in which they run. A phase may use the results of earlier ones.
+pub(super) const PHASES: &[Phase] = &[
+    Phase {
+        name: "environment",
+        about: "the device, the file system and what limits them",
+        cost: environment::cost,
+        run: |session| {
+            session.document.environment = Some(environment::run(&session.context)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "matrix",
+        about: "which way of making a write durable is fastest here",
+        cost: matrix::cost,
+        run: |session| {
+            session.document.matrix = Some(matrix::run(&session.context)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "recipes",
+        about: "the fio recipes of IBM and OpenShift, for comparison",
+        cost: recipes::cost,
+        run: |session| {
+            session.document.recipes = Some(recipes::run(&session.context)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "log",
+        about: "Graven's own log: closed loop to 1,024 writers, open loop up to the knee",
+        cost: commit::cost,
+        run: |session| {
+            session.document.commit = Some(session.with_log(|context, log, _| commit::run(context, log))?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "disturbance",
+        about: "the log alone, and beside a checkpoint, a reader and a neighbor that syncs",
+        cost: disturb::cost,
+        run: |session| {
+            session.document.disturbance = Some(session.with_log(disturb::run)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "time",
+        about: "a steady load at half the knee, 20,000 a second at most, second by second",
+        cost: overtime::cost,
+        run: |session| {
+            session.document.over_time = Some(session.with_log(overtime::run)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "prediction",
+        about: "puts a second of a real server: a Graven of its own, under load",
+        cost: predict::cost,
+        run: |session| {
+            let method = session.method();
+            // No later phase uses the test log, and the member needs its space.
+            session.log = None;
+            let over_time = session.document.over_time.as_ref();
+            session.document.prediction = Some(predict::run(&session.context, method, over_time)?);
+            Ok(())
+        },
+    },
+    Phase {
+        name: "verdict",
+        about: "fit or unfit, for what, and why",
+        cost: |_| Cost::default(),
+        run: |session| {
+            let thresholds = &session.context.settings.thresholds;
+            session.document.verdict = Some(verdict::judge(&session.document, thresholds));
+            Ok(())
+        },
+    },
+];
+
+/// The state of one run.
+pub(super) struct Session {
+    /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
+    log: Option<Rig>,
+    context: Context,
+    pub(super) document: Document,
+    /// The cached result of the log's own sync-method probe.
+    probed: Option<wal::Method>,
+    /// Time zero of every series.
+    started: Instant,
+}
+
+impl Session {
+    pub(super) fn new(context: Context, document: Document) -> Session {
+        Session { log: None, context, document, probed: None, started: Instant::now() }
+    }
+
+    /// Runs `phase`, unless the user has interrupted the run.
+    pub(super) fn run(&mut self, phase: &Phase) -> Result<()> {
+        self.context.stop.check()?;
+        measure::note(format_args!("{}: {}", phase.name, phase.about));
+        (phase.run)(self)
+    }
+
+    /// Closes the test log, removes the work directory and returns the results.
+    pub(super) fn finish(self) -> Document {
+        self.document
+    }
+
+    /// Calls `phase` with the test log and with the knee, if an earlier phase found one.
+    fn with_log<T>(&mut self, phase: fn(&Context, &mut Rig, Option<Knee>) -> Result<T>) -> Result<T> {
+        if self.log.is_none() {
+            let method = self.method();
+            self.log = Some(Rig::create(self.context.dir.fresh("log")?, method, self.started)?);
+        }
+        let knee = self.document.commit.as_ref().and_then(|commit| commit.knee);
+        phase(&self.context, self.log.as_mut().expect("created above"), knee)
+    }
+
+    /// The sync method that all phases use: the user's choice, else the one that the matrix recommends, else the result of the
+    /// log's own probe, as in the server.
+    fn method(&mut self) -> wal::Method {
+        if self.context.settings.method != wal::Method::Auto {
+            return self.context.settings.method;
+        }
+        let picked = self.document.matrix.as_ref().and_then(|matrix| matrix.picked.as_ref());
+        if let Some(method) = picked.and_then(matrix::Picked::method) {
+            return method;
+        }
+        let dir = self.context.dir.path();
+        *self.probed.get_or_insert_with(|| wal::probe(dir, &wal::OsIo::new(), Instant::now).picked)
+    }
+}

@@ -1,0 +1,56 @@
+//! `graven-disk` as a process.
+
+mod bad_input;
+mod compare;
+mod faults;
+mod honesty;
+mod matrix;
+mod prediction;
+mod qualify;
+mod watch;
+
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
+
+fn disk(arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-disk"));
+    command.args(arguments).stdin(Stdio::null());
+    command
+}
+
+/// `qualify --quick`, to its end.
+fn quick(dir: &Path, arguments: &[&str]) -> Output {
+    disk(&["qualify", "--quick"]).args(arguments).arg(dir).output().unwrap()
+}
+
+fn entries(dir: &Path) -> Vec<String> {
+    let mut names: Vec<_> =
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+/// Sends a signal: `INT`, `TERM`.
+fn signal(child: &Child, name: &str) {
+    let sent = Command::new("kill").arg(format!("-{name}")).arg(child.id().to_string()).status().unwrap();
+    assert!(sent.success());
+}
+
+/// Asserts exit code 2, an empty stdout and one line on stderr that contains `expected`.
+fn assert_refused(output: &Output, expected: &str) {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{errors}");
+    assert_eq!(errors.lines().count(), 1, "{errors}");
+    assert!(errors.starts_with("graven-disk: ") && errors.contains(expected), "{expected} in {errors}");
+    assert_eq!(output.stdout, b"");
+}
+
+/// Repeats a measurement whose figures a stall of the machine can distort. `measure` returns an error for implausible figures,
+/// which a bug produces every time, and panics on any other failure.
+#[expect(clippy::print_stderr, reason = "shown if the test fails")]
+fn repeat_until_plausible(measure: impl Fn() -> anyhow::Result<()>) {
+    if !(1..5).any(|_| measure().inspect_err(|error| eprintln!("measuring again: {error}")).is_ok()) {
+        measure().unwrap();
+    }
+}
