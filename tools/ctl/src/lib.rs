@@ -1,5 +1,5 @@
-//! The command-line programs for etcd's users: `gravenctl`, which talks to a running cluster, and `gravenutl`, which works on
-//! the files of a member that is stopped.
+//! The command-line tools: `gravenctl` is the client of a running cluster, and `gravenutl` works on the files of a
+//! stopped member.
 
 mod cli;
 mod ctl;

@@ -1,6 +1,6 @@
-//! Whatever reads what people type, for tests that make it up.
+//! Entry points to the input parsers, for fuzzing.
 
-/// Reads a text as `txn` does, and each of its lines as `watch -i` does. Nothing is sent or run.
+/// Parses a text as `txn` does, and each of its lines as `watch -i` does. Nothing is sent or executed.
 pub fn script(text: &[u8]) {
     crate::ctl::read_script(text);
 }

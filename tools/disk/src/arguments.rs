@@ -4,12 +4,12 @@ use clap::{Parser, Subcommand};
 
 use super::{compare, predict, qualify, recipes, report, watch};
 
-/// What is this disk worth to a control plane?
+/// Measures whether a disk is fast enough for a control plane.
 #[derive(Parser)]
 #[command(
     name = "graven-disk",
     version,
-    about = "Measures what a disk is worth to a control plane.",
+    about = "Measures whether a disk is fast enough for a control plane.",
     after_help = EXIT_CODES
 )]
 pub(crate) struct Cli {
@@ -17,26 +17,26 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 fit (or done, where no verdict was asked for), 1 unfit, 2 could not tell or a \
-                          bad request, 130 interrupted (watch, whose end that is: 0).";
+const EXIT_CODES: &str = "Exit codes: 0 fit (or success, without a verdict), 1 unfit, 2 could not tell or a \
+                          bad request, 130 interrupted (0 for watch, which normally ends that way).";
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Measures the disk for minutes and says whether it carries a control plane, and of what size.
+    /// Measures the disk for a few minutes and reports which size of control plane it supports.
     #[command(after_help = qualify::phases_help() + "\n" + EXIT_CODES)]
     Qualify(Box<qualify::QualifyArguments>),
-    /// Asks whether a sync reaches the medium.
+    /// Tests whether a sync really makes data durable.
     Honesty(honesty::Arguments),
-    /// Keeps measuring, lightly, and shows a histogram to Prometheus.
+    /// Measures continuously with a light load and exports a histogram to Prometheus.
     Watch(watch::Arguments),
-    /// Puts several reports side by side.
+    /// Compares several reports side by side.
     Compare(compare::Arguments),
-    /// Shows a report again, as a table or a page.
+    /// Shows a saved report as tables or as an HTML page.
     Report(report::Arguments),
-    /// Follows the known recipes in turns with fio, and shows by how much they differ.
+    /// Runs the known recipes alternately with fio and shows the differences.
     #[command(hide = true)]
     BesideFio(recipes::BesideFioArguments),
-    /// What `qualify` puts under load: a member in a process of its own.
+    /// Runs the member that `qualify` puts under load.
     #[command(hide = true)]
     ServeMember(predict::ServeArguments),
 }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_holds_together() {
+    fn the_clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 }

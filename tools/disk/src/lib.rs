@@ -1,13 +1,13 @@
-//! `graven-disk`: what is this disk worth to a control plane?
+//! `graven-disk`: measures whether a disk is fast enough for a control plane.
 //!
-//! `qualify` runs phases one after the other (`qualify.rs` has their list); each puts what it found into one document
-//! (`document.rs`), from which tables, pages and comparisons are made. `honesty` asks whether a sync reaches the medium.
-//! `watch` keeps measuring, lightly, beside a live member.
+//! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
+//! `report` and `compare` derive tables and HTML pages. `honesty` tests whether syncs are really durable. `watch`
+//! measures continuously with a light load, next to a live member.
 //!
-//! Nothing is written outside a directory of its own (`measure::WorkDir`), which is removed at the end, also after
-//! Ctrl-C and errors. What cannot work is refused before anything is written (`measure::guard`).
+//! All test files go to a private directory (`measure::WorkDir`), which is removed at the end, also after Ctrl-C or an
+//! error. Invalid requests are rejected before anything is written (`measure::guard`).
 //!
-//! Exit codes: 0 fit, 1 unfit, 2 could not tell or a bad request (one line that says what and what to do), 130 after Ctrl-C.
+//! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
 mod arguments;
 mod commit;
@@ -36,13 +36,13 @@ use honesty::Judgment;
 use measure::note;
 use outcome::Outcome;
 
-/// Runs one command line; the first of `args` is the program.
+/// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     measure::undo_on_panic();
     let args: Vec<OsString> = args.into_iter().collect();
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
-        Err(error) => return refused(&error, &args),
+        Err(error) => return usage_error(&error, &args),
     };
     let result = match cli.command {
         Command::Qualify(arguments) => qualify::run(&arguments),
@@ -57,7 +57,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(outcome) => outcome.exit_code(),
         Err(error) => {
             note(format_args!("graven-disk: {error}"));
-            outcome::of_error(&error)
+            outcome::for_error(&error)
         }
     }
 }
@@ -72,13 +72,13 @@ impl From<Judgment> for Outcome {
     }
 }
 
-/// The program's commands and flags, for man pages and completions.
+/// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
     Cli::command()
 }
 
-/// Help as clap prints it; a mistake in one line.
-fn refused(error: &clap::Error, args: &[OsString]) -> ExitCode {
+/// Prints help as clap does, and a usage error as one line.
+fn usage_error(error: &clap::Error, args: &[OsString]) -> ExitCode {
     let words = args.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
     let command = measure::command_of(&Cli::command(), words);
     match measure::mistake_in("graven-disk", &command, error) {

@@ -1,20 +1,18 @@
-//! How the program ends.
+//! Exit codes.
 
 use std::process::ExitCode;
 
-/// As shells say it of what Ctrl-C ended.
+/// The shell's exit code for SIGINT.
 const INTERRUPTED: u8 = 130;
 
-/// What the shell learns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The disk is fit; or what was asked for, other than a verdict, was done.
+    /// The disk is fit, or a command without a verdict succeeded.
     Fit,
-    /// It is not.
     Unfit,
-    /// Somebody asked to end before it was known.
+    /// A signal stopped the run before the verdict.
     Interrupted,
-    /// It was not measured well enough to say.
+    /// The measurements are inconclusive.
     CouldNotTell,
 }
 
@@ -29,8 +27,8 @@ impl Outcome {
     }
 }
 
-/// 1 says that a disk is unfit and nothing else, so that every failure but an interruption is 2.
-pub(crate) fn of_error(error: &measure::Error) -> ExitCode {
+/// Exit code 1 is reserved for an unfit disk, so every error except an interruption gives 2.
+pub(crate) fn for_error(error: &measure::Error) -> ExitCode {
     match error {
         measure::Error::Interrupted => Outcome::Interrupted.exit_code(),
         _ => Outcome::CouldNotTell.exit_code(),

@@ -1,39 +1,37 @@
-//! What a phase of `graven-disk qualify` is, and what it works with.
+//! The types that all phases of `graven-disk qualify` share.
 
 use std::time::Duration;
 
 use measure::{Stop, WorkDir};
 
-/// What a phase takes.
+/// The estimated resource use of a phase.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
-    /// Bytes written, in sum.
+    /// The total bytes written.
     pub(crate) written: u64,
-    /// Bytes that its files take at one time.
-    pub(crate) at_once: u64,
-    /// About how long, on an ordinary disk.
+    /// The peak disk space in bytes.
+    pub(crate) peak_bytes: u64,
+    /// The approximate duration on an ordinary disk.
     pub(crate) time: Duration,
 }
 
-/// What the phases are told.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// Times of the phases are multiplied with this; 1 by default.
+    /// Multiplies the durations of all phases. The default is 1.
     pub(crate) scale: f64,
-    /// Whether the figures only have to show that everything works.
+    /// Whether the run is only a smoke test.
     pub(crate) quick: bool,
     /// How the log makes appends durable.
     pub(crate) method: wal::Method,
-    /// Bounds that the user gave.
     pub(crate) thresholds: Thresholds,
 }
 
-/// The user's own bounds; none where nothing was given.
+/// The user's limits from `--p99`, `--p999` and `--puts`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Thresholds {
     pub(crate) p99: Option<Duration>,
     pub(crate) p999: Option<Duration>,
-    /// Puts a second.
+    /// Puts per second.
     pub(crate) puts: Option<u64>,
 }
 
@@ -44,7 +42,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// A time of the default run, in this one.
+    /// Scales a duration of the default run.
     pub(crate) fn scaled(&self, time: Duration) -> Duration {
         time.mul_f64(self.scale)
     }

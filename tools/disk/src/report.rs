@@ -1,4 +1,4 @@
-//! `graven-disk report`: shows a report again.
+//! Renders a report as tables, an HTML page or an HdrHistogram log. Also implements `graven-disk report`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,20 +15,20 @@ use super::{commit, disturb, environment, matrix, overtime, predict, recipes, ve
 /// Options of `graven-disk report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// A report that `qualify --json` wrote.
+    /// A report written by `qualify --json`.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Write a page with pictures to PAGE instead.
+    /// Write an HTML page with charts to PAGE instead.
     #[arg(long, value_name = "PAGE")]
     pub(crate) html: Option<PathBuf>,
-    /// Write the latencies over time to LOG instead, as HdrHistogram's plotters read them.
+    /// Write the latencies over time to LOG instead, as an HdrHistogram log.
     #[arg(long, value_name = "LOG", conflicts_with = "html")]
     pub(crate) hdr: Option<PathBuf>,
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let asked = [("--html", arguments.html.as_deref()), ("--hdr", arguments.hdr.as_deref())];
-    check_outputs_beside([arguments.file.as_path()], asked)?;
+    let outputs = [("--html", arguments.html.as_deref()), ("--hdr", arguments.hdr.as_deref())];
+    check_outputs_beside([arguments.file.as_path()], outputs)?;
     let document = Document::read(&arguments.file)?;
     match (&arguments.html, &arguments.hdr) {
         (Some(path), _) => write_page(&document, path)?,
@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     Ok(Outcome::Fit)
 }
 
-/// Why there can be no such log.
+/// The error for `--hdr` without the `time` phase.
 pub(crate) fn no_latencies(path: &Path) -> Error {
     Error::Usage(format!(
         "--hdr {}: the report has no latencies over time; run the phase time",
@@ -46,7 +46,7 @@ pub(crate) fn no_latencies(path: &Path) -> Error {
     ))
 }
 
-/// Every durable write of the run, and the records of the steady section.
+/// Writes the latencies of all durable writes and of the records of the steady load.
 pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     let Some(time) = &document.over_time else { return Err(no_latencies(path)) };
     let steady = time.spans.iter().rev().find(|span| span.name == "time").map_or(0.0, |span| span.from);
@@ -58,10 +58,10 @@ pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     fs::write(path, log).map_err(Error::io("write", path))
 }
 
-/// The document in the terminal.
+/// Prints the report as tables.
 pub(crate) fn show(document: &Document) {
-    if let Some(complaint) = document.ending.complaint() {
-        say(format_args!("{complaint}\n"));
+    if let Some(warning) = document.ending.warning() {
+        say(format_args!("{warning}\n"));
     }
     if document.quick {
         say("A quick run: it shows that everything works, and proves little.\n");
@@ -79,19 +79,19 @@ pub(crate) fn show(document: &Document) {
     tables.into_iter().flatten().for_each(say);
 }
 
-/// The document as a page.
+/// Writes the report as an HTML page.
 pub(crate) fn write_page(document: &Document, path: &Path) -> Result<()> {
     fs::write(path, page(document).html()).map_err(Error::io("write", path))
 }
 
-/// Everything a document holds, as one page.
+/// The whole report as one HTML page.
 fn page(document: &Document) -> Page {
     let mut page = Page {
         title: format!("What the disk of {} is worth to a control plane", document.dir),
         subtitle: {
             let quick = "A quick run: it shows that everything works, and proves little.";
-            let said = [document.ending.complaint(), document.quick.then_some(quick)];
-            said.into_iter().flatten().collect::<Vec<_>>().join(" ")
+            let notes = [document.ending.warning(), document.quick.then_some(quick)];
+            notes.into_iter().flatten().collect::<Vec<_>>().join(" ")
         },
         verdict: document.verdict.as_ref().map(|found| verdict::headline(document, found)),
         footer: format!("Made by graven-disk {}.", document.program),

@@ -1,6 +1,6 @@
-//! Text for the terminal.
+//! Text formatting for the terminal.
 
-/// A length of time for people, not finer than they wait.
+/// Formats a duration roughly, in seconds or minutes.
 pub(crate) fn time_text(time: std::time::Duration) -> String {
     match time.as_secs() {
         0..1 => "a second".to_owned(),
@@ -9,13 +9,13 @@ pub(crate) fn time_text(time: std::time::Duration) -> String {
     }
 }
 
-/// In lines that fit; a word that is longer than a line is cut.
+/// Wraps text at `width`. Splits words that are longer than a line.
 pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         let mut word = word;
         loop {
-            let line = lines.last_mut().expect("there is always one");
+            let line = lines.last_mut().expect("lines is never empty");
             let needed = line.len() + usize::from(!line.is_empty()) + word.len();
             if needed <= width {
                 if !line.is_empty() {
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_wider_than_a_terminal() {
+    fn wraps_at_the_given_width() {
         let long = "x".repeat(200);
         for text in ["", "word", "rw,relatime,discard", long.as_str(), &format!("a {long} b")] {
             let lines = wrapped(text, 40);

@@ -1,4 +1,4 @@
-//! The file that the service reads: each flag that has an effect, as its environment variable, with its default.
+//! Generates the environment file of the systemd service: each effective flag as a variable with its default.
 
 use server::flag_table::{Effect, FLAGS, env_name};
 
@@ -6,7 +6,7 @@ const HEAD: &str = "\
 # Configuration of graven.service: the server's flags as environment variables. See graven(1).
 # A line without # in front overrides the default that it shows. After a change: systemctl restart graven
 ";
-/// Where the service keeps its data unless told otherwise: the unit says so.
+/// Must match the default in the systemd unit.
 const DATA_DIR: &str = "/var/lib/graven";
 
 pub(crate) fn text() -> String {

@@ -1,8 +1,8 @@
-//! Writes man pages, shell completions and the service's configuration below a folder, laid out as below `/usr` and
+//! Generates man pages, shell completions and the service configuration in a directory with the layout of `/usr` and
 //! `/etc`.
 //!
-//! All of it comes from the tables by which the programs read their command lines, so that it can't say anything else
-//! than they do. `tools/package/build` puts it into packages.
+//! All of them come from the binaries' own flag definitions, so they cannot get out of date. `tools/package/build`
+//! packages the result.
 
 mod configuration;
 mod server_flags;
@@ -14,14 +14,14 @@ use anyhow::Context;
 use clap::{Command, Parser};
 use clap_complete::Shell;
 
-/// Writes what an installation of Graven needs besides its programs.
+/// Generates the files that a Graven installation needs besides its binaries.
 #[derive(Parser)]
 struct Arguments {
-    /// Folder to write to; made if need be.
+    /// Output directory; created if missing.
     dir: PathBuf,
 }
 
-/// Where each shell looks for completions, and what it calls the file of a program.
+/// The completion file for each shell. `{}` stands for the name of the binary.
 const SHELLS: [(Shell, &str); 3] = [
     (Shell::Bash, "usr/share/bash-completion/completions/{}"),
     (Shell::Zsh, "usr/share/zsh/vendor-completions/_{}"),
@@ -38,31 +38,31 @@ fn main() -> anyhow::Result<()> {
         bench::definition(),
     ];
     for program in programs {
-        complete(&program, &dir)?;
-        document(program, &dir)?;
+        write_completions(&program, &dir)?;
+        write_man_pages(program, &dir)?;
     }
     write(&dir.join("etc/default/graven"), configuration::text().as_bytes())
 }
 
-fn complete(program: &Command, dir: &Path) -> anyhow::Result<()> {
+fn write_completions(program: &Command, dir: &Path) -> anyhow::Result<()> {
     let name = program.get_name();
-    for (shell, place) in SHELLS {
+    for (shell, pattern) in SHELLS {
         let mut text = Vec::new();
         clap_complete::generate(shell, &mut program.clone(), name, &mut text);
-        write(&dir.join(place.replace("{}", name)), &text)?;
+        write(&dir.join(pattern.replace("{}", name)), &text)?;
     }
     Ok(())
 }
 
-/// A page for the program and one for each of its commands.
-fn document(program: Command, dir: &Path) -> anyhow::Result<()> {
+/// Writes a man page for the binary and one for each of its commands.
+fn write_man_pages(program: Command, dir: &Path) -> anyhow::Result<()> {
     let pages = dir.join("usr/share/man/man1");
-    fs::create_dir_all(&pages).with_context(|| format!("cannot make {}", pages.display()))?;
+    fs::create_dir_all(&pages).with_context(|| format!("cannot create {}", pages.display()))?;
     clap_mangen::generate_to(program, &pages).context("cannot write man pages")
 }
 
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let folder = path.parent().context("a file lies in a folder")?;
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    let parent = path.parent().context("the path has no parent directory")?;
+    fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
 }

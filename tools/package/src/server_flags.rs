@@ -1,4 +1,4 @@
-//! The server's flags as clap describes them. The server reads them by rules of its own, which are Go's.
+//! Describes the server's flags to clap. The server itself parses them with Go's rules.
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command};
@@ -23,7 +23,7 @@ fn argument(flag: &'static Flag) -> Arg {
         Effect::Absent => format!("{} Not supported yet.", flag.help),
     };
     let arg = Arg::new(flag.name).long(flag.name).help(about);
-    // What does nothing need not be suggested.
+    // Do not suggest flags that have no effect.
     let arg = arg.hide(flag.effect != Effect::Used);
     match flag.kind {
         Kind::Bool if flag.default == "false" => arg.action(ArgAction::SetTrue),

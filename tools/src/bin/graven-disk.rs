@@ -1,4 +1,4 @@
-//! The command-line program that measures what a disk is worth to a control plane.
+//! Measures whether a disk is fast enough for a control plane.
 
 fn main() -> std::process::ExitCode {
     disk::main(std::env::args_os())

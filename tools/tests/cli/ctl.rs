@@ -1,25 +1,23 @@
-//! The built program where it needs no cluster: help, refused command lines, the environment, nobody answering.
+//! `gravenctl` without a cluster: help, invalid command lines, environment variables and unreachable endpoints.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use crate::{reserve_port, wait_until};
+use test_support::wait_until;
+
+use crate::reserve_port;
 
 fn run(line: &str, variables: &[(&str, &str)], stdin: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_gravenctl"));
     command.env_clear().envs(variables.iter().copied()).args(line.split_whitespace());
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the program was built");
-    // It may have refused before it read.
-    let _ = child.stdin.take().expect("a pipe").write_all(stdin.as_bytes());
-    child.wait_with_output().expect("it ends")
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // The process may have exited before reading stdin.
+    let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
+    child.wait_with_output().unwrap()
 }
 
-/// stdout, stderr without log lines, exit code.
+/// Returns stdout, stderr without log lines, and the exit code.
 fn texts(output: &Output) -> (String, String, i32) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let stderr = text(&output.stderr);
@@ -29,7 +27,7 @@ fn texts(output: &Output) -> (String, String, i32) {
 }
 
 #[test]
-fn refusals() {
+fn rejects_invalid_arguments() {
     for (line, stderr, code) in [
         (
             "nosuch",
@@ -143,7 +141,7 @@ fn help_goes_to_stdout() {
 }
 
 #[test]
-fn completion_is_for_four_shells() {
+fn generates_completions_for_four_shells() {
     for (shell, has) in [
         ("bash", "complete -F _gravenctl"),
         ("zsh", "#compdef gravenctl"),
@@ -175,7 +173,7 @@ fn lines_of_a_txn_are_checked_before_anything_is_sent() {
             "Error: put command needs a key and one value: put a value of several words in quotes",
         ),
     ] {
-        // As etcdctl: 128 for the words of a command, 3 for input that is no command.
+        // As in etcdctl: 128 for invalid arguments, 3 for an invalid input line.
         let code = if stdin.starts_with("\nput a") { 128 } else { 3 };
         assert_eq!(texts(&run("txn", &[], stdin)), (String::new(), stderr.to_owned(), code), "{stdin}");
     }
@@ -198,7 +196,7 @@ fn environment() {
 }
 
 #[test]
-fn with_nobody_to_answer_it_gives_up_in_time() {
+fn times_out_if_no_endpoint_is_reachable() {
     let (_port, address) = reserve_port();
     let cases = [
         ("get a", 1, "Error: context deadline exceeded".to_owned()),
@@ -226,7 +224,7 @@ fn with_nobody_to_answer_it_gives_up_in_time() {
                 assert_eq!(texts(&output), (String::new(), expected, code), "{line}");
                 let log = String::from_utf8_lossy(&output.stderr).into_owned();
                 assert!(
-                    log.contains("\"msg\":\"no answer in time\"") && log.contains("Connection refused"),
+                    log.contains("\"msg\":\"request timed out\"") && log.contains("Connection refused"),
                     "{log}"
                 );
             });
@@ -235,8 +233,8 @@ fn with_nobody_to_answer_it_gives_up_in_time() {
 }
 
 #[test]
-fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
-    let dir = tempfile::tempdir().expect("a folder");
+fn snapshot_save_honors_a_long_dial_timeout() {
+    let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().display();
     let line = format!("snapshot save {dir}/db --endpoints unix://{dir}/nobody --dial-timeout 5100ms");
     let (_, err, code) = texts(&run(&line, &[], ""));
@@ -245,7 +243,7 @@ fn a_snapshot_waits_for_its_member_as_long_as_it_is_told() {
 
 /// etcdctl ignores them: it stores half a value, or reports on an endpoint that the user did not mean.
 #[test]
-fn words_too_many_are_refused() {
+fn rejects_extra_arguments() {
     for line in [
         "put a hello world",
         "get a b c",
@@ -265,14 +263,14 @@ fn words_too_many_are_refused() {
 }
 
 #[test]
-fn called_as_etcdctl_it_has_etcdctls_manner() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let link = folder.path().join("etcdctl");
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_gravenctl"), &link).expect("a link");
+fn behaves_like_etcdctl_under_that_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let link = dir.path().join("etcdctl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_gravenctl"), &link).unwrap();
     let etcdctl = |line: &str| {
         let mut command = Command::new(&link);
         let command = command.env_clear().args(line.split(' ')).stdin(Stdio::null());
-        texts(&command.output().expect("the program was built"))
+        texts(&command.output().unwrap())
     };
     let version = "etcdctl version: 3.7.1\nAPI version: 3.7\n";
     assert_eq!(etcdctl("version x"), (version.to_owned(), String::new(), 0));
@@ -283,63 +281,62 @@ fn called_as_etcdctl_it_has_etcdctls_manner() {
     assert!(!texts(&run("lease keep-alive --help", &[], "")).0.contains("cobrautl"));
 }
 
-/// Starts it with a terminal for its stdin, which is given.
-fn at_a_terminal(line: &str) -> (std::fs::File, std::process::Child) {
+/// Starts `gravenctl` with a pseudo-terminal as stdin. Returns the terminal and the process.
+fn spawn_at_terminal(line: &str) -> (std::fs::File, std::process::Child) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-    let terminal =
-        openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a terminal");
-    grantpt(&terminal).and_then(|()| unlockpt(&terminal)).expect("it is ours");
-    let path = ptsname(&terminal, Vec::new()).expect("it has a name").into_string().expect("text");
-    let typed = std::fs::File::options().read(true).write(true).open(path).expect("its other end");
+    let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    grantpt(&terminal).and_then(|()| unlockpt(&terminal)).unwrap();
+    let path = ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
+    let typed = std::fs::File::options().read(true).write(true).open(path).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_gravenctl"));
     command.env_clear().args(line.split(' ')).stdin(typed).stdout(Stdio::null()).stderr(Stdio::piped());
-    (terminal.into(), command.spawn().expect("the program was built"))
+    (terminal.into(), command.spawn().unwrap())
 }
 
-/// Whoever forgot the value has to see why nothing happens.
+/// A user who forgot the value must see why nothing happens.
 #[test]
-fn at_a_terminal_it_says_what_it_waits_for() {
-    for (line, says) in
+fn prompts_for_input_at_a_terminal() {
+    for (line, message) in
         [("put k", "reading the value"), ("txn", "reading the transaction"), ("watch -i", "reading lines")]
     {
-        let (_terminal, mut child) = at_a_terminal(line);
-        let mut said = String::new();
-        let stderr = child.stderr.take().expect("a pipe");
-        std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut said).expect("text");
-        child.kill().and_then(|()| child.wait()).expect("it waits");
-        assert!(said.starts_with(says), "{line}: {said:?}");
+        let (_terminal, mut child) = spawn_at_terminal(line);
+        let mut stderr_text = String::new();
+        let stderr = child.stderr.take().unwrap();
+        std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut stderr_text).unwrap();
+        child.kill().and_then(|()| child.wait()).unwrap();
+        assert!(stderr_text.starts_with(message), "{line}: {stderr_text:?}");
     }
 }
 
 #[test]
-fn passwords_are_not_shown_and_the_terminal_stays_as_it_was() {
+fn hides_passwords_and_restores_the_terminal() {
     use rustix::termios::{LocalModes, tcgetattr};
-    for (typed, says, code) in [
+    for (typed, message, code) in [
         (&["one\n", "other\n"][..], "Error: given passwords are different\n", 128),
         (&["\n"], "Error: empty password\n", 128),
         (&["half\u{3}"], "", 255),
     ] {
-        let (mut terminal, mut child) = at_a_terminal("user add u");
-        let mut stderr = child.stderr.take().expect("a pipe");
-        let modes = |terminal: &std::fs::File| tcgetattr(terminal).expect("a terminal").local_modes;
+        let (mut terminal, mut child) = spawn_at_terminal("user add u");
+        let mut stderr = child.stderr.take().unwrap();
+        let modes = |terminal: &std::fs::File| tcgetattr(terminal).unwrap().local_modes;
         for line in typed {
-            // Two prompts, which end alike.
-            while !said(&mut stderr).ends_with(": ") {}
+            // Both prompts end with a colon.
+            while !stderr_text(&mut stderr).ends_with(": ") {}
             wait_until("echo is off", || !modes(&terminal).contains(LocalModes::ECHO));
-            terminal.write_all(line.as_bytes()).expect("it is read");
+            terminal.write_all(line.as_bytes()).unwrap();
         }
         let mut rest = String::new();
-        std::io::Read::read_to_string(&mut stderr, &mut rest).expect("text");
-        assert_eq!(rest.trim_start_matches('\n'), says, "{typed:?}");
-        assert_eq!(child.wait().expect("it ends").code(), Some(code), "{typed:?}");
+        std::io::Read::read_to_string(&mut stderr, &mut rest).unwrap();
+        assert_eq!(rest.trim_start_matches('\n'), message, "{typed:?}");
+        assert_eq!(child.wait().unwrap().code(), Some(code), "{typed:?}");
         assert!(modes(&terminal).contains(LocalModes::ECHO | LocalModes::ISIG), "{typed:?}");
     }
 }
 
-/// What there is, once there is something.
-fn said(stderr: &mut impl std::io::Read) -> String {
+/// Waits for output and returns the available bytes.
+fn stderr_text(stderr: &mut impl std::io::Read) -> String {
     let mut bytes = [0; 200];
-    let length = stderr.read(&mut bytes).expect("text");
-    assert_ne!(length, 0, "it has ended");
+    let length = stderr.read(&mut bytes).unwrap();
+    assert_ne!(length, 0, "the process has exited");
     String::from_utf8_lossy(&bytes[..length]).into_owned()
 }

@@ -1,10 +1,10 @@
-//! `completion`, which both programs have.
+//! The `completion` command of both binaries.
 
 use super::definition::definition;
 use super::exit::Exit;
-use super::misused;
 use super::output::write_out;
 use super::tree::{Action, Command, Group, Invocation};
+use super::usage_error;
 use clap_complete::Shell;
 use text::quote;
 
@@ -57,7 +57,7 @@ PowerShell:
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let refused = |why: String| Err(misused(invocation.path, &why));
+    let reject = |why: String| Err(usage_error(invocation.path, &why));
     let shell = match invocation.args.as_slice() {
         [shell] => match shell.as_slice() {
             b"bash" => Shell::Bash,
@@ -66,10 +66,10 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
             b"powershell" => Shell::PowerShell,
             _ => {
                 let names = quote(invocation.path.names().as_bytes());
-                return refused(format!("invalid argument {} for {names}", quote(shell)));
+                return reject(format!("invalid argument {} for {names}", quote(shell)));
             }
         },
-        args => return refused(format!("accepts 1 arg(s), received {}", args.len())),
+        args => return reject(format!("accepts 1 arg(s), received {}", args.len())),
     };
     let (program, root) = (invocation.path.program.name, invocation.path.commands[0]);
     let mut script = Vec::new();

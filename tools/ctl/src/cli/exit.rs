@@ -1,25 +1,24 @@
-//! How a program ends: etcd's exit codes, and the text on stderr that goes with them.
+//! etcd's exit codes and the error text that goes to stderr.
 
-/// etcd's codes, and one of our own.
+/// etcd's exit codes, plus `Undecided`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Success,
     Error,
     BadConnection,
-    /// Of `check` and `inspect`: nothing could be told, so that 1 means damage and nothing else.
+    /// `check` or `inspect` could not reach a verdict. Exit code 1 is reserved for corruption there.
     Undecided,
-    /// A line of a txn or of an interactive watch makes no sense.
+    /// A line of a txn or of an interactive watch is invalid.
     InvalidInput,
     /// A flag exists but its value is not supported.
     BadFeature,
     Interrupted,
     BadArgs,
-    /// Of a command that was run, or any that has no meaning of its own.
+    /// The exit code of a child process, or any code without a name.
     Other(u8),
 }
 
 impl Code {
-    /// As the shell sees it.
     pub(crate) fn number(self) -> u8 {
         match self {
             Code::Success => 0,
@@ -34,16 +33,16 @@ impl Code {
     }
 }
 
-/// The end of the program before its time.
+/// An early exit of the process.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Exit {
     pub(crate) code: Code,
-    /// Goes to stderr as it is.
+    /// Written to stderr unchanged.
     pub(crate) text: String,
 }
 
 impl Exit {
-    /// With the line `Error: <message>`.
+    /// Prints `Error: <message>`.
     pub(crate) fn new(code: Code, message: impl std::fmt::Display) -> Exit {
         Exit { code, text: format!("Error: {message}\n") }
     }
@@ -52,7 +51,7 @@ impl Exit {
         Exit::new(Code::BadArgs, message)
     }
 
-    /// Everything there is to say was said.
+    /// Prints nothing, because the caller has already reported the error.
     pub(crate) fn silent(code: Code) -> Exit {
         Exit { code, text: String::new() }
     }

@@ -1,6 +1,5 @@
-//! Command-line flags with the rules and error texts of Go's pflag: `--name value`, `--name=value`, `-n value`,
-//! `-nvalue`, `-n=value`, flags anywhere among the arguments, `--` ends them. A flag without a value is possible
-//! for truth values only.
+//! Parses flags with the rules and error texts of Go's pflag: `--name value`, `--name=value`, `-n value`, `-nvalue` and
+//! `-n=value`. Flags may appear anywhere before `--`. Only a boolean flag may omit its value.
 
 use std::collections::BTreeMap;
 use text::{format_duration, parse_bool, parse_duration, parse_int, parse_uint, quote};
@@ -14,11 +13,10 @@ pub(crate) enum Kind {
     Text(&'static str),
     /// Nanoseconds.
     Duration(i64),
-    /// Comma-separated; giving the flag again adds to it.
+    /// Comma-separated. Repeating the flag appends to the list.
     List(&'static [&'static str]),
 }
 
-/// One flag of one command.
 #[derive(Debug)]
 pub(crate) struct Flag {
     pub(crate) name: &'static str,
@@ -36,8 +34,8 @@ impl Flag {
         Flag { name, short: Some(short), kind, usage }
     }
 
-    /// Given without a value it means `true`.
-    pub(crate) fn stands_alone(&self) -> bool {
+    /// A boolean flag without a value means `true`.
+    pub(crate) fn is_boolean(&self) -> bool {
         matches!(self.kind, Kind::Bool(_))
     }
 }
@@ -65,7 +63,6 @@ impl std::fmt::Display for Value {
     }
 }
 
-/// Why the arguments could not be read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FlagError {
     /// `--help` or `-h`.
@@ -73,7 +70,7 @@ pub(crate) enum FlagError {
     Bad(String),
 }
 
-/// The flags a command takes, with their values.
+/// The flags that a command accepts, with their values.
 #[derive(Debug)]
 pub(crate) struct Flags {
     known: Vec<&'static Flag>,
@@ -82,7 +79,7 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// All at their defaults.
+    /// Sets every flag to its default.
     pub(crate) fn new(known: impl IntoIterator<Item = &'static Flag>) -> Flags {
         let known: Vec<_> = known.into_iter().collect();
         let values = known.iter().map(|flag| {
@@ -99,13 +96,13 @@ impl Flags {
         Flags { values: values.collect(), known, changed: Vec::new() }
     }
 
-    /// Set by the user, on the command line or in the environment.
+    /// Whether the user set the flag, on the command line or in the environment.
     pub(crate) fn is_changed(&self, name: &str) -> bool {
         self.changed.contains(&name)
     }
 
     /// # Panics
-    /// When the command has no such flag of that type; so for the other getters.
+    /// If the command has no flag of this name and type. The other getters panic likewise.
     pub(crate) fn bool(&self, name: &str) -> bool {
         match self.values.get(name) {
             Some(Value::Bool(value)) => *value,
@@ -149,12 +146,12 @@ impl Flags {
         }
     }
 
-    /// As `--debug` shows it.
+    /// The value as `--debug` prints it.
     pub(crate) fn shown(&self, name: &str) -> String {
         self.values.get(name).map(Value::to_string).unwrap_or_default()
     }
 
-    /// Sets a flag from text. A number that cannot be read leaves zero behind, as pflag does.
+    /// Parses `text` into the flag. As in pflag, an invalid number sets the flag to zero.
     pub(crate) fn set(&mut self, name: &'static str, text: &[u8]) -> Result<(), String> {
         let first = !self.is_changed(name);
         let value = self.values.get_mut(name).expect("only known flags are set");
@@ -190,7 +187,7 @@ impl Flags {
         result
     }
 
-    /// Takes the flags out of `args`; what remains are the arguments.
+    /// Parses the flags in `args` and returns the positional arguments.
     pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, FlagError> {
         let mut positional = Vec::new();
         let mut args = args.iter();
@@ -227,12 +224,12 @@ impl Flags {
         };
         let value = match given {
             Some(value) => value,
-            None if flag.stands_alone() => b"true",
+            None if flag.is_boolean() => b"true",
             None => rest
                 .next()
                 .ok_or_else(|| FlagError::Bad(format!("flag needs an argument: --{}", flag.name)))?,
         };
-        self.set_or_explain(flag, value)
+        self.set_or_report(flag, value)
     }
 
     fn parse_short<'a>(
@@ -242,34 +239,30 @@ impl Flags {
     ) -> Result<(), FlagError> {
         let mut letters = cluster;
         while let Some((&letter, tail)) = letters.split_first() {
-            let complain = |what: &str| {
+            let error = |what: &str| {
                 let all = String::from_utf8_lossy(cluster);
                 FlagError::Bad(format!("{what}: {:?} in -{all}", char::from(letter)))
             };
             let known = |flag: &&&Flag| flag.short == Some(char::from(letter));
             let Some(flag) = self.known.iter().find(known).copied() else {
-                return Err(if letter == b'h' {
-                    FlagError::Help
-                } else {
-                    complain("unknown shorthand flag")
-                });
+                return Err(if letter == b'h' { FlagError::Help } else { error("unknown shorthand flag") });
             };
             let value = match tail {
                 [b'=', value @ ..] if !value.is_empty() => value,
-                _ if flag.stands_alone() => {
-                    self.set_or_explain(flag, b"true")?;
+                _ if flag.is_boolean() => {
+                    self.set_or_report(flag, b"true")?;
                     letters = tail;
                     continue;
                 }
-                [] => rest.next().ok_or_else(|| complain("flag needs an argument"))?,
+                [] => rest.next().ok_or_else(|| error("flag needs an argument"))?,
                 value => value,
             };
-            return self.set_or_explain(flag, value);
+            return self.set_or_report(flag, value);
         }
         Ok(())
     }
 
-    fn set_or_explain(&mut self, flag: &'static Flag, value: &[u8]) -> Result<(), FlagError> {
+    fn set_or_report(&mut self, flag: &'static Flag, value: &[u8]) -> Result<(), FlagError> {
         self.set(flag.name, value).map_err(|why| {
             let name = match flag.short {
                 Some(short) => format!("-{short}, --{}", flag.name),
@@ -280,7 +273,7 @@ impl Flags {
     }
 }
 
-/// Items between commas; an item in double quotes may hold commas.
+/// Splits at commas, except inside double quotes.
 fn split_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
@@ -319,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn values_in_every_notation() {
+    fn parses_values_in_every_notation() {
         for line in ["--limit 3 a", "a --limit=3", "--limit=0x3 a", "--limit 1 --limit 3 a"] {
             let (flags, rest) = parse(line);
             assert_eq!((flags.int("limit"), rest), (3, Ok("a".into())), "{line}");
@@ -335,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_replace_the_default_and_then_add() {
+    fn a_list_flag_replaces_its_default_and_then_appends() {
         assert_eq!(parse("").0.list("endpoints"), ["127.0.0.1:2379"]);
         assert_eq!(parse("--endpoints a,b --endpoints c").0.list("endpoints"), ["a", "b", "c"]);
         assert_eq!(parse("--endpoints=").0.list("endpoints"), [""; 0]);
@@ -343,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_pflags_text() {
+    fn errors_match_those_of_pflag() {
         for (line, expected) in [
             ("--nope", "unknown flag: --nope"),
             ("--nope=1", "unknown flag: --nope"),

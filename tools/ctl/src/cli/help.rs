@@ -7,7 +7,6 @@ use super::tree::{Action, Command, Group, Invocation, Path};
 use std::fmt::Write;
 use text::format_duration;
 
-/// The command `help`.
 pub(crate) const HELP: Command = Command {
     usage: "help [command]",
     short: "Help about any command",
@@ -32,7 +31,7 @@ fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// What `--help` prints.
+/// The output of `--help`.
 pub(crate) fn help(path: &Path) -> String {
     if path.program.is_etcdutl() {
         return usage(path);
@@ -41,7 +40,7 @@ pub(crate) fn help(path: &Path) -> String {
     let about = if command.long.is_empty() { command.short } else { command.long };
     let about = path.corrected(about.replace("{ctl}", path.program.name));
     let mut out = format!("{}\n\n{}", about.trim_end(), usage(path));
-    if lists_options(path) {
+    if has_options_command(path) {
         let program = path.program.name;
         line(
             &mut out,
@@ -53,18 +52,18 @@ pub(crate) fn help(path: &Path) -> String {
     out
 }
 
-/// Whether the program has a command that shows the flags of its root; otherwise each command's help does.
-fn lists_options(path: &Path) -> bool {
+/// Whether an `options` command lists the global flags. Otherwise the help of each command lists them.
+fn has_options_command(path: &Path) -> bool {
     path.commands[0].subcommands.iter().any(|command| command.name() == "options")
 }
 
-/// What follows an error in the flags.
+/// The usage text, which also follows a flag error.
 pub(crate) fn usage(path: &Path) -> String {
     let command = path.command();
     let mut out = String::from("Usage:\n");
     if matches!(command.action, Action::Run(_)) {
         let flags = if command.is_usage_complete { "" } else { " [flags]" };
-        line(&mut out, format_args!("  {}{}{flags}", above(path), command.usage));
+        line(&mut out, format_args!("  {}{}{flags}", parents(path), command.usage));
     }
     if !command.subcommands.is_empty() {
         line(&mut out, format_args!("  {} [command]", path.names()));
@@ -74,14 +73,14 @@ pub(crate) fn usage(path: &Path) -> String {
         line(&mut out, format_args!("\nExamples:\n{examples}"));
     }
     if !command.subcommands.is_empty() {
-        overview(&mut out, path);
+        list_subcommands(&mut out, path);
     }
     let is_root = path.commands.len() == 1;
-    if !is_root || !lists_options(path) {
+    if !is_root || !has_options_command(path) {
         let help = format!("help for {}", if is_root { path.program.name } else { command.name() });
         let own: Vec<_> = path.own().collect();
         line(&mut out, format_args!("\nFlags:\n{}", flag_table(&own, Some(&help)).trim_end()));
-        let first = usize::from(lists_options(path));
+        let first = usize::from(has_options_command(path));
         let inherited: Vec<_> =
             path.commands[first..path.commands.len() - 1].iter().flat_map(|c| c.inherited).collect();
         if !inherited.is_empty() {
@@ -98,16 +97,16 @@ pub(crate) fn usage(path: &Path) -> String {
 }
 
 fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
-    writeln!(out, "{text}").expect("a string takes everything");
+    writeln!(out, "{text}").expect("writing to a String cannot fail");
 }
 
-/// Names above the command, each followed by a space.
-fn above(path: &Path) -> String {
+/// The names of the parent commands, each followed by a space.
+fn parents(path: &Path) -> String {
     let names = path.names();
     names.strip_suffix(path.command().name()).unwrap_or_default().to_owned()
 }
 
-fn overview(out: &mut String, path: &Path) {
+fn list_subcommands(out: &mut String, path: &Path) {
     let command = path.command();
     let mut present = command.subcommands.to_vec();
     present.sort_by_key(|c| c.name());
@@ -127,7 +126,7 @@ fn overview(out: &mut String, path: &Path) {
     }
 }
 
-/// Flags in the order of their names, descriptions aligned. `help` is the text for `--help`.
+/// Lists flags sorted by name, with aligned descriptions. `help` is the description of `--help`.
 pub(crate) fn flag_table(flags: &[&Flag], help: Option<&str>) -> String {
     let mut rows: Vec<(&str, String, String)> = flags
         .iter()

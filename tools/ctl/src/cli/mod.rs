@@ -1,4 +1,5 @@
-//! What the programs share: a command line with Go's rules (pflag, cobra), help texts in their layout, exit codes.
+//! Command-line handling shared by both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit
+//! codes.
 
 pub(crate) mod completion;
 pub(crate) mod definition;
@@ -15,26 +16,26 @@ use output::{write_err, write_out};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
-use tree::{Action, Arguments, Command, Invocation, Manner, Path, Program};
+use tree::{Action, Arguments, Command, Invocation, Mode, Path, Program};
 
-/// Runs one command line; the first of `args` is the program.
+/// Runs one command line. The first of `args` is the name of the binary.
 ///
-/// Called by the name of etcd's program, it calls itself so and has its manner.
+/// If that name is `etcd_name`, the binary uses it in its output and behaves exactly like etcd's tool.
 pub(crate) fn main(
     args: impl IntoIterator<Item = OsString>,
     name: &'static str,
-    etcds_name: &'static str,
+    etcd_name: &'static str,
     root: &'static Command,
 ) -> ExitCode {
     let mut args = args.into_iter();
     let called = args.next().map(std::path::PathBuf::from);
-    let is_etcds = called.is_some_and(|path| path.file_name().is_some_and(|file| file == etcds_name));
+    let is_etcd_name = called.is_some_and(|path| path.file_name().is_some_and(|file| file == etcd_name));
     let args: Vec<Vec<u8>> = args.map(OsString::into_vec).collect();
-    let program = match is_etcds {
-        true => Program { name: etcds_name, manner: Manner::Etcds },
-        false => Program { name, manner: Manner::Own },
+    let program = match is_etcd_name {
+        true => Program { name: etcd_name, mode: Mode::Etcd },
+        false => Program { name, mode: Mode::Native },
     };
-    let root = root.etcds.filter(|_| is_etcds).unwrap_or(root);
+    let root = root.etcd_variant.filter(|_| is_etcd_name).unwrap_or(root);
     let code = match run(program, root, &args) {
         Ok(()) => Code::Success,
         Err(exit) => {
@@ -47,15 +48,15 @@ pub(crate) fn main(
 
 fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<(), Exit> {
     let version = [b"version".to_vec()];
-    // etcd's programs have the command alone.
+    // etcd's tools have a `version` command but no `--version` flag.
     let typed = match typed {
-        [flag] if flag == b"--version" && program.manner == Manner::Own => &version,
+        [flag] if flag == b"--version" && program.mode == Mode::Native => &version,
         _ => typed,
     };
     let (path, rest) = Path::find(program, root, typed);
     let command = path.command();
     if path.commands.len() == 1
-        && let Some(&unknown) = path.words(&rest).first()
+        && let Some(&unknown) = path.positionals(&rest).first()
     {
         return Err(unknown_command(program, root, &String::from_utf8_lossy(&rest[unknown])));
     }
@@ -66,10 +67,10 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
             write_out(help::help(&path).as_bytes());
             return Ok(());
         }
-        Err(FlagError::Bad(why)) => return Err(misused(&path, &why)),
+        Err(FlagError::Bad(why)) => return Err(usage_error(&path, &why)),
     };
-    if command.arguments == Arguments::Refused
-        && program.manner == Manner::Own
+    if command.arguments == Arguments::Rejected
+        && program.mode == Mode::Native
         && let Some(word) = args.first()
     {
         let (names, word) = (path.names(), text::quote(word));
@@ -84,29 +85,29 @@ fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<()
     }
 }
 
-/// What cobra says of a command line that it refuses.
-pub(crate) fn misused(path: &Path, why: &str) -> Exit {
-    refusal(path.program, path.command(), why, &help::usage(path))
+/// cobra's error for an invalid command line.
+pub(crate) fn usage_error(path: &Path, why: &str) -> Exit {
+    usage_exit(path.program, path.command(), why, &help::usage(path))
 }
 
 fn unknown_command(program: Program, root: &'static Command, name: &str) -> Exit {
     let mut why = format!("unknown command {} for {:?}", text::quote(name.as_bytes()), program.name);
-    let near = tree::suggestions(root, name);
-    if !near.is_empty() {
-        why += &format!("\n\nDid you mean this?\n\t{}\n", near.join("\n\t"));
+    let suggestions = tree::suggestions(root, name);
+    if !suggestions.is_empty() {
+        why += &format!("\n\nDid you mean this?\n\t{}\n", suggestions.join("\n\t"));
     }
-    refusal(program, root, &why, &format!("Run '{} --help' for usage.", program.name))
+    usage_exit(program, root, &why, &format!("Run '{} --help' for usage.", program.name))
 }
 
-fn refusal(program: Program, command: &Command, why: &str, advice: &str) -> Exit {
-    let text = format!("Error: {why}\n{advice}\n");
+fn usage_exit(program: Program, command: &Command, why: &str, hint: &str) -> Exit {
+    let text = format!("Error: {why}\n{hint}\n");
     match program.is_etcdutl() {
         true => Exit { code: Code::Error, text: format!("{text}Error: {why}\n") },
-        false => Exit { code: command.misused, text },
+        false => Exit { code: command.usage_error, text },
     }
 }
 
-/// What the system has refused, as Go words it.
+/// Formats an OS error as Go does.
 pub(crate) fn os_error(error: &std::io::Error) -> String {
     error.to_string().split(" (os error").next().unwrap_or_default().to_lowercase()
 }

@@ -1,9 +1,9 @@
-//! What goes to the terminal.
+//! Writes to stdout and stderr.
 
 use super::exit::Code;
 use std::io::Write;
 
-/// To stdout, at once. Without a reader there is nothing left to do.
+/// Writes and flushes. Exits the process if stdout is closed.
 pub(crate) fn write_out(bytes: &[u8]) {
     let mut out = std::io::stdout().lock();
     if out.write_all(bytes).and_then(|()| out.flush()).is_err() {
@@ -11,7 +11,7 @@ pub(crate) fn write_out(bytes: &[u8]) {
     }
 }
 
-/// To stderr; there is nobody to tell when that fails.
+/// Ignores write errors, which cannot be reported anywhere.
 pub(crate) fn write_err(text: &str) {
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }

@@ -1,6 +1,6 @@
-//! Boxes.
+//! Tables with box-drawing borders.
 
-/// Head centered and in capitals, cells to the right.
+/// Headings are centered and in upper case. Cells are aligned to the right.
 pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<_> = head.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
     let widths: Vec<usize> = (0..head.len())
@@ -25,7 +25,7 @@ pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
     out + &rule('\u{2514}', '\u{2534}', '\u{2518}')
 }
 
-/// Of an odd remainder the larger half goes to the right.
+/// If the padding is odd, the extra space goes to the right.
 fn center(text: &str, width: usize) -> String {
     let left = (width - text.chars().count()) / 2;
     format!("{:width$}", " ".repeat(left) + text)

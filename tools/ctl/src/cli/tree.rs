@@ -1,9 +1,9 @@
-//! The tree of commands and how a command line finds its place in it: cobra's rules, with unique prefixes.
+//! The command tree. Lookup follows cobra's rules, including unique prefixes.
 
 use super::exit::{Code, Exit};
 use super::flags::{Flag, Flags, Kind};
 
-/// The headings of the overview.
+/// The headings under which the help lists commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Group {
     KeyValue,
@@ -23,74 +23,72 @@ impl Group {
     ];
 }
 
-/// What a command does when it is found.
 #[derive(Clone, Copy)]
 pub(crate) enum Action {
-    /// Nothing by itself: shows its subcommands.
+    /// Only prints the list of subcommands.
     Overview,
     Run(fn(Invocation<'_>) -> Result<(), Exit>),
 }
 
-/// What a program does where etcd's does something that nobody can want.
+/// Selects the behavior in cases where etcd's tools have a bug or a harmful default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
-    /// By its own name: what the user needs.
-    Own,
-    /// Called as etcd's program: the same as that one, faults included, because scripts may rely on them.
-    Etcds,
+pub(crate) enum Mode {
+    /// Invoked as `gravenctl` or `gravenutl`: corrects these cases.
+    Native,
+    /// Invoked as `etcdctl` or `etcdutl`: behaves identically, bugs included, because scripts may rely on them.
+    Etcd,
 }
 
-/// The program as it was called.
+/// The name under which the binary was invoked, and the resulting mode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Program {
     pub(crate) name: &'static str,
-    pub(crate) manner: Manner,
+    pub(crate) mode: Mode,
 }
 
 impl Program {
-    /// Its help is the usage alone, and it says twice why it refuses a command line.
+    /// etcdutl prints only the usage as its help, and prints usage errors twice.
     pub(crate) fn is_etcdutl(self) -> bool {
         self.name == "etcdutl"
     }
 }
 
-/// What a command does with arguments that are no flags.
+/// Whether a command accepts positional arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arguments {
-    /// Takes some, and says itself when there are too many or too few.
-    Taken,
-    /// Has no use for any. etcd's programs pass over them, and answer a question that nobody asked.
-    Refused,
+    /// The command checks their number itself.
+    Accepted,
+    /// The command has none. etcd's tools silently ignore them.
+    Rejected,
 }
 
-/// One command.
 pub(crate) struct Command {
-    /// First word: the name.
+    /// The first word is the name of the command.
     pub(crate) usage: &'static str,
     pub(crate) short: &'static str,
-    /// Empty: `short` says it all.
+    /// If empty, the help shows `short`.
     pub(crate) long: &'static str,
-    /// Command lines with what they are for; `{ctl}` is the program.
+    /// Example command lines. `{ctl}` stands for the name of the binary.
     pub(crate) examples: &'static str,
     pub(crate) group: Option<Group>,
     pub(crate) flags: &'static [Flag],
-    /// Flags that every subcommand takes too.
+    /// Flags that all subcommands accept too.
     pub(crate) inherited: &'static [Flag],
     pub(crate) subcommands: &'static [&'static Command],
     pub(crate) arguments: Arguments,
-    /// `usage` says it all: no `[flags]` after it.
+    /// Do not append `[flags]` to `usage`.
     pub(crate) is_usage_complete: bool,
     pub(crate) action: Action,
-    /// How the program ends when the flags make no sense.
-    pub(crate) misused: Code,
-    /// Of a program: what stands in its place when it is called as etcd's, if that has fewer commands.
-    pub(crate) etcds: Option<&'static Command>,
-    /// Of a program: mistakes in the help of etcd's, and what stands there instead under the program's own name.
+    /// The exit code for invalid flags.
+    pub(crate) usage_error: Code,
+    /// Root only: the tree to use under etcd's name, if etcd's tool has fewer commands.
+    pub(crate) etcd_variant: Option<&'static Command>,
+    /// Root only: pairs of a mistake in etcd's help and its replacement in native mode.
     pub(crate) corrections: &'static [(&'static str, &'static str)],
 }
 
 impl Command {
-    /// Everything left out of a command's definition.
+    /// Default values for command definitions.
     pub(crate) const EMPTY: Command = Command {
         usage: "",
         short: "",
@@ -100,11 +98,11 @@ impl Command {
         flags: &[],
         inherited: &[],
         subcommands: &[],
-        arguments: Arguments::Taken,
+        arguments: Arguments::Accepted,
         is_usage_complete: false,
         action: Action::Overview,
-        misused: Code::Error,
-        etcds: None,
+        usage_error: Code::Error,
+        etcd_variant: None,
         corrections: &[],
     };
 
@@ -112,7 +110,7 @@ impl Command {
         self.usage.split(' ').next().unwrap_or_default()
     }
 
-    /// The subcommand of this name, or the only one whose name begins so.
+    /// Finds a subcommand by its name or by a unique prefix.
     fn subcommand(&self, name: &[u8]) -> Option<&'static Command> {
         if let Some(exact) = self.subcommands.iter().find(|command| command.name().as_bytes() == name) {
             return Some(exact);
@@ -122,115 +120,116 @@ impl Command {
     }
 }
 
-/// A command that was found, and what was given to it.
+/// A resolved command with its flags and arguments.
 pub(crate) struct Invocation<'a> {
     pub(crate) path: &'a Path,
     pub(crate) flags: Flags,
     pub(crate) args: Vec<Vec<u8>>,
-    /// Everything after the program's name, as typed.
+    /// The unparsed command line, without the name of the binary.
     pub(crate) raw: &'a [Vec<u8>],
 }
 
 impl Invocation<'_> {
-    pub(crate) fn manner(&self) -> Manner {
-        self.path.program.manner
+    pub(crate) fn mode(&self) -> Mode {
+        self.path.program.mode
     }
 }
 
-/// A command with those above it; the root comes first.
+/// A command and its parents, root first.
 pub(crate) struct Path {
     pub(crate) program: Program,
     pub(crate) commands: Vec<&'static Command>,
 }
 
-/// Every command takes this one.
+/// Accepted by every command.
 pub(crate) static HELP: Flag = Flag::with_short("help", 'h', Kind::Bool(false), "");
 
 impl Path {
     pub(crate) fn command(&self) -> &'static Command {
-        self.commands.last().expect("the root is always there")
+        self.commands.last().expect("a path always contains the root")
     }
 
-    /// Help as the program shows it.
+    /// Applies the help corrections in native mode.
     pub(crate) fn corrected(&self, help: String) -> String {
-        match self.program.manner {
-            Manner::Own => {
-                self.commands[0].corrections.iter().fold(help, |text, (etcds, own)| text.replace(etcds, own))
-            }
-            Manner::Etcds => help,
+        match self.program.mode {
+            Mode::Native => self.commands[0]
+                .corrections
+                .iter()
+                .fold(help, |text, (etcd_variant, own)| text.replace(etcd_variant, own)),
+            Mode::Etcd => help,
         }
     }
 
-    /// Names from the program's on.
+    /// The full command name, such as `gravenctl lease grant`.
     pub(crate) fn names(&self) -> String {
         let below = self.commands[1..].iter().map(|command| command.name());
         std::iter::once(self.program.name).chain(below).collect::<Vec<_>>().join(" ")
     }
 
-    /// Flags the command takes from those above it.
+    /// Flags inherited from parent commands.
     pub(crate) fn inherited(&self) -> impl Iterator<Item = &'static Flag> {
-        let (_, above) = self.commands.split_last().expect("the root is always there");
-        above.iter().flat_map(|command| command.inherited)
+        let (_, parents) = self.commands.split_last().expect("a path always contains the root");
+        parents.iter().flat_map(|command| command.inherited)
     }
 
-    /// Flags of its own.
+    /// Flags defined by the command itself.
     pub(crate) fn own(&self) -> impl Iterator<Item = &'static Flag> {
         self.command().flags.iter().chain(self.command().inherited)
     }
 
-    /// Everything the command takes, `--help` aside.
+    /// All flags of the command except `--help`.
     pub(crate) fn flags(&self) -> Flags {
         Flags::new(self.own().chain(self.inherited()))
     }
 
-    /// Goes down as far as the arguments lead; gives the path and the arguments without the command names.
+    /// Resolves the deepest command that `args` name. Returns its path and the remaining arguments.
     pub(crate) fn find(program: Program, root: &'static Command, args: &[Vec<u8>]) -> (Path, Vec<Vec<u8>>) {
         let mut path = Path { program, commands: vec![root] };
         let mut args = args.to_vec();
         loop {
-            let words = path.words(&args);
-            let Some(next) = words.first().and_then(|&at| path.command().subcommand(&args[at])) else {
+            let positionals = path.positionals(&args);
+            let Some(next) = positionals.first().and_then(|&at| path.command().subcommand(&args[at])) else {
                 return (path, args);
             };
-            args.remove(words[0]);
+            args.remove(positionals[0]);
             path.commands.push(next);
         }
     }
 
-    /// Places of the arguments that are neither flags nor values of flags. A flag nobody knows is taken to have
-    /// a value.
-    pub(crate) fn words(&self, args: &[Vec<u8>]) -> Vec<usize> {
-        // As in cobra, below the root `--help` is not known before the command is.
+    /// The indexes of the arguments that are neither flags nor flag values. An unknown flag is assumed to have a value.
+    pub(crate) fn positionals(&self, args: &[Vec<u8>]) -> Vec<usize> {
+        // As in cobra, only the root knows `--help` during command lookup.
         let help = (self.commands.len() == 1).then_some(&HELP);
         let flags: Vec<_> = self.own().chain(self.inherited()).chain(help).collect();
-        let mut words = Vec::new();
+        let mut positionals = Vec::new();
         let mut at = 0;
         while let Some(arg) = args.get(at) {
             let takes_next = match arg.as_slice() {
                 b"--" => break,
                 [b'-', b'-', name @ ..] if !name.contains(&b'=') => {
-                    !flags.iter().any(|flag| flag.name.as_bytes() == name && flag.stands_alone())
+                    !flags.iter().any(|flag| flag.name.as_bytes() == name && flag.is_boolean())
                 }
                 [b'-', letter] if *letter != b'=' => {
-                    !flags.iter().any(|flag| flag.short == Some(char::from(*letter)) && flag.stands_alone())
+                    !flags.iter().any(|flag| flag.short == Some(char::from(*letter)) && flag.is_boolean())
                 }
                 [b'-', ..] | [] => false,
                 _ => {
-                    words.push(at);
+                    positionals.push(at);
                     false
                 }
             };
             at += 1 + usize::from(takes_next);
         }
-        words
+        positionals
     }
 }
 
-/// Names close to one that does not exist: two edits away at most, or beginning with it. In the tree's order.
+/// Commands within edit distance two of `typed`, or that start with it, in the order of the tree.
 pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
     let lower = typed.to_lowercase();
-    let close =
-        |name: &&str| distance(&lower, &name.to_lowercase()) <= 2 || name.to_lowercase().starts_with(&lower);
+    let close = |name: &&str| {
+        edit_distance(&lower, &name.to_lowercase()) <= 2 || name.to_lowercase().starts_with(&lower)
+    };
     root.subcommands
         .iter()
         // cobra never suggests help.
@@ -240,8 +239,7 @@ pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// Levenshtein's.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.chars().enumerate() {
@@ -256,7 +254,7 @@ fn distance(a: &str, b: &str) -> usize {
 }
 
 #[cfg(test)]
-pub(crate) const CTL: Program = Program { name: "ctl", manner: Manner::Own };
+pub(crate) const CTL: Program = Program { name: "ctl", mode: Mode::Native };
 
 #[cfg(test)]
 mod tests {
@@ -270,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_may_stand_before_the_command() {
+    fn accepts_flags_before_the_command() {
         for (line, names, rest) in [
             ("get a b", "ctl get", "a b"),
             ("-w json get a", "ctl get", "-w json a"),
@@ -286,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_count_etcdctls_other_commands() {
+    fn resolves_only_unique_prefixes() {
         for (line, names) in [
             ("g a", "ctl get"),
             ("mem l", "ctl member list"),
@@ -303,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn suggests_what_is_near() {
+    fn suggests_similar_commands() {
         assert_eq!(suggestions(&ROOT, "gett"), ["get"]);
         assert_eq!(suggestions(&ROOT, "le"), ["get", "del", "lease", "role"]);
         assert_eq!(suggestions(&ROOT, "delx"), ["del"]);

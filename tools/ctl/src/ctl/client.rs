@@ -1,8 +1,8 @@
-//! Calls to the cluster: over whichever endpoint answers, again where repeating is harmless, until the time is up.
+//! The gRPC client: endpoint failover, retries and deadlines.
 //!
-//! Endpoints are tried in turn, starting with the one that worked last. A connection that cannot be made is
-//! always tried again elsewhere; a call that was sent is repeated only if it changes nothing. So with at least
-//! one endpoint alive a command succeeds, and with none it ends when its time is up, as etcdctl does.
+//! The client tries the endpoints in order, starting with the last one that worked. It always retries a failed
+//! connection attempt on the next endpoint, but resends a request only if that is safe. So a command succeeds if one
+//! endpoint is up, and otherwise fails at its deadline, as in etcdctl.
 
 use super::dial::{Connection, Dialer};
 use super::exit::{Code, Exit};
@@ -17,28 +17,28 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// Between two rounds over all endpoints.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The delay before a retry, and after all endpoints have failed.
+const BACKOFF: Duration = Duration::from_millis(25);
 
-/// Tokens that one call may use up, while somebody changes users and roles.
-const RENEWALS: u32 = 10;
+/// Limits how often one call logs in again while users and roles keep changing.
+const MAX_TOKEN_REFRESHES: u32 = 10;
 
-/// Up to which a token is taken to be good: servers keep them for five minutes, unless told otherwise.
-const TOKEN_AGE: Duration = Duration::from_secs(60);
+/// An older token is refreshed before opening a stream. By default, servers keep a token for five minutes.
+const MAX_TOKEN_AGE: Duration = Duration::from_secs(60);
 
-/// May the call be sent again when it is not known what became of it?
+/// Whether a request may be sent again if its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(crate) enum Retry {
     Yes,
     No,
 }
 
-/// A call that failed, as etcdctl words it.
+/// A failed call. `Display` gives etcdctl's text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// The caller's time is up.
+pub(crate) enum CallError {
+    /// The deadline has passed.
     TimedOut,
-    Refused(StatusText),
+    Status(StatusText),
 }
 
 /// A gRPC status.
@@ -48,11 +48,11 @@ pub(crate) struct StatusText {
     pub(crate) message: String,
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Failure {
+impl From<Status> for CallError {
+    fn from(status: Status) -> CallError {
         let message = status.message();
-        Failure::Refused(if std::error::Error::source(&status).is_some() {
-            // No server says so: the connection broke, which tonic reports under various codes.
+        CallError::Status(if std::error::Error::source(&status).is_some() {
+            // The connection broke; tonic reports that under various codes. A status from the server has no source.
             let message = format!("error reading from server: {message}");
             StatusText { code: tonic::Code::Unavailable, message }
         } else {
@@ -62,14 +62,14 @@ impl From<Status> for Failure {
     }
 }
 
-impl Failure {
-    /// The cluster may be right back.
+impl CallError {
+    /// Whether the error may be transient.
     pub(crate) fn is_unavailable(&self) -> bool {
-        matches!(self, Failure::Refused(StatusText { code: tonic::Code::Unavailable, .. }))
+        matches!(self, CallError::Status(StatusText { code: tonic::Code::Unavailable, .. }))
     }
 }
 
-/// What grpc-go says where tonic finds an answer larger than `--max-recv-bytes`.
+/// Translates tonic's error for a response above `--max-recv-bytes` into that of grpc-go.
 fn too_large(message: &str) -> Option<StatusText> {
     let numbers =
         message.strip_prefix("Error, decoded message length too large: found ")?.strip_suffix(" bytes")?;
@@ -78,31 +78,31 @@ fn too_large(message: &str) -> Option<StatusText> {
     Some(StatusText { code: tonic::Code::ResourceExhausted, message })
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Failure::TimedOut => f.write_str("context deadline exceeded"),
-            // etcd's own errors are known by their text.
-            Failure::Refused(status) if status.message.starts_with("etcdserver: ") => {
+            CallError::TimedOut => f.write_str("context deadline exceeded"),
+            // etcdctl prints etcd's own errors without the gRPC prefix.
+            CallError::Status(status) if status.message.starts_with("etcdserver: ") => {
                 f.write_str(&status.message)
             }
-            Failure::Refused(status) => status.fmt(f),
+            CallError::Status(status) => status.fmt(f),
         }
     }
 }
 
 impl std::fmt::Display for StatusText {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Rust's names of the codes are grpc-go's, but for this one.
+        // tonic names all other codes as grpc-go does.
         let code = if self.code == tonic::Code::Ok { "OK".to_owned() } else { format!("{:?}", self.code) };
         write!(f, "rpc error: code = {code} desc = {}", self.message)
     }
 }
 
-/// When a command gives up; `None`: never.
+/// `None` means no deadline.
 pub(crate) type Deadline = Option<Instant>;
 
-/// Connections to the endpoints, made when they are needed.
+/// Connects to the endpoints on demand.
 pub(crate) struct Client {
     settings: Settings,
     dialer: Dialer,
@@ -110,14 +110,14 @@ pub(crate) struct Client {
     /// The endpoint that worked last.
     preferred: Cell<usize>,
     token: RefCell<Option<String>>,
-    /// When the token was new.
-    logged_in: Cell<Instant>,
-    /// Why there is no connection, for the log.
-    trouble: RefCell<String>,
+    /// When the token was issued.
+    token_issued_at: Cell<Instant>,
+    /// The last connection error, logged on timeout.
+    last_error: RefCell<String>,
 }
 
 impl Client {
-    /// Reads certificates and keys; nothing is connected yet.
+    /// Reads certificates and keys, but does not connect.
     pub(crate) fn new(settings: Settings) -> Result<Client, Exit> {
         let dialer = Dialer::new(&settings.security)?;
         Client::with_dialer(settings, dialer)
@@ -129,7 +129,7 @@ impl Client {
         }
         let token = match &settings.identity {
             Identity::Token(token) => Some(token.clone()),
-            Identity::Nobody | Identity::User { .. } => None,
+            Identity::Anonymous | Identity::User { .. } => None,
         };
         let connections = RefCell::new(vec![None; settings.endpoints.len()]);
         Ok(Client {
@@ -138,12 +138,12 @@ impl Client {
             connections,
             preferred: Cell::new(0),
             token: RefCell::new(token),
-            logged_in: Cell::new(Instant::now()),
-            trouble: RefCell::default(),
+            token_issued_at: Cell::new(Instant::now()),
+            last_error: RefCell::default(),
         })
     }
 
-    /// The same settings with another endpoint.
+    /// A client with the same settings and token for a single endpoint.
     pub(crate) fn to_endpoint(&self, endpoint: &str) -> Result<Client, Exit> {
         let settings = Settings { endpoints: vec![endpoint.to_owned()], ..self.settings.clone() };
         let client = Client::with_dialer(settings, self.dialer.clone())?;
@@ -151,7 +151,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Those that were given or discovered.
+    /// The configured or discovered endpoints.
     pub(crate) fn endpoints(&self) -> &[String] {
         &self.settings.endpoints
     }
@@ -160,30 +160,30 @@ impl Client {
         &self.dialer
     }
 
-    /// What a login gave, or the user.
+    /// The token from the login or from `--auth-jwt-token`.
     pub(crate) fn token(&self) -> Option<String> {
         self.token.borrow().clone()
     }
 
-    /// Limits on the size of messages: sent, received.
+    /// The maximum message sizes for sending and for receiving.
     pub(crate) fn limits(&self) -> (usize, usize) {
         (self.settings.max_request_bytes, self.settings.max_receive_bytes)
     }
 
-    /// Gets a token for a user with a password. A cluster without authentication is fine too.
+    /// Logs in if there is a user with a password. Also succeeds if the cluster has authentication disabled.
     pub(crate) async fn authenticate(&self, deadline: Deadline) -> Result<(), Exit> {
         self.log_in(deadline).await.map_err(|failure| Exit::new(Code::BadConnection, failure))
     }
 
-    /// Before a stream: what is wrong with its token is said late, if at all. A new one lasts for minutes.
+    /// Call before opening a stream, which reports an expired token late or never.
     pub(crate) async fn refresh_token(&self) {
-        if self.logged_in.get().elapsed() > TOKEN_AGE {
-            // The stream will say why.
+        if self.token_issued_at.get().elapsed() > MAX_TOKEN_AGE {
+            // If the login fails, the stream reports the error.
             let _ = self.log_in(None).await;
         }
     }
 
-    async fn log_in(&self, deadline: Deadline) -> Result<(), Failure> {
+    async fn log_in(&self, deadline: Deadline) -> Result<(), CallError> {
         let Some((name, password)) = self.credentials() else {
             return Ok(());
         };
@@ -192,18 +192,18 @@ impl Client {
             let mut auth = pb::auth_client::AuthClient::new(channel);
             auth.authenticate(self.request(request.clone(), deadline)).await
         };
-        match self.call_with_token(Repeat::Yes, deadline, call).await {
+        match self.call_with_token(Retry::Yes, deadline, call).await {
             Ok(response) => {
-                self.logged_in.set(Instant::now());
+                self.token_issued_at.set(Instant::now());
                 self.token.replace(Some(response.token))
             }
-            Err(Failure::Refused(s)) if s.message == "etcdserver: authentication is not enabled" => None,
+            Err(CallError::Status(s)) if s.message == "etcdserver: authentication is not enabled" => None,
             Err(failure) => return Err(failure),
         };
         Ok(())
     }
 
-    /// Name and password. With one of them alone nobody can log in, and etcdctl does not try.
+    /// The user name and password, if both are set. Otherwise etcdctl does not try to log in.
     fn credentials(&self) -> Option<(&String, &String)> {
         match &self.settings.identity {
             Identity::User { name, password } if !name.is_empty() && !password.is_empty() => {
@@ -213,7 +213,7 @@ impl Client {
         }
     }
 
-    /// Adds what every request carries.
+    /// Adds the API version, the token and the timeout.
     pub(crate) fn request<M>(&self, message: M, deadline: Deadline) -> Request<M> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
@@ -227,29 +227,29 @@ impl Client {
         request
     }
 
-    /// As grpc-go refuses it, before it is sent.
-    pub(crate) fn check_size(&self, message: &impl Message) -> Result<(), Failure> {
+    /// Rejects an oversized request before sending it, as grpc-go does.
+    pub(crate) fn check_size(&self, message: &impl Message) -> Result<(), CallError> {
         let (size, limit) = (message.encoded_len(), self.settings.max_request_bytes);
         if size <= limit {
             return Ok(());
         }
         let message = format!("trying to send message larger than max ({size} vs. {limit})");
-        Err(Failure::Refused(StatusText { code: tonic::Code::ResourceExhausted, message }))
+        Err(CallError::Status(StatusText { code: tonic::Code::ResourceExhausted, message }))
     }
 
-    /// One call, by `send` over a channel; with a new token if the old one is no good any more.
+    /// Calls `send` with a channel. Logs in again and retries if the token has become invalid.
     pub(crate) async fn call<T>(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         deadline: Deadline,
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        let mut renewals = 0;
+    ) -> Result<T, CallError> {
+        let mut refreshes = 0;
         loop {
-            let result = self.call_with_token(repeat, deadline, &send).await;
-            // Such a call was refused before anything was done.
-            let outdated = match &result {
-                Err(Failure::Refused(status)) => match status.message.as_str() {
+            let result = self.call_with_token(retry, deadline, &send).await;
+            // The server rejects such a request before executing it, so a retry is safe.
+            let is_token_stale = match &result {
+                Err(CallError::Status(status)) => match status.message.as_str() {
                     "etcdserver: revision of auth store is old" => true,
                     "etcdserver: invalid auth token" | "etcdserver: user name is empty" => {
                         self.credentials().is_some()
@@ -258,62 +258,62 @@ impl Client {
                 },
                 _ => false,
             };
-            if !outdated || renewals == RENEWALS {
+            if !is_token_stale || refreshes == MAX_TOKEN_REFRESHES {
                 return result;
             }
-            renewals += 1;
+            refreshes += 1;
             self.log_in(deadline).await?;
         }
     }
 
     async fn call_with_token<T>(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         deadline: Deadline,
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        self.repeat_call(repeat, deadline, send).await.inspect_err(|failure| {
-            if *failure == Failure::TimedOut {
+    ) -> Result<T, CallError> {
+        self.call_with_retries(retry, deadline, send).await.inspect_err(|failure| {
+            if *failure == CallError::TimedOut {
                 let endpoints = self.settings.endpoints.join(",");
-                let fields = [("endpoints", endpoints.as_str()), ("error", &self.trouble.borrow())];
-                write_err(&log::line("warn", "etcd-client", "no answer in time", &fields));
+                let fields = [("endpoints", endpoints.as_str()), ("error", &self.last_error.borrow())];
+                write_err(&log::line("warn", "etcd-client", "request timed out", &fields));
             }
         })
     }
 
-    async fn repeat_call<T>(
+    async fn call_with_retries<T>(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         deadline: Deadline,
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CallError> {
         let work = async {
             loop {
                 let (at, connection) = self.connection().await;
                 let failure = match send(connection.channel.clone()).await {
                     Ok(response) => return Ok(response.into_inner()),
-                    Err(status) => Failure::from(status),
+                    Err(status) => CallError::from(status),
                 };
-                let refusal = connection.refusal();
-                if !failure.is_unavailable() || repeat == Repeat::No && refusal.is_none() {
+                let rejection = connection.rejection();
+                if !failure.is_unavailable() || retry == Retry::No && rejection.is_none() {
                     return Err(failure);
                 }
-                *self.trouble.borrow_mut() = refusal.unwrap_or_else(|| failure.to_string());
-                self.forget(at);
-                tokio::time::sleep(PAUSE).await;
+                *self.last_error.borrow_mut() = rejection.unwrap_or_else(|| failure.to_string());
+                self.drop_connection(at);
+                tokio::time::sleep(BACKOFF).await;
             }
         };
         match deadline {
             None => work.await,
             Some(deadline) => match tokio::time::timeout_at(deadline.into(), work).await {
-                Ok(Err(_)) if Instant::now() >= deadline => Err(Failure::TimedOut),
+                Ok(Err(_)) if Instant::now() >= deadline => Err(CallError::TimedOut),
                 Ok(result) => result,
-                Err(_) => Err(Failure::TimedOut),
+                Err(_) => Err(CallError::TimedOut),
             },
         }
     }
 
-    /// A channel that is connected, and which endpoint it goes to. Waits for as long as there is none.
+    /// Waits for a connection, without a deadline. Returns the index of the endpoint and the channel.
     pub(crate) async fn connected(&self) -> (usize, Channel) {
         let (at, connection) = self.connection().await;
         (at, connection.channel)
@@ -324,8 +324,8 @@ impl Client {
             let endpoints = &self.settings.endpoints;
             let count = endpoints.len();
             for at in (0..count).map(|offset| (self.preferred.get() + offset) % count) {
-                let known = self.connections.borrow()[at].clone();
-                let connection = match known {
+                let cached = self.connections.borrow()[at].clone();
+                let connection = match cached {
                     Some(connection) => Ok(connection),
                     None => self.dialer.dial(&endpoints[at], &endpoints[0], &self.settings).await,
                 };
@@ -335,15 +335,15 @@ impl Client {
                         self.preferred.set(at);
                         return (at, connection);
                     }
-                    Err(why) => *self.trouble.borrow_mut() = why,
+                    Err(why) => *self.last_error.borrow_mut() = why,
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(BACKOFF).await;
         }
     }
 
-    /// The next call begins with another endpoint and a fresh connection.
-    pub(crate) fn forget(&self, at: usize) {
+    /// Drops the connection, so that the next call starts with the next endpoint.
+    pub(crate) fn drop_connection(&self, at: usize) {
         self.connections.borrow_mut()[at] = None;
         self.preferred.set((at + 1) % self.settings.endpoints.len());
     }
@@ -354,19 +354,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_read_as_etcdctls() {
-        let refused = |code, message: &str| Failure::from(Status::new(code, message)).to_string();
+    fn errors_match_those_of_etcdctl() {
+        let error_text = |code, message: &str| CallError::from(Status::new(code, message)).to_string();
         assert_eq!(
-            refused(tonic::Code::InvalidArgument, "etcdserver: key is not provided"),
+            error_text(tonic::Code::InvalidArgument, "etcdserver: key is not provided"),
             "etcdserver: key is not provided"
         );
         assert_eq!(
-            refused(tonic::Code::Unimplemented, "unknown service x"),
+            error_text(tonic::Code::Unimplemented, "unknown service x"),
             "rpc error: code = Unimplemented desc = unknown service x"
         );
-        assert_eq!(Failure::TimedOut.to_string(), "context deadline exceeded");
+        assert_eq!(CallError::TimedOut.to_string(), "context deadline exceeded");
         assert_eq!(
-            refused(
+            error_text(
                 tonic::Code::OutOfRange,
                 "Error, decoded message length too large: found 9 bytes, the limit is: 5 bytes"
             ),

@@ -1,8 +1,8 @@
-//! One connection to one endpoint, in the clear or over TLS.
+//! Connects to one endpoint, in plaintext or over TLS.
 //!
-//! With TLS 1.3 a server refuses a client's certificate only after the client is through with the handshake. So a
-//! connection counts as made when the server has said something ([`Connection::refusal`]): until then nothing that was sent
-//! has been looked at, and it may be sent again.
+//! With TLS 1.3, a server rejects a client certificate only after the client has finished its handshake. So a
+//! connection counts as established only when the server has sent its HTTP/2 preface ([`Connection::rejection`]). Until
+//! then the server has processed no request, and any request is safe to retry.
 
 use super::exit::Exit;
 use super::security::Security;
@@ -20,37 +20,35 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// grpc-go pings no more often, and servers refuse clients that do.
-const KEEPALIVE_FLOOR: Duration = Duration::from_secs(10);
+/// grpc-go never pings more often, and servers disconnect clients that do.
+const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 
-/// Makes connections as the flags want them.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    /// What the flags ask for.
+    /// `None` if the flags do not request TLS.
     tls: Option<Arc<ClientConfig>>,
-    /// What certificates have to be good for, in place of each endpoint's host.
+    /// The name to verify certificates against, instead of each endpoint's host.
     pub(crate) server_name: Option<String>,
 }
 
-/// A channel, and what is known of the server behind it.
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
-    heard: Heard,
+    preface: Preface,
 }
 
-/// What has come from a server.
+/// The state of the server's HTTP/2 preface, shared with the stream that reads it.
 #[derive(Clone, Debug, Default)]
-struct Heard(Arc<Mutex<Word>>);
+struct Preface(Arc<Mutex<PrefaceState>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Word {
+enum PrefaceState {
     #[default]
-    Nothing,
-    /// It has begun to speak HTTP/2.
-    Something,
-    /// It has ended the connection before that.
-    Refusal(String),
+    Pending,
+    /// The server has sent its first bytes.
+    Received,
+    /// The server closed the connection without sending any.
+    Rejected(String),
 }
 
 impl Dialer {
@@ -59,7 +57,7 @@ impl Dialer {
         Ok(Dialer { tls: security.open()?, server_name: security.server_name.clone() })
     }
 
-    /// How an endpoint is spoken to. One without a scheme of its own is spoken to as the first one is.
+    /// The TLS configuration for an endpoint. An endpoint without a scheme uses that of the first endpoint.
     pub(crate) fn tls(
         &self,
         address: &Address,
@@ -67,14 +65,14 @@ impl Dialer {
     ) -> Result<Option<Arc<ClientConfig>>, String> {
         match (address.is_secure.or(first.is_secure), &self.tls) {
             (Some(false), _) => Ok(None),
-            (None, asked) => Ok(asked.clone()),
-            (Some(true), Some(asked)) => Ok(Some(asked.clone())),
-            (Some(true), None) => systems().map(Some),
+            (None, requested) => Ok(requested.clone()),
+            (Some(true), Some(requested)) => Ok(Some(requested.clone())),
+            (Some(true), None) => system_config().map(Some),
         }
     }
 
     /// # Errors
-    /// Why there is no connection.
+    /// The reason why the connection failed.
     pub(crate) async fn dial(
         &self,
         endpoint: &str,
@@ -82,7 +80,7 @@ impl Dialer {
         settings: &Settings,
     ) -> Result<Connection, String> {
         let address = Address::parse(endpoint)?;
-        // One that is no address decides nothing.
+        // An invalid first endpoint has no effect on the scheme.
         let tls = self.tls(&address, Address::parse(first).as_ref().unwrap_or(&address))?;
         let uri = match (&address.place, &tls) {
             (Place::Host(authority), None) => format!("http://{authority}"),
@@ -93,77 +91,77 @@ impl Dialer {
         let endpoint = Endpoint::from_shared(uri)
             .map_err(|error| chain(&error))?
             .connect_timeout(settings.dial_timeout)
-            .http2_keep_alive_interval(settings.keepalive_time.max(KEEPALIVE_FLOOR))
+            .http2_keep_alive_interval(settings.keepalive_time.max(MIN_KEEPALIVE_TIME))
             .keep_alive_timeout(settings.keepalive_timeout)
             .tcp_nodelay(true);
-        let heard = Heard::default();
+        let preface = Preface::default();
         let connected = match tls {
             None => {
-                heard.note(Word::Something);
+                preface.record(PrefaceState::Received);
                 endpoint.connect().await
             }
             Some(config) => {
                 let name =
                     tls::server_name(self.server_name.as_deref().unwrap_or_else(|| address.server_name()));
-                let (place, listener) = (address.place, heard.clone());
+                let (place, shared) = (address.place, preface.clone());
                 let connect = move |_| {
                     let (place, config, name) = (place.clone(), config.clone(), name.clone());
-                    let heard = listener.clone();
-                    async move { shake_hands(&place, config, name, heard).await.map(TokioIo::new) }
+                    let preface = shared.clone();
+                    async move { handshake(&place, config, name, preface).await.map(TokioIo::new) }
                 };
                 endpoint.connect_with_connector(tower::service_fn(connect)).await
             }
         };
-        connected.map(|channel| Connection { channel, heard }).map_err(|error| chain(&error))
+        connected.map(|channel| Connection { channel, preface }).map_err(|error| chain(&error))
     }
 }
 
 impl Connection {
-    /// Why the server has never spoken on it, if that is so.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        match &*self.heard.lock() {
-            Word::Something => None,
-            Word::Nothing => Some("the server ended the connection".to_owned()),
-            Word::Refusal(why) => Some(format!("error reading server preface: {why}")),
+    /// Why the server has not sent its preface, or `None` if it has.
+    pub(crate) fn rejection(&self) -> Option<String> {
+        match &*self.preface.lock() {
+            PrefaceState::Received => None,
+            PrefaceState::Pending => Some("the server closed the connection".to_owned()),
+            PrefaceState::Rejected(why) => Some(format!("error reading server preface: {why}")),
         }
     }
 }
 
-impl Heard {
-    /// The first word counts.
-    fn note(&self, word: Word) {
+impl Preface {
+    /// Only the first outcome is kept.
+    fn record(&self, word: PrefaceState) {
         let mut known = self.lock();
-        if *known == Word::Nothing {
+        if *known == PrefaceState::Pending {
             *known = word;
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Word> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, PrefaceState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// For `https://` where no flag says more: whom the system trusts.
-fn systems() -> Result<Arc<ClientConfig>, String> {
+/// The configuration for `https://` without TLS flags. It trusts the system's CAs.
+fn system_config() -> Result<Arc<ClientConfig>, String> {
     static CONFIG: OnceLock<Result<Arc<ClientConfig>, String>> = OnceLock::new();
     let read = || tls::Settings::default().config().map(Arc::new).map_err(|error| error.why);
     CONFIG.get_or_init(read).clone()
 }
 
-async fn shake_hands(
+async fn handshake(
     place: &Place,
     config: Arc<ClientConfig>,
     name: rustls::pki_types::ServerName<'static>,
-    heard: Heard,
-) -> io::Result<Listening<TlsStream<Box<dyn Stream>>>> {
+    preface: Preface,
+) -> io::Result<PrefaceStream<TlsStream<Box<dyn Stream>>>> {
     let stream = place.connect().await?;
     let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
         io::Error::other(format!("transport: authentication handshake failed: {}", words(&error)))
     })?;
-    Ok(Listening { stream, heard })
+    Ok(PrefaceStream { stream, preface })
 }
 
-/// In Go's words, where they are TLS's.
+/// Formats a TLS error as Go does.
 fn words(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(error) => tls::words(error),
@@ -172,24 +170,29 @@ fn words(error: &io::Error) -> String {
     }
 }
 
-/// Notes what comes first.
-struct Listening<S> {
+/// Records the outcome of the first read.
+struct PrefaceStream<S> {
     stream: S,
-    heard: Heard,
+    preface: Preface,
 }
 
-impl<S: Stream> Listening<S> {
-    /// A server that refuses a certificate says why and reads no further. Writing may fail before anybody has listened, so
-    /// the failure is told when its last word is there: that, or the end, comes to every connection that has failed.
-    fn hear_out<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if matches!(written, Poll::Ready(Err(_))) && *self.heard.lock() == Word::Nothing {
+impl<S: Stream> PrefaceStream<S> {
+    /// A server that rejects a certificate sends an alert and stops reading, so a write may fail before the alert is
+    /// read. This holds back the write error until a read returns the alert or EOF, one of which arrives on every
+    /// failed connection.
+    fn defer_write_error<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if matches!(written, Poll::Ready(Err(_))) && *self.preface.lock() == PrefaceState::Pending {
             _ = ready!(Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
         }
         written
     }
 }
 
-impl<S: Stream> AsyncRead for Listening<S> {
+impl<S: Stream> AsyncRead for PrefaceStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -198,24 +201,26 @@ impl<S: Stream> AsyncRead for Listening<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         match &read {
-            Poll::Ready(Ok(())) if buffer.filled().len() > before => self.heard.note(Word::Something),
-            Poll::Ready(Ok(())) => self.heard.note(Word::Refusal("EOF".to_owned())),
-            Poll::Ready(Err(error)) => self.heard.note(Word::Refusal(words(error))),
+            Poll::Ready(Ok(())) if buffer.filled().len() > before => {
+                self.preface.record(PrefaceState::Received)
+            }
+            Poll::Ready(Ok(())) => self.preface.record(PrefaceState::Rejected("EOF".to_owned())),
+            Poll::Ready(Err(error)) => self.preface.record(PrefaceState::Rejected(words(error))),
             Poll::Pending => {}
         }
         read
     }
 }
 
-impl<S: Stream> AsyncWrite for Listening<S> {
+impl<S: Stream> AsyncWrite for PrefaceStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.hear_out(cx, written)
+        self.defer_write_error(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.hear_out(cx, flushed)
+        self.defer_write_error(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -223,13 +228,13 @@ impl<S: Stream> AsyncWrite for Listening<S> {
     }
 }
 
-/// An error with everything that led to it. Some errors tell their cause themselves, and it is not told again.
+/// Formats an error with all its causes. Skips a cause that the previous message already ends with.
 fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
-    causes.fold(String::new(), |told, cause| match told.as_str() {
+    causes.fold(String::new(), |message, cause| match message.as_str() {
         "" => cause,
-        _ if told.ends_with(&cause) => told,
-        _ => format!("{told}: {cause}"),
+        _ if message.ends_with(&cause) => message,
+        _ => format!("{message}: {cause}"),
     })
 }
 
@@ -238,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_that_was_told_is_not_told_again() {
+    fn does_not_repeat_a_cause() {
         #[derive(Debug)]
         struct Layer(&'static str, Option<Box<Layer>>);
         impl std::fmt::Display for Layer {
@@ -256,18 +261,18 @@ mod tests {
         assert_eq!(chain(&Layer("cannot connect: refused", refused())), "cannot connect: refused");
     }
 
-    /// Takes nothing, and has a last word that comes a little later.
-    struct Refusing {
-        has_come: bool,
+    /// Fails every write, and returns its alert on the second read.
+    struct RejectingStream {
+        is_alert_ready: bool,
     }
 
-    impl AsyncRead for Refusing {
+    impl AsyncRead for RejectingStream {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             _: &mut ReadBuf<'_>,
         ) -> Poll<io::Result<()>> {
-            if std::mem::replace(&mut self.has_come, true) {
+            if std::mem::replace(&mut self.is_alert_ready, true) {
                 Poll::Ready(Err(io::Error::other("certificate required")))
             } else {
                 Poll::Pending
@@ -275,7 +280,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Refusing {
+    impl AsyncWrite for RejectingStream {
         fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
             Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
         }
@@ -290,21 +295,24 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_heard_though_writing_has_failed_before() {
+    fn reports_the_alert_even_if_a_write_fails_first() {
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        let connection = || Listening { stream: Refusing { has_come: false }, heard: Heard::default() };
+        let connection = || PrefaceStream {
+            stream: RejectingStream { is_alert_ready: false },
+            preface: Preface::default(),
+        };
         let (mut writing, mut flushing) = (connection(), connection());
         assert!(Pin::new(&mut writing).poll_write(&mut cx, b"PRI").is_pending());
         assert!(matches!(Pin::new(&mut writing).poll_write(&mut cx, b"PRI"), Poll::Ready(Err(_))));
         assert!(Pin::new(&mut flushing).poll_flush(&mut cx).is_pending());
         assert!(matches!(Pin::new(&mut flushing).poll_flush(&mut cx), Poll::Ready(Err(_))));
-        for heard in [writing.heard, flushing.heard] {
-            assert_eq!(*heard.lock(), Word::Refusal("certificate required".to_owned()));
+        for preface in [writing.preface, flushing.preface] {
+            assert_eq!(*preface.lock(), PrefaceState::Rejected("certificate required".to_owned()));
         }
     }
 
     #[test]
-    fn endpoints_without_a_scheme_follow_the_flags_or_the_first() {
+    fn endpoints_without_a_scheme_follow_the_flags_or_the_first_endpoint() {
         let config =
             Arc::new(tls::Settings { skip_verify: true, ..tls::Settings::default() }.config().unwrap());
         let is_secure = |tls: &Option<Arc<ClientConfig>>, endpoint: &str, first: &str| {

@@ -1,14 +1,14 @@
-//! `--discovery-srv`: endpoints that the DNS knows.
+//! `--discovery-srv`: finds endpoints in DNS SRV records.
 //!
-//! As etcdctl asks: for `_etcd-client-ssl._tcp.DOMAIN`, whose servers speak TLS, and for `_etcd-client._tcp.DOMAIN`. Where
-//! `--discovery-srv-name` gives a name, the service ends with `-NAME`.
+//! Like etcdctl, it queries `_etcd-client-ssl._tcp.DOMAIN` for TLS endpoints and `_etcd-client._tcp.DOMAIN` for
+//! plaintext ones. `--discovery-srv-name` appends `-NAME` to the service.
 
 use super::exit::{Code, Exit};
 use super::flags::Flags;
 use super::print::write_err;
 use discovery::Resolver;
 
-/// None if no domain was given, or if it has none that may be used.
+/// Empty if no domain is given, or if it has no usable endpoint.
 pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
     match flags.text("discovery-srv") {
         "" => Ok(Vec::new()),

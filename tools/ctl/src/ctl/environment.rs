@@ -1,10 +1,10 @@
-//! `ETCDCTL_*` variables stand in for flags that are not given. One that is given both ways is an error, one
-//! that names no flag is warned about.
+//! `ETCDCTL_*` variables supply flags that are not on the command line. Setting a flag both ways is an error, and an
+//! unknown variable causes a warning.
 
 use super::exit::{Code, Exit};
 use super::flags::{Flag, Flags};
 use super::log;
-use crate::cli::tree::Manner;
+use crate::cli::tree::Mode;
 
 const PREFIX: &str = "ETCDCTL_";
 /// The watch command reads these itself.
@@ -14,26 +14,27 @@ pub(crate) fn variable(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// Why a value can't be what was meant. In a name or a password any character may be.
-fn cause(flag: &str, value: &str) -> Option<&'static str> {
+/// Detects values mangled by an env file. User names and passwords may contain any character.
+fn mangled_reason(flag: &str, value: &str) -> Option<&'static str> {
     let within = |quote| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     match flag {
         "user" | "password" => None,
         _ if value.contains('\r') => {
-            Some("it holds a carriage return, as lines of files saved by Windows do")
+            Some("it contains a carriage return, as in a file with Windows line endings")
         }
         _ if within('"') || within('\'') => {
-            Some("the quotes are part of the value, as docker --env-file passes them on")
+            Some("the quotes are part of the value, as with docker --env-file")
         }
         _ => None,
     }
 }
 
-/// Sets flags from `variables`; gives the warnings. A value that cannot be read is refused; etcdctl passes it over in silence.
+/// Sets flags from `variables` and returns the warnings. Native mode rejects an invalid value; etcdctl silently ignores
+/// it.
 pub(crate) fn apply(
     flags: &mut Flags,
     eligible: &[&'static Flag],
-    manner: Manner,
+    mode: Mode,
     is_watch: bool,
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Vec<String>, Exit> {
@@ -53,9 +54,9 @@ pub(crate) fn apply(
         let used = !value.is_empty()
             && match eligible.iter().find(|flag| variable(flag.name) == name) {
                 Some(flag) => {
-                    let refused = flags.set(flag.name, value.as_bytes()).err();
-                    let why = cause(flag.name, &value).map(str::to_owned).or(refused);
-                    if let (Some(why), Manner::Own) = (why, manner) {
+                    let parse_error = flags.set(flag.name, value.as_bytes()).err();
+                    let why = mangled_reason(flag.name, &value).map(str::to_owned).or(parse_error);
+                    if let (Some(why), Mode::Native) = (why, mode) {
                         return Err(Exit::bad_args(format!("invalid value {value:?} for {name}: {why}")));
                     }
                     true
@@ -86,11 +87,11 @@ mod tests {
     ];
 
     fn run(args: &[&str], is_watch: bool, variables: &[(&str, &str)]) -> (Flags, Result<String, Exit>) {
-        run_as(Manner::Etcds, args, is_watch, variables)
+        run_as(Mode::Etcd, args, is_watch, variables)
     }
 
     fn run_as(
-        manner: Manner,
+        mode: Mode,
         args: &[&str],
         is_watch: bool,
         variables: &[(&str, &str)],
@@ -100,12 +101,12 @@ mod tests {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let eligible: Vec<_> = KNOWN.iter().collect();
         let result =
-            apply(&mut flags, &eligible, manner, is_watch, variables).map(|warnings| warnings.concat());
+            apply(&mut flags, &eligible, mode, is_watch, variables).map(|warnings| warnings.concat());
         (flags, result)
     }
 
     #[test]
-    fn sets_flags_and_warns_of_the_unknown() {
+    fn sets_flags_and_warns_about_unknown_variables() {
         let (flags, warnings) = run(
             &[],
             false,
@@ -136,26 +137,26 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_value_leaves_zero_as_pflag_does() {
+    fn an_invalid_value_sets_zero_as_in_pflag() {
         let (flags, warnings) = run(&[], false, &[("ETCDCTL_COMMAND_TIMEOUT", "soon")]);
         assert_eq!((flags.duration("command-timeout"), warnings.unwrap().as_str()), (0, ""));
     }
 
     #[test]
-    fn by_its_own_name_the_program_says_why_a_value_is_of_no_use() {
-        for (variable, value, cause) in [
+    fn native_mode_explains_an_invalid_value() {
+        for (variable, value, mangled_reason) in [
             ("ETCDCTL_COMMAND_TIMEOUT", "soon", "soon"),
             ("ETCDCTL_COMMAND_TIMEOUT", "\"5s\"", "the quotes are part of the value"),
             ("ETCDCTL_ENDPOINTS", "a:1\r", "carriage return"),
         ] {
-            let exit = run_as(Manner::Own, &[], false, &[(variable, value)]).1.unwrap_err();
+            let exit = run_as(Mode::Native, &[], false, &[(variable, value)]).1.unwrap_err();
             assert!(exit.code == Code::BadArgs && exit.text.contains(variable), "{}", exit.text);
-            assert!(exit.text.contains(cause), "{}", exit.text);
+            assert!(exit.text.contains(mangled_reason), "{}", exit.text);
         }
     }
 
     #[test]
-    fn the_watch_commands_own_variables_are_known_to_it_only() {
+    fn only_the_watch_command_accepts_the_watch_variables() {
         let variables = [("ETCDCTL_WATCH_KEY", "k")];
         assert_eq!(run(&[], true, &variables).1.unwrap(), "");
         assert!(run(&[], false, &variables).1.unwrap().contains("unrecognized"));

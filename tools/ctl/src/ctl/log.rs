@@ -1,4 +1,4 @@
-//! Log lines on stderr: one JSON object each, in the shape of etcd's.
+//! Log lines for stderr, each a JSON object in etcd's format.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 
 use super::print::Json;
 
-/// With its newline. An empty `logger` is left out.
+/// Includes the newline. Omits `logger` if it is empty.
 pub(crate) fn line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) -> String {
     let mut json = Json::default();
     json.object(|o| {

@@ -1,9 +1,9 @@
 //! `gravenctl`: etcdctl's commands, flags, environment, output and exit codes.
 //!
-//! Scripts read what etcdctl prints and act on how it exits, so both are kept to the letter. The layers, from the
-//! command line inwards: the parent's `cli` follows pflag and cobra and prints help in their layout, `environment`
-//! completes the flags; each file of `commands` checks its arguments in etcdctl's order and makes its calls
-//! through a `Session`; `print` has a file for each format. Where Go's own notation shows, `cli::go` has it.
+//! Scripts depend on etcdctl's output and exit codes, so both are reproduced exactly. `crate::cli` parses the command
+//! line and prints help as pflag and cobra do. `environment` adds flags from environment variables. Each file in
+//! `commands` validates its arguments in etcdctl's order and sends its requests through a `Session`. `print` has one
+//! file per output format.
 
 mod client;
 mod commands;
@@ -28,14 +28,14 @@ pub(crate) use commands::ROOT;
 #[cfg(feature = "testing")]
 pub(crate) use commands::read_script;
 
-/// Runs one command line; the first of `args` is the program.
+/// Runs one command line. The first of `args` is the name of the binary.
 ///
-/// Called as `etcdctl`, the program calls itself so.
+/// Invoked as `etcdctl`, the binary uses that name and behaves exactly like etcdctl.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     crate::cli::main(args, "gravenctl", "etcdctl", &commands::ROOT)
 }
 
-/// The program's commands and flags, for man pages and completions.
+/// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
     crate::cli::definition::definition("gravenctl", &commands::ROOT)
 }

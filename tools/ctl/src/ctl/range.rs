@@ -1,8 +1,8 @@
-//! Ranges of keys as commands are given them.
+//! Converts command arguments to key ranges.
 
 use bytes::Bytes;
 
-/// No upper end, and the first of all keys.
+/// The lowest key. As a range end, it means no upper bound.
 pub(crate) const ZERO: Bytes = Bytes::from_static(b"\0");
 
 /// The end of the range of all keys that begin with `prefix`.
@@ -17,7 +17,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     }
 }
 
-/// Which keys, from the first one given.
+/// How far a range extends from its first key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent<'a> {
     One,
@@ -26,7 +26,7 @@ pub(crate) enum Extent<'a> {
     From,
 }
 
-/// `key` and `range_end` of a request. Where everything is asked for, an empty key is as good as the first.
+/// The `key` and `range_end` of a request. In a prefix or open-ended range, an empty key becomes the lowest key.
 pub(crate) fn bounds(key: &[u8], extent: Extent<'_>) -> (Bytes, Bytes) {
     let first = || if key.is_empty() { ZERO } else { Bytes::copy_from_slice(key) };
     match extent {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_of_prefixes() {
+    fn computes_the_range_end_of_a_prefix() {
         for (prefix, end) in [
             (&b"a"[..], &b"b"[..]),
             (b"a\xff", b"b"),
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_is_the_first_where_a_range_begins() {
+    fn an_empty_key_starts_a_range_at_the_lowest_key() {
         assert_eq!(bounds(b"", Extent::Prefix), (ZERO, ZERO));
         assert_eq!(bounds(b"", Extent::From), (ZERO, ZERO));
         assert_eq!(bounds(b"", Extent::One), (Bytes::new(), Bytes::new()));

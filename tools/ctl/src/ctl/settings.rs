@@ -1,13 +1,13 @@
-//! The global flags, and what they say about the connection.
+//! The global flags and the connection settings derived from them.
 
 use super::exit::Exit;
 use super::flags::{Flag, Flags, Kind};
 use super::security::Security;
-use super::tree::Manner;
+use super::tree::Mode;
 use discovery::Address;
 use std::time::Duration;
 
-/// In the order of their names, as `options` lists them.
+/// Sorted by name, as `options` lists them.
 pub(crate) static GLOBAL: [Flag; 21] = [
     Flag::new(
         "auth-jwt-token",
@@ -78,15 +78,14 @@ pub(crate) static GLOBAL: [Flag; 21] = [
     ),
 ];
 
-/// Who is asking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
-    Nobody,
+    Anonymous,
     Token(String),
     User { name: String, password: String },
 }
 
-/// How to reach the cluster.
+/// The connection settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
@@ -100,17 +99,17 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// `ask_password` is called when a user is named without one.
+    /// Calls `prompt_password` if a user is given without a password.
     pub(crate) fn from_flags(
         flags: &Flags,
-        manner: Manner,
-        ask_password: impl FnOnce() -> Result<String, Exit>,
+        mode: Mode,
+        prompt_password: impl FnOnce() -> Result<String, Exit>,
     ) -> Result<Settings, Exit> {
         let endpoints: Vec<_> = flags.list("endpoints").iter().map(|e| e.trim().to_owned()).collect();
-        let security = Security::from_flags(flags, manner)?;
-        let identity = identity(flags, ask_password)?;
-        // etcdctl tries them until its time is up, and does not say why.
-        if manner == Manner::Own {
+        let security = Security::from_flags(flags, mode)?;
+        let identity = identity(flags, prompt_password)?;
+        // etcdctl retries an invalid endpoint until its deadline and gives no reason.
+        if mode == Mode::Native {
             for endpoint in &endpoints {
                 Address::parse(endpoint)
                     .map_err(|why| Exit::bad_args(format!("--endpoints {endpoint}: {why}")))?;
@@ -134,18 +133,18 @@ impl Settings {
     }
 }
 
-fn identity(flags: &Flags, ask_password: impl FnOnce() -> Result<String, Exit>) -> Result<Identity, Exit> {
+fn identity(flags: &Flags, prompt_password: impl FnOnce() -> Result<String, Exit>) -> Result<Identity, Exit> {
     let (user, password, token) = (flags.text("user"), flags.text("password"), flags.text("auth-jwt-token"));
     if !token.is_empty() {
         return Ok(Identity::Token(token.to_owned()));
     }
     if user.is_empty() {
-        return Ok(Identity::Nobody);
+        return Ok(Identity::Anonymous);
     }
     let (name, password) = match (password.is_empty(), user.split_once(':')) {
         (false, _) => (user, password.to_owned()),
         (true, Some((name, password))) => (name, password.to_owned()),
-        (true, None) => (user, ask_password()?),
+        (true, None) => (user, prompt_password()?),
     };
     Ok(Identity::User { name: name.to_owned(), password })
 }
@@ -157,7 +156,7 @@ mod tests {
     fn settings(line: &str) -> Result<Settings, Exit> {
         let mut flags = Flags::new(&GLOBAL);
         flags.parse(&line.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>()).unwrap();
-        Settings::from_flags(&flags, Manner::Own, || Ok("asked".to_owned()))
+        Settings::from_flags(&flags, Mode::Native, || Ok("asked".to_owned()))
     }
 
     #[test]
@@ -165,8 +164,8 @@ mod tests {
         let user =
             |name: &str, password: &str| Identity::User { name: name.into(), password: password.into() };
         for (line, expected) in [
-            ("get", Identity::Nobody),
-            ("--password p", Identity::Nobody),
+            ("get", Identity::Anonymous),
+            ("--password p", Identity::Anonymous),
             ("--user u:p:q", user("u", "p:q")),
             ("--user u", user("u", "asked")),
             ("--user u:x --password p", user("u:x", "p")),
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn rejects_invalid_arguments() {
         for (line, text) in [
             ("--cert=", "empty string is passed to --cert option"),
             ("--key=", "empty string is passed to --key option"),

@@ -1,11 +1,11 @@
-//! A line of an interactive command split into words, with single and double quotes.
+//! Splits a line of interactive input into words, with single and double quotes.
 
 use text::unquote;
 
-/// Words are separated by white space; a word that begins with a quote ends with it. A quote that is never
-/// closed is passed over.
+/// White space separates words. A word that starts with a quote ends at the matching quote. An unmatched quote is
+/// skipped.
 ///
-/// `None`: a double-quoted word is not a valid literal.
+/// Returns `None` if a double-quoted word is not a valid Go string literal.
 pub(crate) fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut words = Vec::new();
     let mut rest = line;
@@ -35,7 +35,7 @@ fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0c)
 }
 
-/// Length with both quotes; a backslash takes the next byte with it.
+/// The length of a double-quoted word, including both quotes. A backslash escapes the next byte.
 fn double_quoted(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {

@@ -1,24 +1,22 @@
-//! What can be wrong with a member's files, and what it means for the member.
+//! Problems found in a member's files, and their consequences.
 
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-/// What a finding means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
-    /// Harmless: a member starts and repairs it by itself.
+    /// Harmless: the member starts and repairs it.
     Note,
-    /// It could not be looked at.
+    /// The file could not be examined.
     Unknown,
-    /// A member refuses to start on it although no bytes are lost.
+    /// The member will not start, although no data is lost.
     Refusal,
-    /// Bytes are not what was written.
+    /// The data is corrupt.
     Damage,
 }
 
-/// One thing worth telling.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Finding {
     pub(crate) severity: Severity,
@@ -30,11 +28,11 @@ pub(crate) struct Finding {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) offset: Option<u64>,
     pub(crate) reason: String,
-    /// What can be done.
+    /// The recommended action.
     pub(crate) remedy: &'static str,
 }
 
-/// All of it in one word.
+/// The overall result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
@@ -72,20 +70,20 @@ impl Finding {
         Finding { page: Some(page), offset: page.checked_mul(4096), ..self }
     }
 
-    /// Something the operating system refused.
+    /// A finding for an OS error.
     pub(crate) fn unreadable(file: &Path, action: &str, error: &std::io::Error) -> Finding {
         Finding::new(Severity::Unknown, file, format_args!("cannot {action}: {error}"), remedy::READABLE)
     }
 }
 
-/// What can be done about it, in the words that people are shown.
+/// The recommended actions, as printed.
 pub(crate) mod remedy {
     pub(crate) const NOTHING: &str = "nothing to do";
     pub(crate) const REPLACE: &str = "do not start the member on it: with other members running, remove this one and add it again \
          with an empty directory; alone, restore it from a backup";
     pub(crate) const REPAIR: &str = "where the other members are a quorum, start it: it repairs itself; otherwise restore it from a backup";
     pub(crate) const REBUILD: &str = "the log still begins with the first entry: move the file away, and the member makes it anew from the log";
-    pub(crate) const TOGETHER: &str =
+    pub(crate) const REUNITE: &str =
         "put the database and the log of one member together again, or restore it from a backup";
     pub(crate) const CATCH_UP: &str = "start it while the other members run";
     pub(crate) const COPY: &str = "copy it again from where it came, with enough room";
@@ -93,7 +91,7 @@ pub(crate) mod remedy {
     pub(crate) const NEWER: &str = "use a release that reads this format";
     pub(crate) const READABLE: &str = "make it readable and check again";
     pub(crate) const MODE: &str = "make it accessible to its owner only (chmod 0700)";
-    pub(crate) const ANOTHER_PLACE: &str = "choose another directory, or put the GRAVEN file back";
+    pub(crate) const OTHER_DIRECTORY: &str = "choose another directory, or put the GRAVEN file back";
     pub(crate) const MARKER: &str =
         "put the file back: \"graven data directory\" and \"format 2\", each on a line of its own";
 }

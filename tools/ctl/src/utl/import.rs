@@ -1,7 +1,7 @@
-//! `import`: what an etcd has left behind becomes a member's data directory.
+//! The `import` command: converts the data directory of a stopped etcd into that of a member.
 //!
-//! The keys come from etcd's database. What its log has after that is put into the new member's log as it is, and the member
-//! carries it out when it starts: by the same code as any request.
+//! The keys come from etcd's database. The later entries of etcd's log are copied unchanged into the new log, and the
+//! member applies them at startup like any other request.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,22 +20,22 @@ use crate::cli::tree::{Action, Arguments, Command, Invocation};
 
 pub(super) static IMPORT: Command = Command {
     usage: "import --from {etcd's data directory} --data-dir {new directory} [options]",
-    short: "Makes a member's data directory from that of a stopped etcd",
-    long: "Takes over all that an etcd of version 3.4 to 3.7 has stored: keys with their revisions and history, leases, alarms,
-users and roles. It does not matter whether etcd was stopped or killed. Its directory is only read, so that etcd can go on
-with it; what either of the two stores from then on the other does not get.",
+    short: "Converts the data directory of a stopped etcd for a member",
+    long: "Imports everything that an etcd of version 3.4 to 3.7 has stored: keys with their revisions and history, leases, alarms,
+users and roles. It does not matter whether etcd was stopped or killed. Its directory is only read and stays usable.
+Later writes to one of the two directories do not reach the other.",
     flags: &[
         Flag::new("from", Kind::Text(""), "data directory of the etcd"),
-        Flag::new("from-wal-dir", Kind::Text(""), "directory of its log, where etcd was started with --wal-dir"),
-        Flag::new("data-dir", Kind::Text(""), "data directory to make"),
-        Flag::new("wal-dir", Kind::Text(""), "directory to make for the log, if it is to be elsewhere"),
+        Flag::new("from-wal-dir", Kind::Text(""), "directory of its log, if etcd was started with --wal-dir"),
+        Flag::new("data-dir", Kind::Text(""), "data directory to create"),
+        Flag::new("wal-dir", Kind::Text(""), "directory to create for the log, if it is not in the data directory"),
         Flag::new(
             "force-new-cluster",
             Kind::Bool(false),
-            "take the member out of a cluster of several: it goes on alone, with what that had agreed on as far as it knows",
+            "import one member of a larger cluster as a single-member cluster, with the entries that it knows to be committed",
         ),
     ],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -46,10 +46,10 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let (from, data_dir) = (needed("from")?, needed("data-dir")?);
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(failed)?;
-    let State { member, requests } = directory.state(cluster).map_err(advised).map_err(failed)?;
+    let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(failed)?;
     if let Some(cut) = directory.cut() {
         write_err(&format!(
-            "{}: the write at byte {} was cut short, and nobody was told that it was done: it is left out\n",
+            "{}: the write at byte {} is torn and was never acknowledged: it is skipped\n",
             cut.path.display(),
             cut.offset
         ));
@@ -60,7 +60,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let etcd::Identity { cluster_id, member_id } = directory.identity();
     let beginning =
         Beginning { identity: Identity { cluster_id, member_id }, members: vec![initial(member)], requests };
-    let revision = make(directory.database(), &data_dir, path("wal-dir").as_deref(), beginning)?;
+    let revision = create_member(directory.database(), &data_dir, path("wal-dir").as_deref(), beginning)?;
     write_err(&format!(
         "imported {} up to revision {revision} and {later} later requests of its log into {}\n",
         from.display(),
@@ -69,8 +69,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Returns the newest revision that the database has.
-fn make(database: &Path, data_dir: &Path, wal_dir: Option<&Path>, beginning: Beginning) -> Result<i64, Exit> {
+/// Returns the revision of the database.
+fn create_member(
+    database: &Path,
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    beginning: Beginning,
+) -> Result<i64, Exit> {
     let named = |error: &dyn std::fmt::Display| failed(format_args!("{}: {error}", database.display()));
     let file = File::open(database).map_err(|error| named(&error))?;
     let source = Reader::open(file).map_err(|error| named(&error))?;
@@ -79,8 +84,8 @@ fn make(database: &Path, data_dir: &Path, wal_dir: Option<&Path>, beginning: Beg
     new.complete(beginning).map_err(failed)
 }
 
-/// Why a member can't go on alone, and what to do about it.
-pub(super) fn advised(error: etcd::Error) -> String {
+/// Formats the error, and adds advice if the cluster has other members.
+pub(super) fn with_advice(error: etcd::Error) -> String {
     match error {
         etcd::Error::Others(_) => {
             format!(

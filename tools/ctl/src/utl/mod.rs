@@ -1,11 +1,12 @@
-//! `gravenutl`: works on the files of a member that is stopped.
+//! `gravenutl`: works on the files of a stopped member.
 //!
-//! `check` proves that a member's files are whole and belong together, or says what is wrong where; `inspect` shows what is in
-//! them. Both ask the code that a starting member asks (`engine::inspect`, `wal::walk`, `replication::LogRange`), so that they
-//! say the same, and both only read: not a byte, name or length changes, and a directory that a member runs on is refused.
+//! `check` verifies that a member's files are intact and consistent, or reports where they are not. `inspect` shows
+//! their contents. Both use the same code as a starting member (`engine::inspect`, `wal::walk`,
+//! `replication::LogRange`), so they reach the same result. Both are read-only and reject the directory of a running
+//! member.
 //!
-//! `examine` looks and collects findings; `commands` has the command lines; `print` shows the result. The memory needed is
-//! that of one log segment and one bit for each page of the database, whatever their size.
+//! `examine` collects the findings, `print` formats them, and `commands` defines the command line. Memory use is one
+//! log segment plus one bit per database page.
 
 mod commands;
 mod data_dir;
@@ -22,14 +23,14 @@ mod snapshot;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs one command line; the first of `args` is the program.
+/// Runs one command line. The first of `args` is the name of the binary.
 ///
-/// Called as `etcdutl`, the program calls itself so, and has etcdutl's commands, texts and faults.
+/// Invoked as `etcdutl`, the binary uses that name and has etcdutl's commands, texts and bugs.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     crate::cli::main(args, "gravenutl", "etcdutl", &commands::ROOT)
 }
 
-/// The program's commands and flags, for man pages and completions.
+/// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
     crate::cli::definition::definition("gravenutl", &commands::ROOT)
 }

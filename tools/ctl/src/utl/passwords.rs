@@ -1,4 +1,4 @@
-//! Passwords in the log of an etcd 3.4, which has them as they were typed and hashes them when it applies the entry.
+//! Hashes the passwords in an etcd 3.4 log. That version logs them in plaintext and hashes them on apply.
 
 use api::etcdserverpb::InternalRaftRequest;
 use base64::Engine as _;
@@ -10,7 +10,7 @@ use prost::Message as _;
 /// etcd's default.
 const COST: u32 = 10;
 
-/// A request as later versions write it: with the password's hash in place of the password.
+/// Replaces the password in a request with its hash, as later etcd versions do.
 pub(super) fn hashed(encoded: Bytes) -> Result<Bytes, BcryptError> {
     let Ok(mut request) = InternalRaftRequest::decode(encoded.clone()) else { return Ok(encoded) };
     let (password, hash) = match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
@@ -31,8 +31,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_becomes_its_hash_once() {
-        // Fields 1100 and 1103: a user is added, a password is changed.
+    fn hashes_a_password_exactly_once() {
+        // Fields 1100 and 1103: user add and password change.
         for typed in [b"\xe2\x44\x0b\x0a\x01u\x12\x06secret", b"\xfa\x44\x0b\x0a\x01u\x12\x06secret"] {
             let encoded = hashed(Bytes::from_static(typed)).unwrap();
             assert!(!encoded.windows(6).any(|bytes| bytes == b"secret"));

@@ -1,4 +1,4 @@
-//! A report as text.
+//! Formats a report.
 
 use std::fmt::{self, Write};
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::report::{Database, Log, Report, SegmentState, Tree};
 use crate::cli::table::draw;
 use text::byte_size;
 
-/// What the user asked for with `--write-out`.
+/// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Simple,
@@ -43,7 +43,7 @@ pub(super) fn check(report: &Report, format: Format) -> String {
     }
 }
 
-/// Everything.
+/// The contents of the files, the findings and the verdict.
 pub(super) fn inspect(report: &Report, format: Format) -> String {
     if format == Format::Json {
         return json(report);
@@ -59,11 +59,11 @@ pub(super) fn inspect(report: &Report, format: Format) -> String {
 }
 
 fn json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("plain values have a text") + "\n"
+    serde_json::to_string(value).expect("plain data always serializes") + "\n"
 }
 
 fn line(out: &mut String, text: fmt::Arguments<'_>) {
-    writeln!(out, "{text}").expect("a string takes everything");
+    writeln!(out, "{text}").expect("writing to a String cannot fail");
 }
 
 fn findings(report: &Report) -> String {
@@ -101,8 +101,8 @@ fn database(out: &mut String, found: &Database) {
     line(out, format_args!("database {} ({})", found.file.display(), byte_size(found.file_bytes)));
     let head =
         ["meta_page", "generation", "pages", "revision", "compact_revision", "applied_index", "applied_term"];
-    let rows = found.metas.iter().enumerate().map(|(place, meta)| {
-        let mut row = vec![number(place)];
+    let rows = found.metas.iter().enumerate().map(|(slot, meta)| {
+        let mut row = vec![number(slot)];
         match meta {
             None => row.extend(["unreadable"].into_iter().chain(["-"; 5]).map(str::to_owned)),
             Some(meta) => row.extend([
@@ -133,7 +133,7 @@ fn tree(out: &mut String, found: &Tree) {
         vec![
             bucket.name.to_owned(),
             number(bucket.entries),
-            // Elsewhere an entry's weight says other things than whether it lives.
+            // In other buckets, the weight of an entry does not mean that it is live.
             if bucket.name == "keys" { number(bucket.live) } else { "-".to_owned() },
             number(bucket.pages),
             number(bucket.bytes),

@@ -1,4 +1,4 @@
-//! What was found in a member's files, as plain values: the fields are those of `--write-out=json`.
+//! The result of examining a member's files. The field names are those of `--write-out=json`.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::finding::{Finding, Verdict};
 
-/// Everything there is to say.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) path: PathBuf,
@@ -18,14 +17,13 @@ pub(crate) struct Report {
     pub(crate) findings: Vec<Finding>,
 }
 
-/// The engine's file.
 #[derive(Debug, Serialize)]
 pub(crate) struct Database {
     pub(crate) file: PathBuf,
     pub(crate) file_bytes: u64,
-    /// The two meta pages; `None` for one that can't be read.
+    /// `None` for a meta page that is unreadable.
     pub(crate) metas: [Option<MetaPage>; 2],
-    /// `None`: no walk was possible.
+    /// `None` if the tree could not be traversed.
     pub(crate) tree: Option<Tree>,
 }
 
@@ -36,13 +34,13 @@ pub(crate) struct MetaPage {
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     pub(crate) compaction_pending: bool,
-    /// Of records that compaction has dropped and whose extents are still there.
+    /// The size of the records that compaction has dropped but whose extents still exist.
     pub(crate) dropped_bytes: u64,
     pub(crate) applied_index: u64,
     pub(crate) applied_term: u64,
 }
 
-/// The newest state.
+/// The newest checkpoint.
 #[derive(Debug, Serialize)]
 pub(crate) struct Tree {
     pub(crate) generation: u64,
@@ -51,9 +49,9 @@ pub(crate) struct Tree {
     pub(crate) holes: u64,
     pub(crate) longest_hole_pages: u64,
     pub(crate) free_pages_at_end: u64,
-    /// Bytes of the file behind its last page.
+    /// Bytes in the file after the last page.
     pub(crate) bytes_behind: u64,
-    /// Runs of pages that records share.
+    /// Runs of pages shared by several records.
     pub(crate) extents: u64,
     pub(crate) records: u64,
     pub(crate) dropped_records: u64,
@@ -67,11 +65,10 @@ pub(crate) struct Bucket {
     pub(crate) live: u64,
     pub(crate) pages: u64,
     pub(crate) bytes: u64,
-    /// Values in pages of their own.
+    /// Large values stored in their own pages.
     pub(crate) runs: u64,
 }
 
-/// The log's directory.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Log {
     pub(crate) dir: PathBuf,
@@ -110,12 +107,12 @@ pub(crate) struct Segment {
     pub(crate) used_bytes: u64,
     pub(crate) frames: u64,
     pub(crate) entries: u64,
-    /// Of the entries in it, replaced ones included.
+    /// The index range includes entries that were later replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_index: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_index: Option<u64>,
-    /// Of its last frame.
+    /// This and the next two fields come from the last frame.
     pub(crate) sequence: u64,
     pub(crate) watermark: u64,
     pub(crate) oldest_needed: u64,
@@ -124,10 +121,10 @@ pub(crate) struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum SegmentState {
-    /// It has a header and frames.
+    /// Has a header and frames.
     Begun,
-    /// Made ready for use.
+    /// Preallocated and not yet used.
     Blank,
-    /// Its header does not hold.
+    /// The header is invalid.
     Unreadable,
 }

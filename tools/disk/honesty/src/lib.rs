@@ -1,10 +1,10 @@
-//! `graven-disk honesty`: does a sync reach the medium?
+//! `graven-disk honesty`: tests whether a sync really makes data durable.
 //!
-//! `check` looks at once at what the kernel counts and how long things take; it can find what is implausible, and prove
-//! nothing. `witness`, `write` and `verify` prove it by a power cut (`cut`).
+//! `check` examines kernel counters and latencies. It can find implausible behavior but proves nothing. `witness`,
+//! `write` and `verify` give proof with a power cut (see `cut`).
 
-mod after_cut;
 mod check;
+mod conclusion;
 mod cut;
 
 use std::path::PathBuf;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use measure::{Error, Format, Result, guard, time};
 
-use after_cut::{Asked, judge};
-use cut::connection::fetch;
-use cut::{book, witness, write};
+use conclusion::{VerifyOptions, judge};
+use cut::reporter::fetch;
+use cut::{record, witness, write};
 
 /// Options of `graven-disk honesty`.
 #[derive(Args, Clone, Debug)]
@@ -34,54 +34,54 @@ A reset or kill -9 is no power cut: the disk keeps its cache.";
 
 #[derive(Subcommand, Clone, Debug)]
 enum Command {
-    /// Whether what the kernel counts and how long it takes are plausible.
+    /// Checks whether the kernel's I/O counters and the sync latency are plausible.
     Check {
-        /// Directory on the disk to look at.
+        /// Directory on the disk to check.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Records, on another machine, what was acknowledged.
+    /// Records acknowledged writes, on another machine.
     #[command(after_help = CUT_HELP)]
     Witness {
         /// Address to listen on.
         #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7357")]
         listen: String,
-        /// File to record to; an earlier record is continued.
+        /// File to record to; an existing record is appended to.
         #[arg(long, value_name = "FILE")]
         record: PathBuf,
-        /// Where the record stops to grow.
+        /// Maximum size of the record.
         #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = size)]
         max_record: u64,
     },
-    /// Writes until the power is cut, and tells the witness what was acknowledged.
+    /// Writes until the power is cut, and reports acknowledged writes to the witness.
     #[command(after_help = CUT_HELP)]
     Write {
-        /// Directory on the disk to test. A folder is made in it and stays, for verify.
+        /// Directory on the disk to test. A subdirectory is created in it and kept for verify.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
         /// Address of the witness.
         #[arg(long, value_name = "HOST:PORT")]
         witness: String,
-        /// Bytes that the files take, at most; 32MiB or more.
+        /// Maximum total size of the files; 32MiB or more.
         #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = size)]
         size: u64,
-        /// End after this time, if the power was not cut.
+        /// Stop after this time if the power was not cut.
         #[arg(long, value_name = "TIME", value_parser = time)]
         duration: Option<Duration>,
-        /// How long the witness may be away.
+        /// How long the witness may be unreachable.
         #[arg(long, value_name = "TIME", default_value = "1m", value_parser = time)]
         patience: Duration,
-        /// Decides what is written; chosen at random by default.
+        /// Seed that determines the writes; random by default.
         #[arg(long, value_name = "NUMBER")]
         seed: Option<u64>,
-        /// Remove an earlier run's folder first.
+        /// Remove the directory of an earlier run first.
         #[arg(long)]
         clean: bool,
-        /// Write to memory, where DIR lies on a tmpfs.
+        /// Allow DIR to be on a tmpfs.
         #[arg(long)]
         allow_tmpfs: bool,
     },
-    /// Finds, after the cut, what was acknowledged and is not there.
+    /// After the power cut, finds acknowledged writes that are missing.
     #[command(after_help = CUT_HELP, group = ArgGroup::new("source").required(true))]
     Verify {
         /// The directory that was written to.
@@ -90,41 +90,42 @@ enum Command {
         /// The witness's record, or a copy of it.
         #[arg(long, value_name = "FILE", group = "source")]
         record: Option<PathBuf>,
-        /// Address of the witness, which hands its record out.
+        /// Address of the witness, to download its record.
         #[arg(long, value_name = "HOST:PORT", group = "source")]
         witness: Option<String>,
-        /// Which run of the record: needed where its folder does not say, or was taken back on purpose to before a later run.
+        /// The run to verify. Needed if its directory does not identify it, or was rolled back on purpose to before a
+        /// later run.
         #[arg(long, value_name = "ID", value_parser = run_id)]
         run: Option<u64>,
-        /// This machine was not down, and need not have been: the disk alone lost its power, or was taken back.
+        /// Do not require a reboot: only the disk lost power, or it was rolled back.
         #[arg(long)]
         no_reboot: bool,
-        /// Write what was found to FILE, as JSON.
+        /// Write the findings to FILE as JSON.
         #[arg(long, value_name = "FILE")]
         json: Option<PathBuf>,
-        /// Remove the folder afterwards, if the disk was honest.
+        /// Remove the run's directory afterwards if the disk was honest.
         #[arg(long)]
         clean: bool,
     },
 }
 
-/// What came of it.
+/// The result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Judgment {
-    /// What was asked for, other than a judgment.
+    /// The command finished and gives no verdict.
     Done,
-    /// Nothing speaks against the disk.
+    /// There is no sign of a dishonest sync.
     Honest,
-    /// A sync did not reach the medium, or can't have.
+    /// A sync did not make its data durable, or cannot have done so.
     Dishonest,
-    /// Neither is known.
+    /// The result is inconclusive.
     CannotTell,
 }
 
-/// Does what was asked for. `format` is that of the JSON which `verify` may write.
+/// Runs the command. `format` identifies the JSON report that `verify` may write.
 ///
 /// # Errors
-/// When nothing could be said, with what to do about it.
+/// If the command could not run. The message includes advice.
 pub fn run(arguments: &Arguments, format: Format) -> Result<Judgment> {
     match arguments.command.clone() {
         Command::Check { dir } => check::run(&dir),
@@ -152,18 +153,18 @@ pub fn run(arguments: &Arguments, format: Format) -> Result<Judgment> {
                 )));
             }
             let runs = match (record, witness) {
-                (Some(record), _) => book::read(&record)?.0,
+                (Some(record), _) => record::read(&record)?.0,
                 (None, Some(witness)) => fetch(&witness)?,
                 (None, None) => {
                     return Err(Error::Usage("give --record FILE or --witness HOST:PORT".to_owned()));
                 }
             };
-            judge(&dir, &runs, &Asked { run, no_reboot, json: json.as_deref(), clean, format })
+            judge(&dir, &runs, &VerifyOptions { run, no_reboot, json: json.as_deref(), clean, format })
         }
     }
 }
 
-/// `64MiB`, `1GiB`.
+/// Parses a size such as `64MiB` or `1GiB`.
 fn size(text: &str) -> std::result::Result<u64, String> {
     let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)];
     let found =
@@ -176,5 +177,5 @@ fn size(text: &str) -> std::result::Result<u64, String> {
 
 fn run_id(text: &str) -> std::result::Result<u64, String> {
     u64::from_str_radix(text, 16)
-        .map_err(|_| "give the sixteen hexadecimal digits that write said".to_owned())
+        .map_err(|_| "give the sixteen hexadecimal digits that write printed".to_owned())
 }

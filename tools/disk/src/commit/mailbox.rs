@@ -1,48 +1,48 @@
-//! Between the writers' thread and the committing one, as between the server's loops and its driver: what has gathered is
-//! taken in one go, and whoever is awake is not woken.
+//! A queue between the writer thread and the commit thread, modeled on the one between the server's event loops and its
+//! raft driver. The receiver takes all items at once, and is woken only if it is parked.
 
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// Where one thread leaves things for another.
 pub(super) struct Mailbox<T> {
     state: Mutex<State<T>>,
 }
 
 struct State<T> {
     items: Vec<T>,
-    owner: Option<Thread>,
+    receiver: Option<Thread>,
     parked: bool,
     closed: bool,
 }
 
-/// What came of waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum Received {
     Some,
-    /// The time is over.
+    /// The timeout has expired.
     Nothing,
-    /// Nobody leaves anything any more.
+    /// The mailbox is closed and empty.
     Closed,
 }
 
 impl<T> Mailbox<T> {
     pub(super) fn new() -> Mailbox<T> {
-        Mailbox { state: Mutex::new(State { items: Vec::new(), owner: None, parked: false, closed: false }) }
+        Mailbox {
+            state: Mutex::new(State { items: Vec::new(), receiver: None, parked: false, closed: false }),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The calling thread is the one that takes.
-    pub(super) fn is_mine(&self) {
-        self.lock().owner = Some(thread::current());
+    /// Makes the calling thread the receiver.
+    pub(super) fn register_receiver(&self) {
+        self.lock().receiver = Some(thread::current());
     }
 
-    /// Empties `items`.
+    /// Moves all of `items` into the mailbox.
     pub(super) fn put(&self, items: &mut Vec<T>) {
         if items.is_empty() {
             return;
@@ -61,34 +61,34 @@ impl<T> Mailbox<T> {
         let wake = {
             let mut state = self.lock();
             change(&mut state);
-            if mem::take(&mut state.parked) { state.owner.clone() } else { None }
+            if mem::take(&mut state.parked) { state.receiver.clone() } else { None }
         };
-        if let Some(owner) = wake {
-            owner.unpark();
+        if let Some(receiver) = wake {
+            receiver.unpark();
         }
     }
 
-    /// What has gathered, waiting for it at most so long.
-    pub(super) fn take(&self, into: &mut Vec<T>, patience: Duration) -> Taken {
+    /// Takes all items, waiting up to `timeout` for the first.
+    pub(super) fn take(&self, into: &mut Vec<T>, timeout: Duration) -> Received {
         into.clear();
-        let mut waited = patience.is_zero();
+        let mut waited = timeout.is_zero();
         loop {
             let mut state = self.lock();
             state.parked = false;
             if !state.items.is_empty() {
                 mem::swap(&mut state.items, into);
-                return Taken::Some;
+                return Received::Some;
             }
             if state.closed {
-                return Taken::Closed;
+                return Received::Closed;
             }
             if waited {
-                return Taken::Nothing;
+                return Received::Nothing;
             }
             state.parked = true;
             drop(state);
-            // A wake-up that nobody sent ends the wait early, which the callers' loops bear.
-            thread::park_timeout(patience);
+            // A spurious wakeup ends the wait early. All callers loop.
+            thread::park_timeout(timeout);
             waited = true;
         }
     }
@@ -101,42 +101,42 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn what_is_left_is_taken_in_order_and_a_closed_one_says_so() {
+    fn delivers_in_order_and_then_reports_closed() {
         let mailbox = Mailbox::new();
-        mailbox.is_mine();
-        let mut taken = Vec::new();
-        assert_eq!(mailbox.take(&mut taken, Duration::ZERO), Taken::Nothing);
+        mailbox.register_receiver();
+        let mut received = Vec::new();
+        assert_eq!(mailbox.take(&mut received, Duration::ZERO), Received::Nothing);
         mailbox.put(&mut vec![1, 2]);
         mailbox.put(&mut vec![3]);
         mailbox.close();
-        assert_eq!((mailbox.take(&mut taken, LONG), &taken[..]), (Taken::Some, &[1, 2, 3][..]));
-        assert_eq!((mailbox.take(&mut taken, LONG), taken.len()), (Taken::Closed, 0));
+        assert_eq!((mailbox.take(&mut received, LONG), &received[..]), (Received::Some, &[1, 2, 3][..]));
+        assert_eq!((mailbox.take(&mut received, LONG), received.len()), (Received::Closed, 0));
     }
 
     #[test]
-    fn whoever_waits_is_woken() {
+    fn wakes_a_parked_receiver() {
         let (to, from) = (Mailbox::new(), Mailbox::new());
         thread::scope(|scope| {
             scope.spawn(|| {
-                to.is_mine();
+                to.register_receiver();
                 let mut items = Vec::new();
                 loop {
                     match to.take(&mut items, LONG) {
-                        Taken::Closed => break,
+                        Received::Closed => break,
                         _ => from.put(&mut items),
                     }
                 }
                 from.close();
             });
-            from.is_mine();
-            let (mut sent, mut came, mut items) = (0, 0, Vec::new());
-            while came < 10_000 {
-                if sent == came {
+            from.register_receiver();
+            let (mut sent, mut received, mut items) = (0, 0, Vec::new());
+            while received < 10_000 {
+                if sent == received {
                     sent += 1;
                     to.put(&mut vec![sent]);
                 }
                 from.take(&mut items, LONG);
-                came += items.len();
+                received += items.len();
             }
             to.close();
         });

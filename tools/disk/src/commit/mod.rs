@@ -1,19 +1,18 @@
-//! Graven's own commit path on this disk: the log with its segments, its group commit and its choice of method; writers on
-//! a thread of their own, one committing thread, as in the server.
+//! The `log` phase: measures Graven's commit path, with the real log, group commit and sync method. As in the server,
+//! writers run on one thread and another thread commits.
 //!
-//! Closed loop: so many writers, each with its next record as soon as the last is durable. It shows what group commit makes of
-//! a slow sync. Open loop: records come at random moments at a given rate, whatever is unanswered, and latency counts
-//! from the moment a record was meant to come, so that a stall counts for everybody who came meanwhile. The rates
-//! climb a ladder up to the knee (`knee.rs` says by which rule).
+//! In the closed loop, each writer submits its next record as soon as the last is durable. This shows how well group
+//! commit hides a slow sync. In the open loop, records arrive at random times at a fixed rate, and latency counts from
+//! the intended start, which avoids coordinated omission. The rate increases up to the knee (see `knee.rs`).
 
-mod drive;
+mod cpu_wait;
+mod foreign_io;
 mod knee;
+mod load;
 mod mailbox;
-mod others;
-mod rig;
-mod schedule;
 mod series;
 mod show;
+mod test_log;
 
 use std::time::Duration;
 
@@ -21,71 +20,69 @@ use measure::units::{number, rounded};
 use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use drive::{Driven, Load};
-pub(crate) use rig::{Rig, load_cost, settle_files};
-pub(crate) use series::{Doubt, LongWrite, Second, Span};
+pub(crate) use load::{Load, LoadResult};
+pub(crate) use series::{Interference, Second, SlowWrite, Span};
 pub(crate) use show::{section, table};
+pub(crate) use test_log::{TestLog, load_cost, sync_file_system};
 
 use crate::phase::{Context, Cost, Settings};
 
-/// Bytes of a record: a put of 256 bytes with its key, as the server proposes it.
-pub(crate) const RECORD: usize = 300;
-/// Writers of the closed loop.
+/// The size of a proposal for a put with a 256-byte value.
+pub(crate) const RECORD_BYTES: usize = 300;
+/// The writer counts of the closed loop.
 pub(crate) const WRITERS: [usize; 6] = [1, 4, 16, 64, 256, 1024];
-/// Time of one point.
-const POINT: Duration = Duration::from_millis(2_500);
-/// No point is shorter, however quick the run.
-const SHORTEST: Duration = Duration::from_millis(300);
+/// The duration of one measurement.
+const POINT_TIME: Duration = Duration::from_millis(2_500);
+/// The lower limit, even in a quick run.
+const MIN_TIME: Duration = Duration::from_millis(300);
 
-/// The commit path's curve.
+/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Commit {
-    /// How the log made its writes durable.
+    /// The sync method of the log.
     pub(crate) method: String,
-    /// Bytes of a record.
     pub(crate) record_bytes: usize,
-    /// By the number of writers.
+    /// Closed-loop results, ordered by the number of writers.
     pub(crate) closed: Vec<Point>,
-    /// By the offered rate.
+    /// Open-loop results, ordered by the offered rate.
     pub(crate) open: Vec<Point>,
-    /// Where it bends.
     pub(crate) knee: Option<Knee>,
 }
 
 /// One measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Point {
-    /// Closed loop: so many.
+    /// Closed loop only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) writers: Option<usize>,
-    /// Open loop: records that were meant to come, a second.
+    /// Open loop only: records offered per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) offered: Option<f64>,
-    /// Records made durable, a second.
+    /// Records made durable per second.
     pub(crate) achieved: f64,
-    /// Of records, from the intended start in the open loop.
+    /// Record latency. In the open loop it counts from the intended start.
     pub(crate) latency: Latencies,
-    /// Of the durable writes by themselves.
+    /// The latency of durable writes.
     pub(crate) sync: Latencies,
-    /// Durable writes.
+    /// The number of durable writes.
     pub(crate) syncs: u64,
-    /// Bytes in them.
+    /// The total size of those writes.
     pub(crate) bytes: u64,
 }
 
-/// The highest rate that the log carries without its latency going up.
+/// The highest rate that the log sustains without a sharp rise in latency.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Knee {
-    /// Records a second.
+    /// Records per second.
     pub(crate) per_second: f64,
-    /// p99 there, microseconds.
+    /// The p99 at that rate.
     pub(crate) p99_us: f64,
-    /// p99 at low load.
+    /// The p99 at low load.
     pub(crate) low_p99_us: f64,
 }
 
 impl Point {
-    fn of(driven: Driven, load: Load) -> Point {
+    fn of(result: LoadResult, load: Load) -> Point {
         Point {
             writers: match load {
                 Load::Writers(writers) => Some(writers),
@@ -93,37 +90,37 @@ impl Point {
             },
             offered: match load {
                 Load::Writers(_) => None,
-                Load::PerSecond(_) => Some(driven.offered),
+                Load::PerSecond(_) => Some(result.offered),
             },
-            achieved: driven.achieved,
-            latency: driven.latency,
-            sync: driven.sync,
-            syncs: driven.syncs,
-            bytes: driven.bytes,
+            achieved: result.achieved,
+            latency: result.latency,
+            sync: result.sync,
+            syncs: result.syncs,
+            bytes: result.bytes,
         }
     }
 
-    /// Records of one durable write, on average.
+    /// The mean number of records per durable write.
     pub(crate) fn batch(&self) -> f64 {
         self.latency.count() as f64 / self.syncs.max(1) as f64
     }
 }
 
 fn point(settings: &Settings) -> Duration {
-    settings.scaled(POINT).max(SHORTEST)
+    settings.scaled(POINT_TIME).max(MIN_TIME)
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let points = WRITERS.len() + knee::MOST_POINTS;
+    let points = WRITERS.len() + knee::MAX_POINTS;
     load_cost(point(settings) * points as u32)
 }
 
-pub(crate) fn run(context: &Context, rig: &mut Rig) -> Result<Commit> {
+pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     let time = point(&context.settings);
 
-    let mut progress = Progress::new(WRITERS.len() + knee::MOST_POINTS);
+    let mut progress = Progress::new(WRITERS.len() + knee::MAX_POINTS);
 
-    rig.series.phase("log");
+    log.series.phase("log");
     let mut measure = |load: Load| -> Result<Point> {
         match load {
             Load::Writers(1) => progress.stage("closed loop, 1 writer"),
@@ -134,7 +131,7 @@ pub(crate) fn run(context: &Context, rig: &mut Rig) -> Result<Commit> {
                 progress.stage(&format!("open loop, {} records a second", rounded(rate)))
             }
         }
-        Ok(Point::of(rig.drive(load, time, &context.stop, &mut progress)?, load))
+        Ok(Point::of(log.run_load(load, time, &context.stop, &mut progress)?, load))
     };
     let mut closed = Vec::new();
     for writers in WRITERS {
@@ -142,14 +139,14 @@ pub(crate) fn run(context: &Context, rig: &mut Rig) -> Result<Commit> {
     }
     let peak = closed.iter().map(|point| point.achieved).fold(1.0, f64::max);
     let mut open: Vec<Point> = Vec::new();
-    let mut ladder = knee::Ladder::new(peak);
-    while let Some(rate) = ladder.next() {
+    let mut search = knee::KneeSearch::new(peak);
+    while let Some(rate) = search.next() {
         let point = measure(Load::PerSecond(rate))?;
-        ladder.saw(knee::Rung::of(&point, rate));
+        search.record(knee::Trial::of(&point, rate));
         open.push(point);
     }
     open.sort_by(|one, other| one.offered.unwrap_or(0.0).total_cmp(&other.offered.unwrap_or(0.0)));
-    let method = rig.method();
-    let knee = ladder.knee();
-    Ok(Commit { method, record_bytes: RECORD, closed, open, knee })
+    let method = log.method();
+    let knee = search.knee();
+    Ok(Commit { method, record_bytes: RECORD_BYTES, closed, open, knee })
 }

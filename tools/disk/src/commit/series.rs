@@ -1,4 +1,4 @@
-//! The run's durable writes by the second, as the committing thread sees them.
+//! Per-second statistics of the durable writes of a run, as measured by the commit thread.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -6,69 +6,67 @@ use std::time::{Duration, Instant};
 use measure::{Latencies, Timeline};
 use serde::{Deserialize, Serialize};
 
-use super::others::Others;
-use super::schedule::Waiting;
+use super::cpu_wait::CpuWait;
+use super::foreign_io::ForeignIo;
 
-/// Up to here a write costs as much as the smallest, on a device that deserves the name: what larger batches take says
-/// something about the load, not about the second.
+/// On a reasonable device, writes up to this size all cost the same. The latency of larger batches depends on the load,
+/// so they are excluded.
 const SMALL_BYTES: u64 = 64 << 10;
-/// Writes that take longer are kept one by one.
-const LONG: Duration = Duration::from_millis(10);
-/// Of them this many, the longest: a device on which everything is long tells by its seconds.
-const MOST_LONG: usize = 50_000;
-/// Fewer small writes in a second than this say nothing.
-const FEWEST: u64 = 5;
-/// A second in which the committing thread waited longer for a CPU belongs to the scheduler...
-const MISSING: Duration = Duration::from_millis(30);
-/// ...if it is more than this share of the time of its durable writes: on a slow disk it does not matter.
-const MISSING_SHARE: f64 = 0.2;
+/// Slower writes are recorded individually.
+const SLOW_WRITE: Duration = Duration::from_millis(10);
+/// Only the slowest are kept. If all writes are slow, the per-second statistics show that.
+const MAX_SLOW_WRITES: usize = 50_000;
+/// A second with fewer small writes is unreliable.
+const MIN_SMALL_WRITES: u64 = 5;
+/// A second is unreliable if the commit thread waited longer than this for a CPU.
+const MAX_CPU_WAIT: Duration = Duration::from_millis(30);
+/// The wait must also exceed this share of the time spent in durable writes, because it does not matter on a slow disk.
+const MAX_CPU_WAIT_SHARE: f64 = 0.2;
 
-/// One second of the run.
+/// The statistics of one second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Second {
-    /// Since the run began.
+    /// Seconds since the start of the run.
     pub(crate) at: u32,
-    /// Durable writes of small batches that ended in it.
+    /// The number of small durable writes that completed in this second.
     pub(crate) syncs: u64,
-    /// One in ten was shorter, microseconds: what a sync takes when nobody is in its way.
+    /// The p10 of those writes, which approximates an uncontended sync.
     pub(crate) p10_us: f64,
-    /// Their median.
     pub(crate) p50_us: f64,
-    /// Their 99th percentile.
     pub(crate) p99_us: f64,
-    /// The longest, of batches of any size.
+    /// The slowest write of any size.
     pub(crate) max_us: f64,
-    /// Why it says nothing about the disk.
+    /// Why the second is unreliable, if it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) doubt: Option<Interference>,
 }
 
-/// Why a second says nothing about the disk by itself.
+/// Why a second does not measure the disk alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Doubt {
-    /// The writing thread, or one that only sleeps and wakes, waited for a CPU.
+pub(crate) enum Interference {
+    /// The commit thread waited for a CPU.
     CpuMissing,
-    /// Other processes of this machine wrote to the same device.
+    /// Other processes on this machine wrote to the same device.
     OthersWrote,
-    /// This program disturbed the disk on purpose.
+    /// A background load was running on purpose.
     Disturbed,
-    /// Too few small writes to say what one costs.
+    /// There were too few small writes.
     Quiet,
 }
 
-/// A durable write that took long.
+/// A slow durable write.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LongWrite {
-    /// When it began, seconds since the run began.
+pub(crate) struct SlowWrite {
+    /// The start, in seconds since the start of the run.
     pub(crate) at: f64,
-    /// How long it took, milliseconds.
+    /// The latency.
     pub(crate) ms: f64,
-    /// How long of it the writing thread waited for a CPU, at most, milliseconds.
+    /// An upper bound on the part of the latency spent waiting for a CPU.
     pub(crate) cpu_ms: f64,
 }
 
-/// A phase of the run, in seconds since it began.
+/// The time span of a phase, in seconds since the start of the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub(crate) name: String,
@@ -76,70 +74,70 @@ pub(crate) struct Span {
     pub(crate) to: f64,
 }
 
-/// Seconds and long writes since the run began.
+/// The per-second statistics and the slow writes since the start of the run.
 pub(crate) struct Series {
-    begun: Instant,
-    others: Others,
+    started: Instant,
+    others: ForeignIo,
     seconds: Vec<Second>,
-    long: LongWrites,
+    long: SlowWrites,
     at: u32,
     small: Latencies,
     longest: Duration,
     syncs: u64,
-    /// Of every durable write, for pictures.
+    /// All durable writes, for charts.
     timeline: Timeline,
-    /// How long the durable writes of this second took, all together.
+    /// The total time of the durable writes in the current second.
     writing: Duration,
-    /// What the committing thread waited for a CPU in it.
-    missing: Duration,
+    /// How long the commit thread waited for a CPU in the current second.
+    cpu_waited: Duration,
     disturbed: bool,
     phases: Vec<(String, f64)>,
 }
 
 impl Series {
-    pub(super) fn new(begun: Instant, dir: &Path) -> Series {
+    pub(super) fn new(started: Instant, dir: &Path) -> Series {
         Series {
-            begun,
-            others: Others::on_device_of(dir),
+            started,
+            others: ForeignIo::on_device_of(dir),
             seconds: Vec::new(),
-            long: LongWrites::new(MOST_LONG),
-            at: begun.elapsed().as_secs() as u32,
+            long: SlowWrites::new(MAX_SLOW_WRITES),
+            at: started.elapsed().as_secs() as u32,
             small: Latencies::new(),
             longest: Duration::ZERO,
             syncs: 0,
             timeline: Timeline::new(),
             writing: Duration::ZERO,
-            missing: Duration::ZERO,
+            cpu_waited: Duration::ZERO,
             disturbed: false,
             phases: Vec::new(),
         }
     }
 
-    /// A phase begins; the one before has ended.
+    /// Marks the start of a phase and the end of the previous one.
     pub(crate) fn phase(&mut self, name: &str) {
-        self.phases.push((name.to_owned(), self.begun.elapsed().as_secs_f64()));
+        self.phases.push((name.to_owned(), self.started.elapsed().as_secs_f64()));
     }
 
-    /// What ran when, until now.
+    /// The time span of each phase so far.
     pub(crate) fn spans(&self) -> Vec<Span> {
-        let now = self.begun.elapsed().as_secs_f64();
-        let ends = self.phases.iter().skip(1).map(|(_, begun)| *begun).chain([now]);
+        let now = self.started.elapsed().as_secs_f64();
+        let ends = self.phases.iter().skip(1).map(|(_, started)| *started).chain([now]);
         let span = |((name, from), to): (&(String, f64), f64)| Span { name: name.clone(), from: *from, to };
         self.phases.iter().zip(ends).map(span).collect()
     }
 
-    /// From here on until the next call of this, somebody disturbs the disk on purpose, or nobody does.
+    /// Sets whether a background load is disturbing the disk on purpose.
     pub(crate) fn disturb(&mut self, disturbed: bool) {
-        // What came before has a second of its own.
+        // Close the current second, so that it keeps the previous setting.
         self.pause();
         self.disturbed = disturbed;
     }
 
-    /// One durable write. `waiting` is the committing thread's.
-    pub(super) fn note(&mut self, began: Instant, took: Duration, bytes: u64, waiting: &mut Waiting) {
-        let at = (began + took).saturating_duration_since(self.begun);
+    /// Records one durable write. `cpu_wait` belongs to the commit thread.
+    pub(super) fn record(&mut self, began: Instant, took: Duration, bytes: u64, cpu_wait: &mut CpuWait) {
+        let at = (began + took).saturating_duration_since(self.started);
         if at.as_secs() as u32 > self.at {
-            self.missing += waiting.since_last();
+            self.cpu_waited += cpu_wait.since_last();
             self.close(at.as_secs() as u32);
         }
         self.syncs += 1;
@@ -149,40 +147,41 @@ impl Series {
         if bytes <= SMALL_BYTES {
             self.small.record(took);
         }
-        if took >= LONG {
-            let cpu = waiting.since_last();
-            self.missing += cpu;
-            self.long.push(LongWrite {
-                at: began.saturating_duration_since(self.begun).as_secs_f64(),
+        if took >= SLOW_WRITE {
+            let cpu = cpu_wait.since_last();
+            self.cpu_waited += cpu;
+            self.long.push(SlowWrite {
+                at: began.saturating_duration_since(self.started).as_secs_f64(),
                 ms: took.as_secs_f64() * 1e3,
                 cpu_ms: cpu.as_secs_f64() * 1e3,
             });
         }
     }
 
-    /// What the device did since the last write is not this second's.
+    /// Discards the device activity since the last write.
     pub(super) fn resume(&mut self) {
-        self.others.were_felt(0);
-        self.at = self.begun.elapsed().as_secs() as u32;
+        self.others.detected(0);
+        self.at = self.started.elapsed().as_secs() as u32;
     }
 
-    /// Ends the second under way: others have their turn at the device until the next write.
+    /// Closes the current second, because other I/O may use the device until the next write.
     pub(super) fn pause(&mut self) {
         if self.syncs > 0 {
-            self.close(self.begun.elapsed().as_secs() as u32);
+            self.close(self.started.elapsed().as_secs() as u32);
         }
     }
 
     fn close(&mut self, next: u32) {
-        let others = self.others.were_felt(self.syncs);
+        let others = self.others.detected(self.syncs);
         let doubt = if self.disturbed {
-            Some(Doubt::Disturbed)
-        } else if self.missing > MISSING && self.missing > self.writing.mul_f64(MISSING_SHARE) {
-            Some(Doubt::CpuMissing)
+            Some(Interference::Disturbed)
+        } else if self.cpu_waited > MAX_CPU_WAIT && self.cpu_waited > self.writing.mul_f64(MAX_CPU_WAIT_SHARE)
+        {
+            Some(Interference::CpuMissing)
         } else if others {
-            Some(Doubt::OthersWrote)
+            Some(Interference::OthersWrote)
         } else {
-            (self.small.count() < FEWEST).then_some(Doubt::Quiet)
+            (self.small.count() < MIN_SMALL_WRITES).then_some(Interference::Quiet)
         };
         self.seconds.push(Second {
             at: self.at,
@@ -195,7 +194,7 @@ impl Series {
         });
         self.small.clear();
         (self.longest, self.syncs) = (Duration::ZERO, 0);
-        (self.writing, self.missing) = (Duration::ZERO, Duration::ZERO);
+        (self.writing, self.cpu_waited) = (Duration::ZERO, Duration::ZERO);
         self.at = next;
     }
 
@@ -207,36 +206,36 @@ impl Series {
         &self.timeline
     }
 
-    /// The longest writes, in the order of time.
-    pub(crate) fn long(&self) -> Vec<LongWrite> {
+    /// The slowest writes, in time order.
+    pub(crate) fn long(&self) -> Vec<SlowWrite> {
         self.long.longest()
     }
 }
 
-/// The longest writes of a run.
-struct LongWrites {
-    most: usize,
-    /// In the order of time; up to twice as many as are wanted, so that the shorter ones are seldom looked for.
-    kept: Vec<LongWrite>,
+/// The slowest writes of a run.
+struct SlowWrites {
+    limit: usize,
+    /// In time order. Grows to twice the limit, so that pruning is rare.
+    kept: Vec<SlowWrite>,
 }
 
-impl LongWrites {
-    fn new(most: usize) -> LongWrites {
-        LongWrites { most, kept: Vec::new() }
+impl SlowWrites {
+    fn new(limit: usize) -> SlowWrites {
+        SlowWrites { limit, kept: Vec::new() }
     }
 
-    fn push(&mut self, write: LongWrite) {
-        if self.kept.len() == 2 * self.most {
+    fn push(&mut self, write: SlowWrite) {
+        if self.kept.len() == 2 * self.limit {
             self.kept = self.longest();
         }
         self.kept.push(write);
     }
 
-    fn longest(&self) -> Vec<LongWrite> {
+    fn longest(&self) -> Vec<SlowWrite> {
         let mut longest = self.kept.clone();
-        if longest.len() > self.most {
-            longest.select_nth_unstable_by(self.most, |one, other| other.ms.total_cmp(&one.ms));
-            longest.truncate(self.most);
+        if longest.len() > self.limit {
+            longest.select_nth_unstable_by(self.limit, |one, other| other.ms.total_cmp(&one.ms));
+            longest.truncate(self.limit);
         }
         longest.sort_by(|one, other| one.at.total_cmp(&other.at));
         longest
@@ -248,10 +247,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_are_kept_whenever_they_come() {
-        let write = |number: usize, ms: f64| LongWrite { at: number as f64, ms, cpu_ms: 0.0 };
-        let mut writes = LongWrites::new(10);
-        // A disk on which everything is long, and a stall near the end of the day.
+    fn keeps_the_slowest_writes_in_any_order() {
+        let write = |number: usize, ms: f64| SlowWrite { at: number as f64, ms, cpu_ms: 0.0 };
+        let mut writes = SlowWrites::new(10);
+        // All writes are slow, and there is one stall near the end.
         (0..995).for_each(|number| writes.push(write(number, 12.0 + (number % 7) as f64 / 10.0)));
         writes.push(write(995, 900.0));
         (996..1_000).for_each(|number| writes.push(write(number, 12.0)));

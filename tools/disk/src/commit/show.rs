@@ -1,4 +1,4 @@
-//! The commit path's part of tables and pages.
+//! Renders the results of the `log` phase as a table and as an HTML section.
 
 use measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section};
 use measure::units::{bytes, micros, number, rounded};
@@ -51,7 +51,7 @@ fn load_text(point: &Point) -> String {
     }
 }
 
-/// `at least `, where no rate above the knee was tried: then the log was not seen to bend.
+/// Returns `at least ` if no rate above the knee was tried, so that the real knee may be higher.
 fn at_least(commit: &Commit, knee: Knee) -> &'static str {
     let offered = || commit.open.iter().filter_map(|point| Some((point.achieved, point.offered?)));
     let there = offered().find(|(achieved, _)| *achieved == knee.per_second);
@@ -61,19 +61,19 @@ fn at_least(commit: &Commit, knee: Knee) -> &'static str {
     }
 }
 
-/// A p99 at low load that is so many times the median is not the disk's own speed...
-const UNSTEADY: f64 = 10.0;
-/// ...unless both are short, microseconds.
-const SHORT_US: f64 = 1_000.0;
+/// If the p99 at low load is this many times the median, the measurement is noisy.
+const NOISY_RATIO: f64 = 10.0;
+/// A p99 below this is never considered noisy.
+const MIN_NOISY_US: f64 = 1_000.0;
 
-/// Why the knee may be too high: latencies at low load are what it is measured by.
-fn unsteady(commit: &Commit, knee: Knee) -> String {
+/// Warns that the knee may be too high if its baseline, the latency at low load, is noisy.
+fn noise_warning(commit: &Commit, knee: Knee) -> String {
     let low = commit
         .open
         .iter()
         .min_by(|one, other| one.offered.unwrap_or(f64::MAX).total_cmp(&other.offered.unwrap_or(f64::MAX)));
     let median = low.map_or(0.0, |low| low.latency.micros(0.5));
-    match knee.low_p99_us > SHORT_US.max(UNSTEADY * median) {
+    match knee.low_p99_us > MIN_NOISY_US.max(NOISY_RATIO * median) {
         true => format!(
             " In doubt: at low load the p99 is {} and the median {}, so that disk or machine was not steady, and the knee may be \
              too high.",
@@ -84,7 +84,7 @@ fn unsteady(commit: &Commit, knee: Knee) -> String {
     }
 }
 
-/// The knee in a sentence.
+/// Describes the knee in a sentence.
 fn knee_text(commit: &Commit) -> String {
     match commit.knee {
         Some(knee) if !at_least(commit, knee).is_empty() => format!(
@@ -92,21 +92,21 @@ fn knee_text(commit: &Commit) -> String {
             rounded(knee.per_second),
             micros(knee.p99_us),
             micros(knee.low_p99_us),
-            unsteady(commit, knee)
+            noise_warning(commit, knee)
         ),
         Some(knee) => format!(
             "Knee: {} records/s with a p99 of {} ({} at low load): the highest rate of which 99 % are achieved, with a p99 of at most four times that at low load, or 1 ms.{}",
             rounded(knee.per_second),
             micros(knee.p99_us),
             micros(knee.low_p99_us),
-            unsteady(commit, knee)
+            noise_warning(commit, knee)
         ),
         None => "No knee: not even the 500th part of the closed loop's rate was carried in the open loop."
             .to_owned(),
     }
 }
 
-fn bend_title(commit: &Commit) -> String {
+fn knee_title(commit: &Commit) -> String {
     match commit.knee {
         Some(knee) => format!(
             "Up to {}{} records/s, 99 % of them wait no longer than {}",
@@ -140,7 +140,6 @@ fn percentiles_title(commit: &Commit) -> String {
     }
 }
 
-/// For the page.
 pub(crate) fn section(commit: &Commit) -> Section {
     let title = match commit.knee {
         Some(knee) => {
@@ -154,7 +153,7 @@ pub(crate) fn section(commit: &Commit) -> Section {
         per_second: point.achieved,
         latency: point.latency.summary(),
     };
-    // The picture marks a measured point.
+    // The chart marks the measured point closest to the knee.
     let knee = commit.knee.and_then(|knee| {
         let away = |point: &Point| (point.achieved - knee.per_second).abs();
         (0..commit.open.len())
@@ -166,7 +165,7 @@ pub(crate) fn section(commit: &Commit) -> Section {
         loads: commit.closed.iter().map(load).collect(),
         knee: None,
     };
-    let bend = KneePicture { unit: "records/s".into(), series: vec![open], ..KneePicture::default() };
+    let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open], ..KneePicture::default() };
     let group = KneePicture { unit: "records/s".into(), series: vec![closed], ..KneePicture::default() };
     let curves =
         commit.closed.iter().map(|point| Curve { name: load_text(point), latencies: point.latency.clone() });
@@ -175,7 +174,7 @@ pub(crate) fn section(commit: &Commit) -> Section {
     Section::new("log", title)
             .with("Graven's own commit path: its log with segments and group commit, writers on a thread of their own. Open loop: records come at random moments, and latency counts from the moment a record was meant to come, so that a stall counts for everybody who came meanwhile.")
             .with(
-                Figure::new(bend_title(commit), Picture::Knee(bend))
+                Figure::new(knee_title(commit), Picture::Knee(knee_chart))
                     .caption(format!("Throughput against latency, open loop. {}", knee_text(commit))),
             )
             .with(
@@ -197,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    /// An open loop with these rates, all achieved; of each, one record in twenty takes `tail_us`, the others 100 us.
+    /// Open-loop results in which all `rates` are achieved. 5 % of the records take `tail_us` and the rest 100 us.
     fn commit(rates: [f64; 3], knee: f64, tail_us: u64) -> Commit {
         let mut latency = Latencies::new();
         latency.record_many(Duration::from_micros(100), 95);
@@ -222,17 +221,17 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_not_seen_to_bend_is_not_said_to() {
-        let bent = knee_text(&commit([100.0, 400.0, 200.0], 200.0, 150));
-        assert!(bent.starts_with("Knee: 200 records/s") && !bent.contains("doubt"), "{bent}");
+    fn a_knee_at_the_highest_rate_is_a_lower_bound() {
+        let below_top = knee_text(&commit([100.0, 400.0, 200.0], 200.0, 150));
+        assert!(below_top.starts_with("Knee: 200 records/s") && !below_top.contains("doubt"), "{below_top}");
         let top = commit([100.0, 200.0, 400.0], 400.0, 150);
         let text = knee_text(&top);
         assert!(text.contains("at least 400 records/s, the highest rate that was tried"), "{text}");
-        assert!(bend_title(&top).starts_with("Up to at least 400"), "{}", bend_title(&top));
+        assert!(knee_title(&top).starts_with("Up to at least 400"), "{}", knee_title(&top));
     }
 
     #[test]
-    fn a_knee_by_noise_is_doubted() {
+    fn warns_about_a_noisy_baseline() {
         for rates in [[100.0, 200.0, 400.0], [100.0, 400.0, 200.0]] {
             let text = knee_text(&commit(rates, rates[2], 22_800));
             assert!(
@@ -240,7 +239,7 @@ mod tests {
                 "{text}"
             );
         }
-        // Short ones bother nobody.
+        // A tail below one millisecond causes no warning.
         assert!(!knee_text(&commit([1.0, 2.0, 3.0], 2.0, 900)).contains("doubt"));
     }
 }

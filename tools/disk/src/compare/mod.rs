@@ -1,8 +1,7 @@
-//! `graven-disk compare`: several disks side by side, from the reports of their runs.
+//! `graven-disk compare`: compares the reports of several disks.
 //!
-//! A figure counts as the best of its row only if it is better by more than repeated runs of one disk differ. Reports that were
-//! not measured alike (a quick one beside a whole one, records of another size) are not put side by side: the difference would
-//! be that of the questions.
+//! A figure is marked as the best in its row only if it leads by more than the run-to-run noise of one disk. Reports
+//! with different settings, such as a quick and a full run or different record sizes, are rejected.
 
 mod page;
 mod rows;
@@ -22,18 +21,18 @@ use rows::{Row, Value};
 /// Options of `graven-disk compare`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// Reports that `qualify --json` wrote.
+    /// Reports written by `qualify --json`.
     #[arg(value_name = "FILE", required = true, num_args = 2..)]
     pub(crate) files: Vec<PathBuf>,
-    /// Write a page with pictures to PAGE too.
+    /// Also write an HTML page with charts to PAGE.
     #[arg(long, value_name = "PAGE")]
     pub(crate) html: Option<PathBuf>,
 }
 
-/// Of a terminal.
+/// The terminal width.
 const WIDTH: usize = 80;
 
-/// A disk with the name that heads its column.
+/// A report and its column heading.
 pub(crate) struct Disk {
     name: String,
     document: Document,
@@ -54,9 +53,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
     let documents: Vec<Document> = files.iter().map(|path| Document::read(path)).collect::<Result<_>>()?;
-    let first = documents.first().expect("the command line asks for two");
+    let first = documents.first().expect("clap requires two files");
     for (path, document) in files.iter().zip(&documents) {
-        alike(first, document).map_err(|difference| {
+        check_comparable(first, document).map_err(|difference| {
             let (first, other) = (files[0].display(), path.display());
             Error::Usage(format!("{first} and {other} cannot be compared: {difference}; measure both alike"))
         })?;
@@ -64,8 +63,8 @@ fn read(files: &[PathBuf]) -> Result<Vec<Disk>> {
     Ok(names(files).into_iter().zip(documents).map(|(name, document)| Disk { name, document }).collect())
 }
 
-/// What makes figures of two runs answers to different questions.
-fn alike(one: &Document, other: &Document) -> std::result::Result<(), &'static str> {
+/// Fails if the two runs used different settings.
+fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(), &'static str> {
     if one.quick != other.quick {
         return Err("only one of them is of a run with --quick");
     }
@@ -76,19 +75,19 @@ fn alike(one: &Document, other: &Document) -> std::result::Result<(), &'static s
     }
 }
 
-/// File names without their ending, or whole paths where those would be the same.
+/// File names without extension, or full paths where those are ambiguous.
 fn names(files: &[PathBuf]) -> Vec<String> {
     let stem =
         |path: &Path| path.file_stem().map_or_else(String::new, |stem| stem.to_string_lossy().into_owned());
     let stems: Vec<String> = files.iter().map(|path| stem(path)).collect();
-    let twice = |name: &String| stems.iter().filter(|other| *other == name).count() > 1;
+    let is_ambiguous = |name: &String| stems.iter().filter(|other| *other == name).count() > 1;
     let name = |(path, stem): (&PathBuf, &String)| {
-        if twice(stem) { path.display().to_string() } else { stem.clone() }
+        if is_ambiguous(stem) { path.display().to_string() } else { stem.clone() }
     };
     files.iter().zip(&stems).map(name).collect()
 }
 
-/// A column for each disk.
+/// One column per disk.
 fn table(disks: &[Disk]) -> Table {
     let heads = disks.iter().map(|disk| (disk.name.clone(), Align::Right));
     let mut table = Table::new([(String::new(), Align::Left)].into_iter().chain(heads));
@@ -101,7 +100,7 @@ fn table(disks: &[Disk]) -> Table {
     table
 }
 
-/// What was found over time, a sentence each: too long for a column.
+/// The findings of the `time` phase, which are too long for table cells.
 fn findings(disks: &[Disk]) -> Vec<String> {
     let of = |disk: &Disk| {
         let time = disk.document.over_time.as_ref();
@@ -125,20 +124,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_files_apart() {
+    fn column_names_are_unique() {
         let files = ["a/nvme.json", "b/nvme.json", "ebs.json"].map(PathBuf::from);
         assert_eq!(names(&files), ["a/nvme.json", "b/nvme.json", "ebs"]);
     }
 
     #[test]
-    fn what_was_not_measured_alike_is_refused() {
+    fn rejects_reports_with_different_settings() {
         let (quick, whole) = (Document::new(Path::new("/a"), true), Document::new(Path::new("/a"), false));
-        assert!(alike(&quick, &quick).is_ok());
-        assert!(alike(&quick, &whole).is_err_and(|why| why.contains("--quick")));
+        assert!(check_comparable(&quick, &quick).is_ok());
+        assert!(check_comparable(&quick, &whole).is_err_and(|why| why.contains("--quick")));
     }
 
     #[test]
-    fn nothing_measured_is_said() {
+    fn shows_missing_measurements() {
         let disk =
             |name: &str| Disk { name: name.to_owned(), document: Document::new(Path::new("/a"), false) };
         let disks = [disk("one"), disk("two")];

@@ -1,4 +1,4 @@
-//! The comparison as a page.
+//! Renders the comparison as an HTML page.
 
 use measure::Tone;
 use measure::report::{
@@ -9,7 +9,8 @@ use measure::units::{number, rounded};
 use super::{Disk, rows, table};
 use crate::document::Ending;
 
-/// Clients whose puts decide which disk is called the best: a small cluster's load, where the disk and not the CPU decides.
+/// Disks are ranked by their put rate with this many clients: the load of a small cluster, where the disk is the
+/// bottleneck and not the CPU.
 const CLIENTS: usize = 64;
 
 pub(super) fn page(disks: &[Disk]) -> Page {
@@ -37,7 +38,7 @@ fn predicted(disk: &Disk) -> Option<f64> {
     Some(disk.document.prediction.as_ref()?.at(CLIENTS)?.per_second)
 }
 
-/// Which disk is the best, and by how much.
+/// Names the best disk and its lead.
 fn verdict(disks: &[Disk]) -> Verdict {
     let mut ranked: Vec<(&Disk, f64)> =
         disks.iter().filter_map(|disk| Some((disk, predicted(disk)?))).collect();
@@ -74,7 +75,7 @@ fn puts(disks: &[Disk]) -> Option<Section> {
         .then(|| Section::new("puts", "What a member would sustain").with(figure))
 }
 
-/// A sync by itself: one writer.
+/// The sync latency with one writer.
 fn percentiles(disks: &[Disk]) -> Option<Section> {
     let curves: Vec<Curve> = disks
         .iter()
@@ -95,7 +96,7 @@ fn percentiles(disks: &[Disk]) -> Option<Section> {
     Some(Section::new("latency", "How long a durable write takes").with(figure))
 }
 
-/// The closed loop of all.
+/// The closed-loop results of all disks.
 fn throughput(disks: &[Disk]) -> Option<Section> {
     let series: Vec<KneeSeries> = disks
         .iter()

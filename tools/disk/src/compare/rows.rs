@@ -1,32 +1,32 @@
-//! What is put side by side.
+//! The rows of the comparison.
 
 use measure::Tone;
 use measure::units::{micros, number, rounded};
 
 use super::Disk;
-use crate::document::{Answer, Document, Ending};
+use crate::document::{Document, Ending, Fitness};
 use crate::predict::CLIENTS;
 
-/// Runs of one disk differ by less.
+/// Repeated runs on one disk differ by less than this factor.
 const NOISE: f64 = 1.1;
-/// Writers whose latency and rate are shown.
+/// The writer counts whose rates are shown.
 const WRITERS: [usize; 3] = [1, 64, 1024];
 
-/// One measure of every disk.
+/// One metric for all disks.
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) values: Vec<Value>,
-    /// How a figure is written.
+    /// Formats a figure.
     pub(super) text: fn(f64) -> String,
     better: Better,
 }
 
-/// Of one disk.
+/// The value for one disk.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// Its run did not measure it.
+    /// Not measured.
     None,
-    /// Not to be compared by size.
+    /// Not ranked.
     Text(String, Tone),
     Figure(f64),
 }
@@ -38,7 +38,7 @@ enum Better {
 }
 
 impl Row {
-    /// The disk that is better than every other by more than noise.
+    /// The disk that beats all others by more than the noise.
     pub(super) fn best(&self) -> Option<usize> {
         let figures = || {
             self.values.iter().enumerate().filter_map(|(number, value)| match value {
@@ -57,7 +57,6 @@ impl Row {
     }
 }
 
-/// From what the disk is to what it is worth.
 pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     let of = |name: &str, value: &dyn Fn(&Document) -> Option<Value>| Row {
         name: name.to_owned(),
@@ -108,7 +107,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
         let beside = document.disturbance.as_ref()?.beside.iter();
         beside.map(|slices| slices.latency.micros(0.99)).max_by(f64::total_cmp).map(Value::Figure)
     }));
-    // Sentences: they stand below the table.
+    // Only the count. The sentences are printed below the table.
     rows.push(of("found over time", &|document| {
         Some(match document.over_time.as_ref()?.findings.len() {
             0 => Value::Text("nothing".to_owned(), Tone::Plain),
@@ -124,7 +123,7 @@ pub(super) fn counted(count: usize, what: &str) -> String {
     format!("{} {what}{}", number(count as f64), if count == 1 { "" } else { "s" })
 }
 
-/// The closed loop of so many writers.
+/// The closed-loop result for this number of writers.
 pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::commit::Point> {
     document.commit.as_ref()?.closed.iter().find(|point| point.writers == Some(writers))
 }
@@ -132,9 +131,9 @@ pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::comm
 fn verdict(document: &Document) -> Option<Value> {
     let outcome = document.verdict.as_ref()?.outcome;
     let tone = match outcome {
-        Answer::Fit => Tone::Good,
-        Answer::Unfit => Tone::Bad,
-        Answer::CouldNotTell => Tone::Warn,
+        Fitness::Fit => Tone::Good,
+        Fitness::Unfit => Tone::Bad,
+        Fitness::CouldNotTell => Tone::Warn,
     };
     Some(Value::Text(outcome.text().to_owned(), tone))
 }
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_is_ahead_of_all_by_more_than_noise() {
+    fn the_best_must_lead_by_more_than_noise() {
         assert_eq!(row(Better::Higher, &[100.0, 130.0, 90.0]).best(), Some(1));
         assert_eq!(row(Better::Lower, &[100.0, 130.0, 80.0]).best(), Some(2));
         assert_eq!(row(Better::Higher, &[100.0, 105.0]).best(), None, "that is noise");

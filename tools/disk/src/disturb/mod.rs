@@ -1,13 +1,13 @@
-//! The same load, alone and beside what hurts: interleaved slices, so that whatever else the machine does meets all alike. Each begins when
-//! what the load before it has left behind is done.
+//! The `disturbance` phase: runs the same load alone and with each background load. The slices are interleaved, so that
+//! other activity on the machine affects all equally. Each slice starts after the I/O of the previous one has finished.
 //!
-//! | beside | what it does |
+//! | background load | I/O |
 //! |---|---|
-//! | checkpoint | writes 256 KiB pieces past the page cache at 100 MB/s, one sync at the end of each 16 MiB: Graven's own checkpoint |
-//! | reader | reads a file that is not in the page cache from end to end, at most 500 MB/s, as a snapshot is sent |
-//! | neighbor | appends 4 KiB to a file and syncs it, as fast as it goes: another program on the same disk |
+//! | checkpoint | direct writes of 256 KiB at 100 MB/s with a sync every 16 MiB, like Graven's checkpoint |
+//! | reader | sequential reads of an uncached file at up to 500 MB/s, like sending a snapshot |
+//! | neighbor | appends and syncs 4 KiB as fast as possible, like another process on the same disk |
 
-mod companions;
+mod background;
 mod show;
 
 use std::time::Duration;
@@ -15,42 +15,42 @@ use std::time::Duration;
 use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::commit::{Knee, Load, Rig, load_cost};
+use crate::commit::{Knee, Load, TestLog, load_cost};
 use crate::phase::{Context, Cost, Settings};
-use companions::Companion;
+use background::BackgroundLoad;
 pub(crate) use show::{section, table};
 
 const SLICE: Duration = Duration::from_secs(2);
-const SHORTEST: Duration = Duration::from_millis(300);
+const MIN_TIME: Duration = Duration::from_millis(300);
 const ROUNDS: u32 = 3;
-/// Load, of the knee.
-const SHARE: f64 = 0.25;
-/// As in the steady section; records a second.
-const MOST: f64 = 20_000.0;
-/// Where no knee is known.
-const RATE: f64 = 200.0;
+/// The load, as a share of the knee.
+const KNEE_SHARE: f64 = 0.25;
+/// In records per second, as in the `time` phase.
+const MAX_RATE: f64 = 20_000.0;
+/// Used if no knee is known.
+const DEFAULT_RATE: f64 = 200.0;
 
-/// The load alone and beside each.
+/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Disturbance {
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: f64,
-    /// Without anybody.
+    /// Without a background load.
     pub(crate) alone: Slices,
-    /// With somebody.
+    /// One entry per background load.
     pub(crate) beside: Vec<Slices>,
 }
 
-/// All slices of one kind.
+/// The merged slices for one background load.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Slices {
-    /// Beside whom.
+    /// The name of the background load.
     pub(crate) name: String,
-    /// Of records.
+    /// Record latency.
     pub(crate) latency: Latencies,
-    /// Of durable writes.
+    /// The latency of durable writes.
     pub(crate) sync: Latencies,
-    /// Bytes a second that the companion moved.
+    /// The throughput of the background load in bytes per second.
     pub(crate) companion_bytes: f64,
 }
 
@@ -59,54 +59,54 @@ impl Slices {
         Slices { name: name.to_owned(), ..Slices::default() }
     }
 
-    /// How many times the p99 of records is that of another.
+    /// The p99 record latency relative to `alone`.
     pub(crate) fn ratio(&self, alone: &Slices) -> f64 {
         self.latency.micros(0.99) / alone.latency.micros(0.99).max(0.001)
     }
 }
 
 fn slice(settings: &Settings) -> Duration {
-    settings.scaled(SLICE).max(SHORTEST)
+    settings.scaled(SLICE).max(MIN_TIME)
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let time = slice(settings) * ROUNDS * (1 + Companion::ALL.len() as u32);
+    let time = slice(settings) * ROUNDS * (1 + BackgroundLoad::ALL.len() as u32);
     let log = load_cost(time);
     Cost {
-        written: log.written / 8 + companions::written(slice(settings) * ROUNDS),
-        at_once: log.at_once + companions::AT_ONCE,
+        written: log.written / 8 + background::written(slice(settings) * ROUNDS),
+        peak_bytes: log.peak_bytes + background::PEAK_BYTES,
         time,
     }
 }
 
-pub(crate) fn run(context: &Context, rig: &mut Rig, knee: Option<Knee>) -> Result<Disturbance> {
+pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> Result<Disturbance> {
     let time = slice(&context.settings);
     let stop = &context.stop;
 
-    let rate = knee.map_or(RATE, |knee| (knee.per_second * SHARE).min(MOST));
+    let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
     let dir = context.dir.fresh("companions")?;
-    let mut progress = Progress::new(ROUNDS as usize * (1 + Companion::ALL.len()));
-    let mut companions = Companion::prepare(dir.path(), stop)?;
+    let mut progress = Progress::new(ROUNDS as usize * (1 + BackgroundLoad::ALL.len()));
+    let mut loads = BackgroundLoad::prepare(dir.path(), stop)?;
 
-    rig.series.phase("disturbance");
+    log.series.phase("disturbance");
     let mut alone = Slices::named("alone");
-    let mut beside: Vec<Slices> = Companion::ALL.iter().map(|kind| Slices::named(kind.name())).collect();
+    let mut beside: Vec<Slices> = BackgroundLoad::ALL.iter().map(|kind| Slices::named(kind.name())).collect();
     for round in 1..=ROUNDS {
         progress.stage(&format!("alone, round {round}"));
-        rig.settle()?;
-        let driven = rig.drive(Load::PerSecond(rate), time, stop, &mut progress)?;
-        alone.latency.merge(&driven.latency);
-        alone.sync.merge(&driven.sync);
-        for (companion, slices) in companions.iter_mut().zip(&mut beside) {
-            progress.stage(&format!("beside the {}, round {round}", companion.kind().name()));
-            rig.settle()?;
-            rig.series.disturb(true);
-            let (driven, moved) =
-                companion.beside(|_| rig.drive(Load::PerSecond(rate), time, stop, &mut progress))?;
-            rig.series.disturb(false);
-            let driven = driven?;
-            slices.latency.merge(&driven.latency);
-            slices.sync.merge(&driven.sync);
+        log.wait_until_idle()?;
+        let result = log.run_load(Load::PerSecond(rate), time, stop, &mut progress)?;
+        alone.latency.merge(&result.latency);
+        alone.sync.merge(&result.sync);
+        for (load, slices) in loads.iter_mut().zip(&mut beside) {
+            progress.stage(&format!("beside the {}, round {round}", load.kind().name()));
+            log.wait_until_idle()?;
+            log.series.disturb(true);
+            let (result, moved) =
+                load.beside(|_| log.run_load(Load::PerSecond(rate), time, stop, &mut progress))?;
+            log.series.disturb(false);
+            let result = result?;
+            slices.latency.merge(&result.latency);
+            slices.sync.merge(&result.sync);
             slices.companion_bytes += moved / f64::from(ROUNDS);
         }
     }

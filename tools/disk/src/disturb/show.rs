@@ -1,4 +1,4 @@
-//! The disturbance's part of tables and pages.
+//! Renders the results of the `disturbance` phase as a table and as an HTML section.
 
 use measure::report::{Bar, Bars, Figure, Picture, Scale, Section};
 use measure::units::{bytes, micros, rounded};
@@ -45,7 +45,6 @@ fn slices(disturbance: &Disturbance) -> Table {
     table
 }
 
-/// For the page.
 pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
     let worst = disturbance
         .beside

@@ -1,4 +1,5 @@
-//! What a run found, as it is written to JSON. Tables, pages and comparisons are made from it, also from a file of another day.
+//! The JSON report of a run. All tables, HTML pages and comparisons are derived from it, also when it is read from a
+//! file.
 
 mod verdict;
 
@@ -9,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use measure::{Error, Format, Result};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use verdict::{Answer, Demand, Size, Timeouts, Verdict};
+pub(crate) use verdict::{Fitness, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;
 use super::disturb::Disturbance;
@@ -19,33 +20,32 @@ use super::overtime::OverTime;
 use super::predict::Prediction;
 use super::recipes::Recipes;
 
-/// Version 1 had a prediction computed from a model, with what the model knew of the machine; all else is as it was, and its files
-/// are read.
+/// Version 1 differs only in its prediction, which was computed from a model of the machine. It is still readable.
 pub(crate) const FORMAT: Format = Format { program: "graven-disk", version: 2 };
 
-/// Which command made it.
+/// The command that wrote the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
     Qualify,
 }
 
-/// How a run ended. What comes before the end is written too, and says so: nobody is there to say it if the program is killed.
+/// How a run ended. Intermediate reports are written as `Unfinished`, because a killed process cannot update them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Ending {
-    /// After its last phase. Earlier programs did not say.
+    /// All phases finished. This is the default because older reports lack the field.
     #[default]
     Complete,
-    /// By Ctrl-C, or another request to end.
+    /// Stopped by Ctrl-C or another signal.
     Interrupted,
-    /// By an error, or without a word: the program was killed.
+    /// The run failed or was killed.
     Unfinished,
 }
 
 impl Ending {
-    /// What a reader has to know; none of a whole run.
-    pub(crate) fn complaint(self) -> Option<&'static str> {
+    /// The warning to show for an incomplete run.
+    pub(crate) fn warning(self) -> Option<&'static str> {
         match self {
             Ending::Complete => None,
             Ending::Interrupted => {
@@ -58,19 +58,19 @@ impl Ending {
     }
 }
 
-/// One run. A phase that was not asked for, or did not come to its end, has left no field.
+/// The report of one run. The field of a phase is absent if the phase was not selected or did not finish.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Document {
     pub(crate) format: String,
     pub(crate) version: u32,
     pub(crate) kind: Kind,
-    /// Of the program that measured.
+    /// The version of the binary that measured.
     pub(crate) program: String,
-    /// When it began: seconds since 1970, UTC.
+    /// The start time in seconds since the Unix epoch.
     pub(crate) begun: u64,
     /// The directory that was measured.
     pub(crate) dir: String,
-    /// Whether the sizes were those of --quick: the figures prove little.
+    /// Whether the run used `--quick`, whose figures are not reliable.
     pub(crate) quick: bool,
     #[serde(default)]
     pub(crate) ending: Ending,
@@ -93,7 +93,6 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Nothing measured yet.
     pub(crate) fn new(dir: &Path, quick: bool) -> Document {
         Document {
             format: FORMAT.program.to_owned(),
@@ -115,7 +114,7 @@ impl Document {
         }
     }
 
-    /// Whether no phase has put anything in.
+    /// Whether no phase has stored a result.
     pub(crate) fn is_empty(&self) -> bool {
         let Document { environment, matrix, recipes, commit, .. } = self;
         let Document { disturbance, over_time, prediction, verdict, .. } = self;
@@ -123,16 +122,16 @@ impl Document {
         first && disturbance.is_none() && over_time.is_none() && prediction.is_none() && verdict.is_none()
     }
 
-    /// Reads a file that [`Document::write`] made.
+    /// Reads a file written by [`Document::write`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
         let mut document: Document = FORMAT.read(path)?.parse()?;
         let commit = document.commit.iter_mut().map(|commit| &mut commit.method);
         let prediction = document.prediction.iter_mut().map(|prediction| &mut prediction.method);
-        commit.chain(prediction).for_each(today);
+        commit.chain(prediction).for_each(normalize_method);
         Ok(document)
     }
 
-    /// Writes it for people and programs: indented, with a line's end.
+    /// Writes indented JSON with a final newline.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let mut text = serde_json::to_vec_pretty(self).expect("the document is plain data");
         text.push(b'\n');
@@ -140,8 +139,8 @@ impl Document {
     }
 }
 
-/// A method of the log by the server's word for it; there were programs that had other words.
-fn today(method: &mut String) {
+/// Replaces a sync method name from an older report with the server's name for it.
+fn normalize_method(method: &mut String) {
     let words = [
         ("DirectDsync", "direct-dsync"),
         ("Dsync", "dsync"),
@@ -149,8 +148,8 @@ fn today(method: &mut String) {
         ("Ring", "ring"),
         ("Auto", "auto"),
     ];
-    for (former, word) in words {
-        if let Some(rest) = method.strip_prefix(former) {
+    for (old, word) in words {
+        if let Some(rest) = method.strip_prefix(old) {
             *method = format!("{word}{rest}");
             return;
         }
@@ -162,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comes_back_as_it_was_written_and_others_are_refused() {
+    fn round_trips_and_rejects_other_files() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("report.json");
         let document = Document::new(Path::new("/data"), true);
@@ -170,21 +169,21 @@ mod tests {
         let found = Document::read(&path).unwrap();
         assert_eq!(format!("{found:?}"), format!("{document:?}"));
 
-        let words = ["DirectDsync", "Dsync (the kernel is older than 4.7)", "ring"].map(|former| {
-            let mut method = former.to_owned();
-            today(&mut method);
+        let words = ["DirectDsync", "Dsync (the kernel is older than 4.7)", "ring"].map(|old| {
+            let mut method = old.to_owned();
+            normalize_method(&mut method);
             method
         });
         assert_eq!(words, ["direct-dsync", "dsync (the kernel is older than 4.7)", "ring"]);
 
-        let refused = |text: &str| {
+        let read_error = |text: &str| {
             fs::write(&path, text).unwrap();
             Document::read(&path).unwrap_err().to_string()
         };
-        assert!(refused("lines").contains("is not a report"));
-        assert!(refused(r#"{"format":"graven-bench","version":1}"#).contains("is not a report"));
-        assert!(refused(r#"{"format":"graven-disk","version":3}"#).contains("use a newer graven-disk"));
-        assert!(refused(r#"{"format":"graven-disk","version":1}"#).contains("is a damaged report"));
+        assert!(read_error("lines").contains("is not a report"));
+        assert!(read_error(r#"{"format":"graven-bench","version":1}"#).contains("is not a report"));
+        assert!(read_error(r#"{"format":"graven-disk","version":3}"#).contains("use a newer graven-disk"));
+        assert!(read_error(r#"{"format":"graven-disk","version":1}"#).contains("is a damaged report"));
         fs::remove_file(&path).unwrap();
         assert!(Document::read(&path).unwrap_err().to_string().contains("cannot be read"));
     }

@@ -2,53 +2,49 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The whole answer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
-    /// In all: what etcd's guidance and the user's own bounds say.
-    pub(crate) outcome: Answer,
-    /// Why the outcome is not plainly one or the other.
+    /// The overall result: by the user's thresholds if there are any, otherwise by etcd's guidance.
+    pub(crate) outcome: Fitness,
+    /// Reasons to distrust the result.
     pub(crate) doubts: Vec<String>,
-    /// One for each size.
     pub(crate) sizes: Vec<Size>,
-    /// What a cluster on such disks should be told.
+    /// The recommended timeouts for a cluster on such disks.
     pub(crate) timeouts: Timeouts,
 }
 
-/// Whether a disk will do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Answer {
+pub(crate) enum Fitness {
     Fit,
     Unfit,
     CouldNotTell,
 }
 
-/// A named size and whether the disk carries it.
+/// A named set of requirements, such as a Kubernetes cluster size, and whether the disk meets it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) name: String,
-    pub(crate) answer: Answer,
-    pub(crate) demands: Vec<Demand>,
+    pub(crate) answer: Fitness,
+    pub(crate) demands: Vec<Requirement>,
 }
 
-/// One thing that a size needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Demand {
-    /// What is looked at.
+pub(crate) struct Requirement {
+    /// The name of the metric.
     pub(crate) what: String,
-    /// What was found, as shown; empty where it was not measured.
+    /// The formatted measurement, or empty if there is none.
     pub(crate) found: String,
-    /// Why there is no figure, where something was measured and it was too little.
+    /// Why there is no figure although there were samples.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) lacks: String,
-    /// The bound, as shown.
+    /// The formatted limit.
     pub(crate) bound: String,
-    pub(crate) answer: Answer,
+    pub(crate) answer: Fitness,
 }
 
-impl Demand {
-    /// For people: what was found, or why nothing.
+impl Requirement {
+    /// The measurement, or the reason why there is none.
     pub(crate) fn found_text(&self) -> &str {
         match (self.found.as_str(), self.lacks.as_str()) {
             ("", "") => "not measured",
@@ -58,27 +54,25 @@ impl Demand {
     }
 }
 
-impl Answer {
-    /// The worse of two; not to know is worse than fit, unfit worse than not to know.
-    pub(crate) fn and(self, other: Answer) -> Answer {
+impl Fitness {
+    /// The worse of two results, in the order fit, inconclusive, unfit.
+    pub(crate) fn and(self, other: Fitness) -> Fitness {
         match (self, other) {
-            (Answer::Unfit, _) | (_, Answer::Unfit) => Answer::Unfit,
-            (Answer::CouldNotTell, _) | (_, Answer::CouldNotTell) => Answer::CouldNotTell,
-            _ => Answer::Fit,
+            (Fitness::Unfit, _) | (_, Fitness::Unfit) => Fitness::Unfit,
+            (Fitness::CouldNotTell, _) | (_, Fitness::CouldNotTell) => Fitness::CouldNotTell,
+            _ => Fitness::Fit,
         }
     }
 
-    /// For people.
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Answer::Fit => "fit",
-            Answer::Unfit => "unfit",
-            Answer::CouldNotTell => "could not tell",
+            Fitness::Fit => "fit",
+            Fitness::Unfit => "unfit",
+            Fitness::CouldNotTell => "could not tell",
         }
     }
 }
 
-/// Milliseconds, as the flags take them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Timeouts {
     /// `--heartbeat-interval`

@@ -1,4 +1,4 @@
-//! The disks below a file system, in a line.
+//! Describes the block device stack under a file system in one line.
 
 use measure::disks::Stack;
 

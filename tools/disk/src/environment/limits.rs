@@ -1,4 +1,4 @@
-//! What cgroups allow this process: version 2 in one tree, version 1 in a tree for each controller.
+//! The cgroup limits of this process. Version 2 has one hierarchy, and version 1 has one per controller.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ const CPU: &str =
     "A process over its quota stands still for the rest of a period, usually 100 ms; syncs with it.";
 const MEMORY: &str = "At the limit the kernel takes pages of the database away, and reads go to the disk.";
 
-/// A limit of version 1 that is none: nearly all bits of a page-aligned number.
+/// Version 1 reports "no limit" as a huge page-aligned number.
 const NO_LIMIT: u64 = 1 << 60;
 
 pub(super) fn facts(root: &Root, stack: &Stack) -> Vec<Fact> {
@@ -22,7 +22,7 @@ pub(super) fn facts(root: &Root, stack: &Stack) -> Vec<Fact> {
     vec![io(&groups, stack), cpu(&groups), memory(&groups)]
 }
 
-/// The directories of this process's groups, from its own up to the top: every one of them limits.
+/// The directories of this process's cgroups and their ancestors. All their limits apply.
 #[derive(Debug, Default)]
 struct Groups {
     unified: Vec<PathBuf>,
@@ -41,20 +41,20 @@ impl Groups {
             };
             let top = "sys/fs/cgroup";
             if controllers.is_empty() {
-                // Alone, or beside version 1 in a tree of its own.
+                // Version 2 is mounted either alone or under `unified`, next to version 1.
                 let base = root.path(top);
                 let base = if base.join("cgroup.controllers").exists() { base } else { base.join("unified") };
-                groups.unified = upwards(&base, path);
+                groups.unified = with_ancestors(&base, path);
                 continue;
             }
-            for (controller, place) in
+            for (controller, dirs) in
                 [("blkio", &mut groups.io), ("cpu", &mut groups.cpu), ("memory", &mut groups.memory)]
             {
                 if controllers.split(',').any(|found| found == controller) {
-                    // Mounted under all its names (`cpu,cpuacct`), or under its own.
+                    // The mount has the name of all its controllers (`cpu,cpuacct`) or of this one only.
                     let together = root.path(top).join(controllers);
                     let base = if together.exists() { together } else { root.path(top).join(controller) };
-                    *place = upwards(&base, path);
+                    *dirs = with_ancestors(&base, path);
                 }
             }
         }
@@ -62,8 +62,8 @@ impl Groups {
     }
 }
 
-/// In a container the path of the group may lie outside of what is mounted: what is not there limits nothing here.
-fn upwards(base: &Path, path: &str) -> Vec<PathBuf> {
+/// In a container, parts of the cgroup path may not be mounted. They are skipped.
+fn with_ancestors(base: &Path, path: &str) -> Vec<PathBuf> {
     let own = Path::new(path.trim_start_matches('/'));
     own.ancestors().map(|part| base.join(part)).filter(|dir| dir.exists()).collect()
 }
@@ -98,20 +98,20 @@ fn io(groups: &Groups, stack: &Stack) -> Fact {
     Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
 }
 
-/// Whether a limit is on one of the disks measured.
+/// Whether `device` is one of the disks under test.
 fn concerns(stack: &Stack, device: &str) -> bool {
     stack.disks.is_empty() || stack.disks.iter().any(|disk| disk.number == device)
 }
 
 fn cpu(groups: &Groups) -> Fact {
-    let mut least: Option<f64> = None;
+    let mut min_cpus: Option<f64> = None;
     let mut take = |quota: Option<f64>, period: Option<f64>| {
         if let (Some(quota), Some(period)) = (quota, period)
             && quota > 0.0
             && period > 0.0
         {
             let cpus = quota / period;
-            least = Some(least.map_or(cpus, |known| known.min(cpus)));
+            min_cpus = Some(min_cpus.map_or(cpus, |known| known.min(cpus)));
         }
     };
     for dir in &groups.unified {
@@ -123,7 +123,7 @@ fn cpu(groups: &Groups) -> Fact {
         let number = |file: &str| read(&dir.join(file))?.parse().ok();
         take(number("cpu.cfs_quota_us"), number("cpu.cfs_period_us"));
     }
-    match least {
+    match min_cpus {
         Some(cpus) => Fact::new("cgroup_cpu", format!("{cpus:.2} CPUs"), Level::Note, CPU),
         None => Fact::new("cgroup_cpu", "no limit", Level::Fine, CPU),
     }
@@ -131,8 +131,8 @@ fn cpu(groups: &Groups) -> Fact {
 
 fn memory(groups: &Groups) -> Fact {
     let unified = groups.unified.iter().map(|dir| dir.join("memory.max"));
-    let former = groups.memory.iter().map(|dir| dir.join("memory.limit_in_bytes"));
-    let limits = unified.chain(former).filter_map(|file| read(&file)?.parse::<u64>().ok());
+    let v1 = groups.memory.iter().map(|dir| dir.join("memory.limit_in_bytes"));
+    let limits = unified.chain(v1).filter_map(|file| read(&file)?.parse::<u64>().ok());
     match limits.filter(|&limit| limit < NO_LIMIT).min() {
         Some(limit) => {
             let level = if limit < 2 << 30 { Level::Note } else { Level::Fine };

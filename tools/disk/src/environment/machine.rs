@@ -1,13 +1,13 @@
-//! The machine around the disk: a real one or not, its processors, its kernel.
+//! Facts about the machine: virtualization, processors, memory and kernel.
 
 use measure::Root;
 use measure::units::{bytes, percent};
 
 use super::{Fact, Level};
 
-/// Below this share of stolen time nobody notices.
-const STOLEN_NOTE: f64 = 0.005;
-const STOLEN_WARNING: f64 = 0.03;
+/// Steal time below this share is negligible.
+const STEAL_NOTE: f64 = 0.005;
+const STEAL_WARNING: f64 = 0.03;
 
 pub(super) fn facts(root: &Root, virtualized: Option<String>) -> Vec<Fact> {
     let mut facts = vec![machine(virtualized), container(root), processors(root)];
@@ -58,7 +58,7 @@ fn processors(root: &Root) -> Fact {
     Fact::new("processors", value, level, why)
 }
 
-/// Time that the host gave to others while this machine wanted it, since it started.
+/// The share of CPU time since boot that the hypervisor gave to other machines.
 fn steal(root: &Root) -> Option<Fact> {
     let stat = root.read("proc/stat")?;
     let line = stat.lines().find(|line| line.starts_with("cpu "))?;
@@ -68,8 +68,8 @@ fn steal(root: &Root) -> Option<Fact> {
     let all: u64 = ticks.iter().sum();
     let share = *ticks.get(7)? as f64 / all.max(1) as f64;
     let level = match share {
-        STOLEN_WARNING.. => Level::Warning,
-        STOLEN_NOTE.. => Level::Note,
+        STEAL_WARNING.. => Level::Warning,
+        STEAL_NOTE.. => Level::Note,
         _ => Level::Fine,
     };
     let why = "Processor time that the host gave to other machines: whatever waits for it includes syncs.";

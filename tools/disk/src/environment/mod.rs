@@ -1,18 +1,18 @@
-//! What a reader of the figures has to know about the machine and the disk, each fact with the reason why it matters.
+//! The `environment` phase: facts about the machine and the disk, each with the reason why it matters.
 //!
-//! Everything is read below a root, which is `/` but in tests: `device.rs` finds the disks below a file system, `queue.rs` and
-//! `mount.rs` say what they are like, `limits.rs` and `machine.rs` what stands between them and a program. `tried.rs` is what
-//! no file says and has to be tried.
+//! All files are read under a root directory, which is `/` except in tests. `device.rs`, `queue.rs` and `mount.rs`
+//! describe the disks and the file system. `limits.rs` and `machine.rs` describe the cgroups and the machine.
+//! `probes.rs` finds the remaining facts by experiment.
 
 mod device;
 mod limits;
 mod machine;
 mod mount;
+mod probes;
 mod queue;
 mod show;
 #[cfg(test)]
 mod tests;
-mod tried;
 
 use std::time::Duration;
 
@@ -24,16 +24,14 @@ pub(crate) use show::{section, table};
 
 use super::phase::{Context, Cost, Settings};
 
-/// Everything that was found.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Environment {
     pub(crate) facts: Vec<Fact>,
 }
 
-/// One thing that was found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Fact {
-    /// Stays the same from run to run: `scheduler`.
+    /// A stable identifier, such as `scheduler`.
     pub(crate) name: String,
     pub(crate) value: String,
     /// Why it matters, in one sentence.
@@ -41,7 +39,7 @@ pub(crate) struct Fact {
     pub(crate) level: Level,
 }
 
-/// What a fact means for a control plane.
+/// The significance of a fact for a control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
@@ -59,19 +57,19 @@ impl Fact {
 }
 
 pub(crate) fn cost(_: &Settings) -> Cost {
-    Cost { written: tried::BYTES, at_once: tried::BYTES, time: Duration::from_secs(2) }
+    Cost { written: probes::BYTES, peak_bytes: probes::BYTES, time: Duration::from_secs(2) }
 }
 
 pub(crate) fn run(context: &Context) -> Result<Environment> {
     let scratch = context.dir.fresh("environment")?;
     let at = Place::of(scratch.path());
-    let mut facts = look(&Root::real(), &at);
-    facts.extend(tried::facts(scratch.path(), &context.stop)?);
+    let mut facts = read_facts(&Root::real(), &at);
+    facts.extend(probes::facts(scratch.path(), &context.stop)?);
     Ok(Environment { facts })
 }
 
-/// What files say.
-fn look(root: &Root, at: &Place) -> Vec<Fact> {
+/// Collects the facts available from /sys and /proc.
+fn read_facts(root: &Root, at: &Place) -> Vec<Fact> {
     let mount = Mount::of(&root.0, &at.path);
     let virtualized = virtualization(root);
     let stack = Stack::of(&root.0, at.device, mount.as_ref());
@@ -79,7 +77,7 @@ fn look(root: &Root, at: &Place) -> Vec<Fact> {
     facts.extend(stack.disks.iter().flat_map(|disk| {
         let several = stack.disks.len() > 1;
         queue::facts(disk, virtualized.is_some()).into_iter().map(move |mut fact| {
-            // Of several disks below one file system each says its own.
+            // With several disks, each fact names its disk.
             if several {
                 fact.name = format!("{} of {}", fact.name, disk.name);
             }

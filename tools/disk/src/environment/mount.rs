@@ -1,4 +1,4 @@
-//! The file system and how it is mounted.
+//! Facts about the file system and its mount options.
 
 use measure::Mount;
 

@@ -1,10 +1,10 @@
-//! What the kernel says about a disk and its queue.
+//! Facts about a disk and its request queue, from sysfs.
 
 use measure::disks::Disk;
 
 use super::{Fact, Level};
 
-/// The facts of one disk. `virtualized`: there is a hypervisor between the kernel and what spins or does not.
+/// `virtualized` means that a hypervisor hides the real device.
 pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     let file = |name: &str| disk.read(name);
     let queue = |name: &str| file(&format!("queue/{name}"));
@@ -33,7 +33,7 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     let rotational = number("rotational").map(|spins| spins == 1);
     let (text, level) = match (rotational, virtualized) {
         (Some(true), false) => ("yes", Level::Warning),
-        // Virtual disks often say so whatever they stand on.
+        // Virtual disks often report this regardless of the real device.
         (Some(true), true) => ("yes, says the virtual disk", Level::Note),
         _ => ("no", Level::Fine),
     };
@@ -92,8 +92,8 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
         "Writes smaller than a physical block make the device read before it writes; the log writes 4 KiB.";
     add("blocks", blocks, level, why);
 
-    let discards =
-        number("discard_max_bytes").map(|most| if most > 0 { "supported" } else { "not supported" });
+    let discards = number("discard_max_bytes")
+        .map(|max_bytes| if max_bytes > 0 { "supported" } else { "not supported" });
     let why = "Without it the device cannot know what is free, and flash slows down with age.";
     add("discard", discards.map(str::to_owned), Level::Fine, why);
 
@@ -103,7 +103,7 @@ pub(super) fn facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     facts
 }
 
-/// `none [mq-deadline] kyber`
+/// Extracts the active scheduler from `none [mq-deadline] kyber`.
 fn chosen(all: &str) -> &str {
     let inside = all.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
     inside.map_or(all, |(chosen, _)| chosen)

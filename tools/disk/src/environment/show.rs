@@ -1,4 +1,4 @@
-//! The facts in the terminal and on a page.
+//! Renders the facts as a table and as an HTML section.
 
 use measure::Tone;
 use measure::report::{self, Section};
@@ -6,11 +6,11 @@ use measure::report::{self, Section};
 use super::{Environment, Fact, Level};
 use crate::terminal::wrapped;
 
-/// Columns of a terminal, less those of mark and name.
+/// Column widths for a terminal of 80 columns.
 const NAME: usize = 22;
 const TEXT: usize = 80 - NAME - 2;
 
-/// One line a fact; those that matter with their reason below.
+/// One line per fact. Notes and warnings are followed by their reason.
 pub(crate) fn table(environment: &Environment) -> String {
     let mut out = String::from("Environment (! worth changing, * worth knowing)\n");
     for fact in &environment.facts {
@@ -33,7 +33,7 @@ pub(crate) fn table(environment: &Environment) -> String {
     out
 }
 
-/// Options of a mount are one word of many commas.
+/// Adds a space after each comma, so that mount options can wrap.
 fn spaced(text: &str) -> String {
     text.replace(',', ", ").replace(",  ", ", ")
 }

@@ -1,4 +1,4 @@
-//! Trees like those of real machines.
+//! Tests on fake /sys and /proc trees modeled on real machines.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -7,7 +7,7 @@ use std::path::Path;
 use measure::{Place, Root};
 use tempfile::TempDir;
 
-use super::{Environment, Fact, Level, look};
+use super::{Environment, Fact, Level, read_facts};
 
 impl Environment {
     fn fact(&self, name: &str) -> Option<&Fact> {
@@ -36,7 +36,7 @@ impl Tree {
         self
     }
 
-    /// A disk with a queue.
+    /// Adds a disk with these queue attributes.
     fn disk(&self, at: &str, number: &str, queue: &[(&str, &str)]) -> &Tree {
         self.put(&format!("{at}/dev"), number);
         for (name, value) in queue {
@@ -45,9 +45,9 @@ impl Tree {
         self
     }
 
-    fn look(&self, path: &str, device: (u32, u32)) -> Environment {
+    fn read_facts(&self, path: &str, device: (u32, u32)) -> Environment {
         let at = Place { path: Path::new(path).to_owned(), device };
-        Environment { facts: look(&Root(self.0.path().to_owned()), &at) }
+        Environment { facts: read_facts(&Root(self.0.path().to_owned()), &at) }
     }
 }
 
@@ -58,7 +58,7 @@ fn expect(found: &Environment, name: &str, value: &str, level: Level) {
 }
 
 #[test]
-fn a_partition_of_a_drive_for_servers() {
+fn describes_a_partition_of_a_server_ssd() {
     let tree = Tree::new();
     let disk = "sys/devices/pci0/nvme/nvme0/nvme0n1";
     tree.disk(
@@ -85,7 +85,7 @@ fn a_partition_of_a_drive_for_servers() {
         .put("sys/class/dmi/id/sys_vendor", "Microsoft Corporation")
         .put("proc/sys/kernel/osrelease", "6.1.0-18-amd64")
         .put("proc/stat", "cpu  100 0 100 800 0 0 0 0 0 0\ncpu0 1 2 3\n");
-    let found = tree.look("/var/lib/etcd/member", (259, 2));
+    let found = tree.read_facts("/var/lib/etcd/member", (259, 2));
     expect(&found, "device", "nvme0n1p2 (partition) on nvme0n1", Level::Fine);
     expect(&found, "model", "SAMSUNG MZQL2960HCJR-00A07", Level::Fine);
     expect(&found, "rotational", "no", Level::Fine);
@@ -106,7 +106,7 @@ fn a_partition_of_a_drive_for_servers() {
 }
 
 #[test]
-fn an_encrypted_volume_on_a_mirror_of_disks_that_turn() {
+fn describes_an_encrypted_mirror_of_rotational_disks() {
     let tree = Tree::new();
     for (name, number) in [("sda", "8:0"), ("sdb", "8:16")] {
         let at = format!("sys/devices/ata/{name}");
@@ -131,7 +131,7 @@ fn an_encrypted_volume_on_a_mirror_of_disks_that_turn() {
         .link("sys/devices/virtual/block/dm-0/slaves/md0", "../../md0")
         .link("sys/dev/block/253:0", "../../devices/virtual/block/dm-0")
         .put("proc/self/mountinfo", "1 0 253:0 / / rw,nobarrier - ext4 /dev/mapper/data rw,nobarrier\n");
-    let found = tree.look("/data", (253, 0));
+    let found = tree.read_facts("/data", (253, 0));
     expect(&found, "device", "dm-0 (encrypted data) on md0 (raid1) on [sda, sdb]", Level::Fine);
     expect(&found, "rotational of sda", "yes", Level::Warning);
     expect(&found, "scheduler of sdb", "bfq", Level::Warning);
@@ -141,7 +141,7 @@ fn an_encrypted_volume_on_a_mirror_of_disks_that_turn() {
 }
 
 #[test]
-fn a_container_in_a_cloud_with_limits() {
+fn describes_a_cloud_container_with_limits() {
     let tree = Tree::new();
     tree.disk("sys/devices/virtio/vda", "254:0", &[("rotational", "1")])
         .link("sys/dev/block/254:0", "../../devices/virtio/vda")
@@ -157,7 +157,7 @@ fn a_container_in_a_cloud_with_limits() {
         .put("sys/fs/cgroup/kubepods/pod1/io.max", "254:0 rbps=max wbps=1048576 riops=max wiops=120\n8:0 wbps=1\n")
         .put("sys/fs/cgroup/kubepods/pod1/cpu.max", "50000 100000")
         .put("sys/fs/cgroup/kubepods/pod1/memory.max", "max");
-    let found = tree.look("/data", (254, 0));
+    let found = tree.read_facts("/data", (254, 0));
     expect(&found, "virtualization", "Amazon EC2", Level::Note);
     expect(&found, "container", "docker", Level::Note);
     expect(&found, "rotational", "yes, says the virtual disk", Level::Note);
@@ -168,14 +168,14 @@ fn a_container_in_a_cloud_with_limits() {
     expect(&found, "steal", "4 % since the start", Level::Warning);
     expect(&found, "processors", "1 (not told)", Level::Warning);
     assert_eq!(
-        tree.look("/etc", (0, 5)).fact("file_system").unwrap().level,
+        tree.read_facts("/etc", (0, 5)).fact("file_system").unwrap().level,
         Level::Warning,
         "the container's own layer"
     );
 }
 
 #[test]
-fn limits_of_the_former_cgroups() {
+fn reads_cgroup_v1_limits() {
     let tree = Tree::new();
     tree.disk("sys/devices/virtual/block/loop0", "7:0", &[])
         .put("sys/devices/virtual/block/loop0/loop/backing_file", "/disk.img")
@@ -187,7 +187,7 @@ fn limits_of_the_former_cgroups() {
         .put("sys/fs/cgroup/cpu,cpuacct/a/cpu.cfs_quota_us", "-1")
         .put("sys/fs/cgroup/cpu,cpuacct/a/cpu.cfs_period_us", "100000")
         .put("sys/fs/cgroup/blkio/a/blkio.throttle.write_iops_device", "7:0 500\n");
-    let found = tree.look("/x", (7, 0));
+    let found = tree.read_facts("/x", (7, 0));
     expect(&found, "device", "loop0 (the file /disk.img)", Level::Note);
     expect(&found, "cgroup_io", "7:0 500 writes/s", Level::Warning);
     expect(&found, "cgroup_cpu", "no limit", Level::Fine);
@@ -196,16 +196,16 @@ fn limits_of_the_former_cgroups() {
 
 #[test]
 fn an_empty_tree_is_no_error() {
-    let found = Tree::new().look("/x", (0, 0));
+    let found = Tree::new().read_facts("/x", (0, 0));
     let device = found.fact("device").unwrap();
     assert!(device.value.starts_with("none that the kernel names"), "{device:?}");
     assert!(found.facts.iter().all(|fact| !fact.value.is_empty() && !fact.why.is_empty()), "{found:?}");
 }
 
 #[test]
-fn this_machine_has_its_facts() {
+fn reads_the_facts_of_this_machine() {
     let dir = tempfile::tempdir().unwrap();
-    let facts = look(&Root::real(), &Place::of(dir.path()));
+    let facts = read_facts(&Root::real(), &Place::of(dir.path()));
     let found = Environment { facts };
     for name in ["device", "file_system", "mount_options", "processors", "kernel", "memory", "cgroup_io"] {
         assert!(found.fact(name).is_some(), "{name} in {found:#?}");

@@ -1,4 +1,4 @@
-//! Rounds of visits, in an order that is new each time.
+//! Visits all cells in rounds, each in a new random order.
 
 use std::io;
 use std::path::Path;
@@ -10,12 +10,12 @@ use rand_chacha::ChaCha8Rng;
 use rustix::io::Errno;
 
 use super::SIZES;
-use super::measured::{Cell, Extents, Measured, Outcome};
-use super::places::{Place, pattern};
+use super::files::{TestFile, pattern};
+use super::methods::{Bounds, Visit, WriteMethod, Writer};
+use super::results::{Cell, Extents, Measured, Outcome};
 use super::statistics::estimate;
-use super::ways::{Bounds, Visit, Way, Writer};
 
-/// Counted writes of a visit, by size: small ones cost time, large ones bytes.
+/// The number of measured writes per visit. Small writes are limited by time and large ones by volume.
 fn writes(bytes: usize) -> usize {
     match bytes {
         0..=16_384 => 12,
@@ -25,119 +25,127 @@ fn writes(bytes: usize) -> usize {
     }
 }
 
-/// Large writes take part in one round of so many.
-fn every(bytes: usize) -> usize {
+/// Large writes take part only in every third round.
+fn round_interval(bytes: usize) -> usize {
     if bytes > 64 << 10 { 3 } else { 1 }
 }
 
-/// The writes of a visit that do not count beside those that do: what fills the ring, and what empties it.
-fn uncounted(way: Way) -> usize {
+/// The unmeasured writes of a visit, which fill and drain the ring.
+fn unmeasured_writes(way: WriteMethod) -> usize {
     2 * usize::from(way.depth())
 }
 
-/// All cells, and what was seen of them.
+/// All cells with their samples.
 pub(super) struct Rounds {
-    tracks: Vec<Track>,
-    places: Vec<(Extents, bool, std::result::Result<Place, String>)>,
+    cell_samples: Vec<CellSamples>,
+    files: Vec<(Extents, bool, std::result::Result<TestFile, String>)>,
     writers: Writers,
     generator: ChaCha8Rng,
 }
 
-/// One cell while it is measured.
-struct Track {
+/// The samples of one cell.
+struct CellSamples {
     extents: Extents,
-    way: Way,
+    way: WriteMethod,
     bytes: usize,
-    /// Its file among the places.
-    place: usize,
+    /// An index into `Rounds::files`.
+    test_file: usize,
     medians: Vec<f64>,
     rates: Vec<f64>,
     latencies: Latencies,
-    refused: Option<String>,
+    unsupported: Option<String>,
 }
 
 impl Rounds {
-    /// What so many rounds write.
+    /// The bytes that `rounds` rounds write.
     pub(super) fn bytes(rounds: usize) -> u64 {
-        let cell = |way: Way, bytes: usize| {
-            let visits = rounds.div_ceil(every(bytes));
-            (visits * (writes(bytes) + uncounted(way)) * bytes) as u64
+        let cell = |way: WriteMethod, bytes: usize| {
+            let visits = rounds.div_ceil(round_interval(bytes));
+            (visits * (writes(bytes) + unmeasured_writes(way)) * bytes) as u64
         };
-        let each: u64 = Way::ALL.iter().flat_map(|&way| SIZES.map(|bytes| cell(way, bytes))).sum();
+        let each: u64 = WriteMethod::ALL.iter().flat_map(|&way| SIZES.map(|bytes| cell(way, bytes))).sum();
         each * Extents::ALL.len() as u64
     }
 
-    /// Makes the files. What cannot be made is a reason in its cells.
+    /// Creates the files. If one cannot be created, its cells record the reason.
     pub(super) fn prepare(dir: &Path, generator: ChaCha8Rng) -> Result<Rounds> {
-        let mut places = Vec::new();
-        let mut tracks = Vec::new();
+        let mut files = Vec::new();
+        let mut cell_samples = Vec::new();
         for extents in Extents::ALL {
             for direct in [false, true] {
-                places.push((extents, direct, Place::create(dir, extents, direct)));
-                let place = places.len() - 1;
-                for way in Way::ALL.into_iter().filter(|way| way.is_direct() == direct) {
+                files.push((extents, direct, TestFile::create(dir, extents, direct)));
+                let test_file = files.len() - 1;
+                for way in WriteMethod::ALL.into_iter().filter(|way| way.is_direct() == direct) {
                     for bytes in SIZES {
-                        tracks.push(Track {
+                        cell_samples.push(CellSamples {
                             extents,
                             way,
                             bytes,
-                            place,
+                            test_file,
                             medians: Vec::new(),
                             rates: Vec::new(),
                             latencies: Latencies::new(),
-                            refused: None,
+                            unsupported: None,
                         });
                     }
                 }
             }
         }
         let bytes = pattern(SIZES[SIZES.len() - 1]);
-        Ok(Rounds { tracks, places, writers: Writers { open: Vec::new(), bytes }, generator })
+        Ok(Rounds { cell_samples, files, writers: Writers { open: Vec::new(), bytes }, generator })
     }
 
     pub(super) fn cells(&self) -> usize {
-        self.tracks.len()
+        self.cell_samples.len()
     }
 
     /// Visits every cell once.
     pub(super) fn round(&mut self, number: usize, time: Duration, stop: &Stop) -> Result<()> {
-        let mut order: Vec<usize> = (0..self.tracks.len()).collect();
+        let mut order: Vec<usize> = (0..self.cell_samples.len()).collect();
         order.shuffle(&mut self.generator);
         for index in order {
             stop.check()?;
-            let track = &mut self.tracks[index];
-            if track.refused.is_some() || !number.is_multiple_of(every(track.bytes)) {
+            let samples = &mut self.cell_samples[index];
+            if samples.unsupported.is_some() || !number.is_multiple_of(round_interval(samples.bytes)) {
                 continue;
             }
-            let visit = match &mut self.places[track.place].2 {
-                Ok(place) => visit(track, place, &mut self.writers, time),
+            let visit = match &mut self.files[samples.test_file].2 {
+                Ok(test_file) => visit(samples, test_file, &mut self.writers, time),
                 Err(why) => Err(why.clone()),
             };
             match visit {
-                Ok(visit) => track.take(&visit),
-                Err(why) => track.refused = Some(why),
+                Ok(visit) => samples.take(&visit),
+                Err(why) => samples.unsupported = Some(why),
             }
         }
         Ok(())
     }
 
-    /// What came of it, in the order of tables.
+    /// The results, in table order.
     pub(super) fn results(self) -> Vec<Cell> {
-        self.tracks.into_iter().map(Track::cell).collect()
+        self.cell_samples.into_iter().map(CellSamples::cell).collect()
     }
 }
 
-/// Files that are open, each for one way; they stay so.
+/// One writer per file and method, kept open between visits.
 struct Writers {
-    open: Vec<(usize, Way, std::result::Result<Writer, String>)>,
+    open: Vec<(usize, WriteMethod, std::result::Result<Writer, String>)>,
     bytes: Vec<u8>,
 }
 
 impl Writers {
-    fn of(&mut self, track: &Track, place: &Place) -> std::result::Result<&mut Writer, String> {
-        let known = self.open.iter().position(|(at, way, _)| *at == track.place && *way == track.way);
+    fn of(
+        &mut self,
+        samples: &CellSamples,
+        test_file: &TestFile,
+    ) -> std::result::Result<&mut Writer, String> {
+        let known = self.open.iter().position(|(at, way, _)| *at == samples.test_file && *way == samples.way);
         let index = known.unwrap_or_else(|| {
-            self.open.push((track.place, track.way, Writer::open(track.way, place.path(), &self.bytes)));
+            self.open.push((
+                samples.test_file,
+                samples.way,
+                Writer::open(samples.way, test_file.path(), &self.bytes),
+            ));
             self.open.len() - 1
         });
         self.open[index].2.as_mut().map_err(|why| why.clone())
@@ -145,30 +153,30 @@ impl Writers {
 }
 
 fn visit(
-    track: &Track,
-    place: &mut Place,
+    samples: &CellSamples,
+    test_file: &mut TestFile,
     writers: &mut Writers,
     time: Duration,
 ) -> std::result::Result<Visit, String> {
-    let bounds = Bounds { writes: writes(track.bytes), time };
-    let writer = writers.of(track, place)?;
-    let offsets = place.offsets(bounds.writes + uncounted(track.way), track.bytes);
+    let bounds = Bounds { writes: writes(samples.bytes), time };
+    let writer = writers.of(samples, test_file)?;
+    let offsets = test_file.offsets(bounds.writes + unmeasured_writes(samples.way), samples.bytes);
     let offsets = offsets.map_err(|error| error.to_string())?;
-    writer.visit(offsets.into_iter(), track.bytes, bounds).map_err(|error| reason(&error, track))
+    writer.visit(offsets.into_iter(), samples.bytes, bounds).map_err(|error| reason(&error, samples))
 }
 
-/// Why a write failed, for a reader.
-fn reason(error: &io::Error, track: &Track) -> String {
+/// Explains why a write failed.
+fn reason(error: &io::Error, samples: &CellSamples) -> String {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
-        Some(Errno::INVAL) if track.way.is_direct() && track.bytes < 4096 => {
-            format!("O_DIRECT refuses {} bytes here: its blocks are larger", track.bytes)
+        Some(Errno::INVAL) if samples.way.is_direct() && samples.bytes < 4096 => {
+            format!("O_DIRECT refuses {} bytes here: its blocks are larger", samples.bytes)
         }
         Some(Errno::OPNOTSUPP) => "RWF_DSYNC is not supported here".to_owned(),
         _ => error.to_string(),
     }
 }
 
-impl Track {
+impl CellSamples {
     fn take(&mut self, visit: &Visit) {
         let mut sorted = visit.latencies.clone();
         sorted.sort_unstable();
@@ -181,7 +189,7 @@ impl Track {
     }
 
     fn cell(self) -> Cell {
-        let outcome = match (self.refused, estimate(&self.medians), estimate(&self.rates)) {
+        let outcome = match (self.unsupported, estimate(&self.medians), estimate(&self.rates)) {
             (Some(why), _, _) => Outcome::NotPossible(why),
             (None, Some(median), Some(rate)) => Outcome::Measured(Measured {
                 median_us: median.median,
@@ -224,8 +232,8 @@ mod tests {
                 Outcome::NotPossible(why) => assert!(!why.is_empty(), "{cell:?}"),
             }
         }
-        let plain = cells.iter().find(|cell| cell.way == Way::Fdatasync).unwrap();
-        assert!(plain.measured().is_some(), "every file system can do that: {plain:?}");
+        let plain = cells.iter().find(|cell| cell.way == WriteMethod::Fdatasync).unwrap();
+        assert!(plain.measured().is_some(), "every file system supports fdatasync: {plain:?}");
         let text = serde_json::to_string(&cells).unwrap();
         let read: Vec<Cell> = serde_json::from_str(&text).unwrap();
         let kinds = |cells: &[Cell]| cells.iter().map(|cell| cell.measured().is_some()).collect::<Vec<_>>();
@@ -233,13 +241,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_a_reason() {
+    fn an_unsupported_cell_records_the_reason() {
         let dir = tempfile::tempdir().unwrap();
         let mut rounds = Rounds::prepare(dir.path(), ChaCha8Rng::seed_from_u64(3)).unwrap();
-        // A kind of space that the file system does not have.
-        for (extents, _, place) in &mut rounds.places {
+        // Simulate an extent state that the file system does not support.
+        for (extents, _, test_file) in &mut rounds.files {
             if *extents == Extents::Unwritten {
-                *place = Err("fallocate: Operation not supported".to_owned());
+                *test_file = Err("fallocate: Operation not supported".to_owned());
             }
         }
         rounds.round(0, Duration::from_millis(1), &Stop::default()).unwrap();

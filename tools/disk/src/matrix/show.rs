@@ -1,14 +1,14 @@
-//! The matrix in the terminal and on a page.
+//! Renders the matrix as tables and as an HTML section.
 
 use measure::report::{self, Better, Figure, MatrixCell, MatrixRow, Section};
 use measure::units::{micros, number};
 
-use super::measured::{Cell, Extents, Matrix, Measured, Outcome};
+use super::results::{Cell, Extents, Matrix, Measured, Outcome};
 use super::statistics::CONFIDENCE;
-use super::{SIZES, Way};
+use super::{SIZES, WriteMethod};
 use crate::terminal::wrapped;
 
-/// Sizes as heads of columns.
+/// Formats a size as a column heading.
 fn head(bytes: usize) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
@@ -17,7 +17,7 @@ fn head(bytes: usize) -> String {
     }
 }
 
-/// For each kind of space one table, at most 80 columns wide.
+/// One table per extent state, at most 80 columns wide.
 pub(crate) fn table(matrix: &Matrix) -> String {
     let mut out = "Ways of making a write durable: median in microseconds, and by how many percent\n\
                    its interval reaches from it.\n"
@@ -28,8 +28,11 @@ pub(crate) fn table(matrix: &Matrix) -> String {
         out += &format!("\n{}\n{:<14}", extents.title(), "");
         SIZES.iter().for_each(|&bytes| out += &format!("{:>11}", head(bytes)));
         out += "\n";
-        for way in Way::ALL {
-            out += &format!("{:<14}", format!("{}{}", if way.is_logs() { "+ " } else { "  " }, way.name()));
+        for way in WriteMethod::ALL {
+            out += &format!(
+                "{:<14}",
+                format!("{}{}", if way.is_log_method() { "+ " } else { "  " }, way.name())
+            );
             for bytes in SIZES {
                 let text = match matrix.find(extents, way, bytes).map(|cell| &cell.outcome) {
                     Some(Outcome::Measured(found)) => cell_text(found),
@@ -53,22 +56,24 @@ pub(crate) fn table(matrix: &Matrix) -> String {
         wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
     }
     out += "\nDurable writes a second of 4 KiB, written space:\n  ";
-    let rates: Vec<String> = [Way::DirectDsync, Way::Ring, Way::Ring2, Way::Ring4]
-        .into_iter()
-        .filter_map(|way| {
-            let found = matrix.find(Extents::Written, way, 4096)?.measured()?;
-            Some(format!("{} {}", way.name(), number(found.per_second.round())))
-        })
-        .collect();
+    let rates: Vec<String> =
+        [WriteMethod::DirectDsync, WriteMethod::Ring, WriteMethod::Ring2, WriteMethod::Ring4]
+            .into_iter()
+            .filter_map(|way| {
+                let found = matrix.find(Extents::Written, way, 4096)?.measured()?;
+                Some(format!("{} {}", way.name(), number(found.per_second.round())))
+            })
+            .collect();
     out += &rates.join(", ");
     out += "\n";
     if let Some(picked) = &matrix.picked {
-        wrapped(&capital(&picked.text), 80).iter().for_each(|line| out += &format!("{line}\n"));
+        wrapped(&capitalize(&picked.text), 80).iter().for_each(|line| out += &format!("{line}\n"));
     }
     out
 }
 
-/// `87  4%`, or `87    ~` without an interval; above a hundred milliseconds in thousands, so that a column is enough.
+/// Formats a cell as `87  4%`, or `87    ~` without an interval. Values above 100 ms are in thousands, to fit the
+/// column.
 fn cell_text(found: &Measured) -> String {
     let median = match found.median_us {
         0.0..100_000.0 => format!("{:.0}", found.median_us),
@@ -80,24 +85,24 @@ fn cell_text(found: &Measured) -> String {
     }
 }
 
-/// Of fewer visits the widest interval holds the true median less often.
+/// With too few visits, even the widest interval is below the confidence level.
 fn has_interval(found: &Measured) -> bool {
     found.coverage >= CONFIDENCE
 }
 
-/// How sure the intervals are. Large writes take part in fewer rounds, and a slow disk gets through few.
+/// Describes the confidence levels. They vary because large writes and slow disks get fewer rounds.
 fn intervals(matrix: &Matrix) -> String {
     let measured = || matrix.cells.iter().filter_map(Cell::measured);
-    let sure = measured().filter(|found| has_interval(found)).map(|found| found.coverage);
-    let (least, most) = (sure.clone().fold(1.0, f64::min), sure.clone().fold(0.0, f64::max));
+    let confident = measured().filter(|found| has_interval(found)).map(|found| found.coverage);
+    let (min, max) = (confident.clone().fold(1.0, f64::min), confident.clone().fold(0.0, f64::max));
     let of = format!("of {} rounds' medians", matrix.rounds);
-    // Never more than it is: 95.9 % are 95.
+    // Round down, so that 95.9 % shows as 95.
     let percent = |share: f64| (share * 100.0).floor();
-    let range = match percent(least) == percent(most) {
-        true => format!("{:.0} %", percent(least)),
-        false => format!("{:.0} to {:.0} %", percent(least), percent(most)),
+    let range = match percent(min) == percent(max) {
+        true => format!("{:.0} %", percent(min)),
+        false => format!("{:.0} to {:.0} %", percent(min), percent(max)),
     };
-    match (sure.count(), measured().all(has_interval)) {
+    match (confident.count(), measured().all(has_interval)) {
         (0, _) => format!("There are no intervals (~): the visits {of} are too few."),
         (_, true) => {
             format!("The intervals, from the order {of}, hold the true medians in {range} of cases.")
@@ -110,15 +115,14 @@ fn intervals(matrix: &Matrix) -> String {
     }
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// The same as a colored picture.
 pub(crate) fn section(matrix: &Matrix) -> Section {
     let title = match &matrix.picked {
-        Some(picked) => capital(&picked.text),
+        Some(picked) => capitalize(&picked.text),
         None => "Ways of making a write durable".to_owned(),
     };
     let mut section = Section::new("matrix", title).with(
@@ -126,14 +130,14 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
          whatever else the machine does meets all alike; a figure is the median of the rounds' medians.",
     );
     let best = |extents, bytes| {
-        let found = Way::ALL.iter().filter(|way| way.depth() == 1);
+        let found = WriteMethod::ALL.iter().filter(|way| way.depth() == 1);
         let found =
             found.filter_map(|&way| Some((way, matrix.find(extents, way, bytes)?.measured()?.median_us)));
         found.min_by(|one, other| one.1.total_cmp(&other.1))
     };
     let mut rows = Vec::new();
     for extents in Extents::ALL {
-        for way in Way::ALL {
+        for way in WriteMethod::ALL {
             let cell = |bytes| {
                 let found: &Cell = matrix.find(extents, way, bytes)?;
                 let measured = found.measured()?;
@@ -167,19 +171,20 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
         intervals(matrix)
     ));
     section = section.with(figure);
-    for way in Way::ALL {
+    for way in WriteMethod::ALL {
         let why: Vec<_> = matrix.cells.iter().filter(|cell| cell.way == way).filter_map(reason).collect();
         if let Some((first, cell)) = why.first() {
             let of = if why.len() == 1 { head(cell.bytes) } else { format!("{} cells", why.len()) };
             section = section.with(format!("{}: {of} not possible: {first}.", way.name()).as_str());
         }
     }
-    let ways: Vec<_> = Way::ALL.iter().map(|way| report::Fact::new(way.name(), about(*way))).collect();
-    section.with(ways)
+    let methods: Vec<_> =
+        WriteMethod::ALL.iter().map(|way| report::Fact::new(way.name(), about(*way))).collect();
+    section.with(methods)
 }
 
-fn about(way: Way) -> String {
-    let log = if way.is_logs() { "one of the log's methods" } else { "none of the log's methods" };
+fn about(way: WriteMethod) -> String {
+    let log = if way.is_log_method() { "one of the log's methods" } else { "none of the log's methods" };
     format!("{}; {log}", way.about())
 }
 
@@ -195,14 +200,14 @@ mod tests {
     use super::super::statistics::estimate;
     use super::*;
 
-    /// A matrix of one way, with so many visits at each size.
+    /// A matrix with one method and the given number of visits per size.
     fn matrix(visits: [usize; 6]) -> Matrix {
         let cell = |(bytes, visits): (usize, usize)| {
             let values: Vec<f64> = (0..visits).map(|visit| 100.0 + visit as f64).collect();
             let found = estimate(&values).unwrap();
             Cell {
                 extents: Extents::Written,
-                way: Way::Fdatasync,
+                way: WriteMethod::Fdatasync,
                 bytes,
                 outcome: Outcome::Measured(Measured {
                     median_us: found.median,
@@ -221,20 +226,20 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_is_shown_where_it_is_one_and_with_its_own_certainty() {
+    fn shows_only_confident_intervals_and_their_level() {
         let text = table(&matrix([10, 10, 10, 10, 3, 3]));
         let flat = |text: &str| text.replace('\n', " ");
         assert!(flat(&text).contains("hold the true medians in 97 % of cases; where the visits"), "{text}");
         let row = text.lines().find(|line| line.starts_with("+ fdatasync")).unwrap();
         assert_eq!((row.matches('%').count(), row.matches('~').count()), (4, 2), "{row}");
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        // Who reads that none of the log's is faster sees which are the log's.
+        // The table marks the methods that the log can use.
         let logs: Vec<&str> =
             text.lines().filter_map(|line| line.strip_prefix("+ ")?.split(' ').next()).collect();
         assert_eq!(logs[..4], ["fdatasync", "dsync", "direct-dsync", "ring"], "{text}");
         let text = table(&matrix([20, 20, 20, 20, 7, 7]));
         assert!(flat(&text).contains("in 95 to 98 % of") && !text.contains('~'), "{text}");
-        // Of a slow disk's five rounds even the widest interval is not sure enough.
+        // Five rounds on a slow disk are too few for a 95 % interval.
         let slow = matrix([5, 5, 5, 5, 1, 1]);
         let text = table(&slow);
         assert!(flat(&text).contains("no intervals (~)") && !flat(&text).contains("% of cases"), "{text}");

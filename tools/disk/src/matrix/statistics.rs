@@ -1,20 +1,19 @@
-//! Medians, and how sure they are.
+//! Medians with confidence intervals.
 
-/// How much of the time an interval should hold the true median.
+/// The target confidence level.
 pub(super) const CONFIDENCE: f64 = 0.95;
 
-/// A median and its interval.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Estimate {
     pub(super) median: f64,
     pub(super) low: f64,
     pub(super) high: f64,
-    /// The share of cases in which such an interval holds the true median: at least 0.95 from six values on.
+    /// The actual confidence level: at least 0.95 with six or more values.
     pub(super) coverage: f64,
 }
 
-/// The median of independent values, and an interval from their order: whatever their distribution, the number of values
-/// below the true median is that of heads among as many tosses of a coin. None without values.
+/// The median of independent values, with a confidence interval from order statistics. For any distribution, the number
+/// of values below the true median is binomial with p = 0.5. Returns `None` if there are no values.
 pub(super) fn estimate(values: &[f64]) -> Option<Estimate> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -25,7 +24,7 @@ pub(super) fn estimate(values: &[f64]) -> Option<Estimate> {
     } else {
         f64::midpoint(sorted[count / 2 - 1], sorted[count / 2])
     };
-    // Take values off both ends as long as what is left covers enough.
+    // Narrow the interval from both ends while it keeps the confidence level.
     let mut widest = Estimate { median, low: first, high: last, coverage: coverage(count, 1) };
     for rank in 2..=count / 2 {
         let covered = coverage(count, rank);
@@ -37,9 +36,9 @@ pub(super) fn estimate(values: &[f64]) -> Option<Estimate> {
     Some(widest)
 }
 
-/// Of the interval from the `rank`-th smallest to the `rank`-th largest of `count` values.
+/// The confidence level of the interval from the `rank`-th smallest to the `rank`-th largest of `count` values.
 fn coverage(count: usize, rank: usize) -> f64 {
-    // Fewer than `rank` heads, in logarithms because 2^count does not fit.
+    // The binomial probability of fewer than `rank` heads, in logarithms because 2^count overflows.
     let mut log_ways = 0.0;
     let mut tail = 0.0;
     for heads in 0..rank {
@@ -60,9 +59,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_are_those_of_the_tables() {
+    fn intervals_match_the_sign_test_tables() {
         let upto = |count: u32| (1..=count).map(f64::from).collect::<Vec<_>>();
-        // From tables of the sign test: 6 values, all of them; 10, the second to the ninth; 20, the sixth to the 15th.
+        // From tables of the sign test: ranks 1 to 6 of 6 values, 2 to 9 of 10, and 6 to 15 of 20.
         for (count, low, high, coverage) in
             [(5, 1.0, 5.0, 0.9375), (6, 1.0, 6.0, 0.96875), (10, 2.0, 9.0, 0.9785), (20, 6.0, 15.0, 0.9586)]
         {
@@ -76,11 +75,11 @@ mod tests {
     }
 
     #[test]
-    fn nineteen_of_twenty_intervals_hold_the_median() {
+    fn about_95_percent_of_intervals_contain_the_median() {
         let mut generator = ChaCha8Rng::seed_from_u64(1);
         let mut held = 0;
         for _ in 0..2000 {
-            // Latencies are lopsided: half below 1, some far above.
+            // A skewed distribution with median 1, like real latencies.
             let draw =
                 |generator: &mut ChaCha8Rng| (1.0 - generator.random::<f64>()).ln() / -std::f64::consts::LN_2;
             let values: Vec<_> = (0..17).map(|_| draw(&mut generator)).collect();

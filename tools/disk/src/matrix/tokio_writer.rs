@@ -1,4 +1,4 @@
-//! Writes through the crate tokio-uring: its runtime on this thread, one task that writes and waits.
+//! Writes through the tokio-uring crate, with one task on a runtime on the calling thread.
 
 use std::fs::File;
 use std::io;
@@ -6,24 +6,24 @@ use std::time::Instant;
 
 use tokio_uring::buf::BoundedBuf;
 
-use super::ways::{Bounds, Taking, Visit, whole};
+use super::methods::{Bounds, Visit, VisitRecorder, check_full_write};
 
-/// Alignment that `O_DIRECT` accepts everywhere.
+/// An alignment that `O_DIRECT` accepts everywhere.
 const BLOCK: usize = 4096;
 
-/// A file that belongs to a runtime. Its durability comes from how the file was opened: this crate has no write with flags.
+/// The file must be opened with `O_DSYNC`, because tokio-uring has no per-write flags.
 pub(super) struct TokioWriter {
-    /// Before the runtime: it is closed first.
+    /// Declared before the runtime, so that it closes first.
     file: tokio_uring::fs::File,
-    /// The runtime takes buffers by value and gives them back.
+    /// The runtime takes the buffer by value and returns it.
     memory: Vec<u8>,
-    /// Where the aligned bytes begin in it.
+    /// The offset of the aligned data in `memory`.
     start: usize,
     runtime: tokio_uring::Runtime,
 }
 
 impl TokioWriter {
-    /// Fails where the kernel refuses rings.
+    /// Fails if the kernel denies io_uring.
     pub(super) fn new(file: File, bytes: &[u8]) -> io::Result<TokioWriter> {
         let runtime = tokio_uring::Runtime::new(&tokio_uring::builder())?;
         let mut memory = vec![0; bytes.len() + BLOCK];
@@ -40,19 +40,19 @@ impl TokioWriter {
     ) -> io::Result<Visit> {
         let TokioWriter { file, memory, start, runtime } = self;
         runtime.block_on(async {
-            let mut taking = Taking::new(bounds);
+            let mut recorder = VisitRecorder::new(bounds);
             for offset in offsets.take(bounds.writes + 1) {
-                let piece = std::mem::take(memory).slice(*start..*start + length);
+                let chunk = std::mem::take(memory).slice(*start..*start + length);
                 let before = Instant::now();
-                let (written, piece) = file.write_at(piece, offset).submit().await;
+                let (written, chunk) = file.write_at(chunk, offset).submit().await;
                 let now = Instant::now();
-                *memory = piece.into_inner();
-                whole(written?, length)?;
-                if taking.ended(Some(before), now) {
+                *memory = chunk.into_inner();
+                check_full_write(written?, length)?;
+                if recorder.ended(Some(before), now) {
                     break;
                 }
             }
-            Ok(taking.visit())
+            Ok(recorder.visit())
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The steady section, and what the whole run shows.
+//! Runs a steady load and collects the series of the whole run.
 
 use std::time::Duration;
 
@@ -7,65 +7,67 @@ use measure::{Latencies, Progress, Result, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, findings};
-use crate::commit::{Doubt, Knee, Load, LongWrite, Rig, Second, Span, load_cost};
+use crate::commit::{Interference, Knee, Load, Second, SlowWrite, Span, TestLog, load_cost};
 use crate::phase::{Context, Cost, Settings};
 
-const STEADY: Duration = Duration::from_secs(60);
-const SHORTEST: Duration = Duration::from_secs(2);
-/// Of the knee.
-const SHARE: f64 = 0.5;
-/// No control plane asks for more, and this program would rather need the CPU than the disk; records a second.
-const MOST: f64 = 20_000.0;
-/// Where no knee is known.
-const RATE: f64 = 200.0;
-/// No more of the long writes are kept in a document.
-const MOST_LONG: usize = 1_000;
+const STEADY_TIME: Duration = Duration::from_secs(60);
+const MIN_TIME: Duration = Duration::from_secs(2);
+/// The load, as a share of the knee.
+const KNEE_SHARE: f64 = 0.5;
+/// In records per second. No control plane needs more, and at higher rates the CPU becomes the bottleneck.
+const MAX_RATE: f64 = 20_000.0;
+/// Used if no knee is known.
+const DEFAULT_RATE: f64 = 200.0;
+/// The maximum number of slow writes stored in a report.
+const MAX_SLOW_WRITES: usize = 1_000;
 
-/// The run by the second.
+/// The result of the phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OverTime {
-    /// Records a second of the steady section.
+    /// The offered rate of the steady load in records per second.
     pub(crate) rate: f64,
-    /// Of which so many became durable.
+    /// The rate at which records became durable.
     pub(crate) achieved: f64,
-    /// Records of the steady section, by the second of their intended start.
+    /// Record latencies of the steady load, by the second of their intended start.
     pub(crate) steady: Timeline,
-    /// Durable writes of the steady section.
+    /// Sync latencies of the steady load.
     pub(crate) sync: Latencies,
-    /// Durable writes of the whole run.
+    /// Sync latencies of the whole run.
     pub(crate) syncs: Timeline,
-    /// What ran when.
+    /// The time span of each phase.
     pub(crate) spans: Vec<Span>,
-    /// By the second, what the findings are made of.
+    /// The input of the detectors.
     pub(crate) seconds: Vec<Second>,
-    /// The longest durable writes.
-    pub(crate) long: Vec<LongWrite>,
-    /// What the disk does beside its plain work.
+    /// The slowest durable writes.
+    pub(crate) long: Vec<SlowWrite>,
     pub(crate) findings: Vec<Finding>,
 }
 
 impl OverTime {
-    /// Share of the seconds, those disturbed on purpose left out, that say nothing for this reason.
-    pub(crate) fn doubtful(&self, doubt: Doubt) -> f64 {
-        let seconds = self.seconds.iter().filter(|second| second.doubt != Some(Doubt::Disturbed));
-        let (mut doubtful, mut all) = (0.0, 0.0);
+    /// The share of seconds with this kind of interference. Seconds disturbed on purpose are not counted.
+    pub(crate) fn unreliable(&self, doubt: Interference) -> f64 {
+        let seconds = self.seconds.iter().filter(|second| second.doubt != Some(Interference::Disturbed));
+        let (mut unreliable, mut all) = (0.0, 0.0);
         for second in seconds {
             all += 1.0;
-            doubtful += f64::from(second.doubt == Some(doubt));
+            unreliable += f64::from(second.doubt == Some(doubt));
         }
-        if all == 0.0 { 0.0 } else { doubtful / all }
+        if all == 0.0 { 0.0 } else { unreliable / all }
     }
 
-    /// The longest durable write that was the disk's, outside of disturbances made on purpose; milliseconds.
+    /// The slowest durable write that is not explained by a CPU wait or a deliberate disturbance.
     pub(crate) fn longest_ms(&self) -> f64 {
         let disturbed = |at: f64| {
-            self.seconds.iter().any(|second| second.at == at as u32 && second.doubt == Some(Doubt::Disturbed))
+            self.seconds
+                .iter()
+                .any(|second| second.at == at as u32 && second.doubt == Some(Interference::Disturbed))
         };
-        let (of_cpu, of_disk): (Vec<&LongWrite>, Vec<&LongWrite>) =
+        let (of_cpu, of_disk): (Vec<&SlowWrite>, Vec<&SlowWrite>) =
             self.long.iter().partition(|one| one.cpu_ms >= one.ms * 0.3);
         let long = of_disk.iter().filter(|one| !disturbed(one.at)).map(|one| one.ms);
-        // Of the long writes only the longest are kept, and those may all be disturbed ones; the seconds know theirs.
-        let seconds = self.seconds.iter().filter(|second| matches!(second.doubt, None | Some(Doubt::Quiet)));
+        // Only the slowest writes are kept, and all of them may be disturbed. So use the per-second maxima too.
+        let seconds =
+            self.seconds.iter().filter(|second| matches!(second.doubt, None | Some(Interference::Quiet)));
         let seconds = seconds.map(|second| second.max_us / 1e3);
         let seconds = seconds.filter(|ms| !of_cpu.iter().any(|one| (one.ms - ms).abs() < ms * 1e-3));
         long.chain(seconds).fold(self.sync.micros(0.999) / 1e3, f64::max)
@@ -73,32 +75,32 @@ impl OverTime {
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
-    let time = settings.scaled(STEADY).max(SHORTEST);
+    let time = settings.scaled(STEADY_TIME).max(MIN_TIME);
     let log = load_cost(time);
     Cost { written: log.written / 4, ..log }
 }
 
-pub(crate) fn run(context: &Context, rig: &mut Rig, knee: Option<Knee>) -> Result<OverTime> {
-    let time = context.settings.scaled(STEADY).max(SHORTEST);
+pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> Result<OverTime> {
+    let time = context.settings.scaled(STEADY_TIME).max(MIN_TIME);
 
-    let rate = knee.map_or(RATE, |knee| (knee.per_second * SHARE).min(MOST));
+    let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
     let mut progress = Progress::new(1);
     progress.stage(&format!("a steady {} records a second", rounded(rate)));
 
-    rig.series.phase("time");
-    let driven = rig.drive(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
-    let seconds = rig.series.seconds().to_vec();
-    let mut long = rig.series.long();
+    log.series.phase("time");
+    let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
+    let seconds = log.series.seconds().to_vec();
+    let mut long = log.series.long();
     let findings = findings(&seconds, &long);
     long.sort_by(|one, other| other.ms.total_cmp(&one.ms));
-    long.truncate(MOST_LONG);
+    long.truncate(MAX_SLOW_WRITES);
     Ok(OverTime {
         rate,
-        achieved: driven.achieved,
-        steady: driven.timeline,
-        sync: driven.sync,
-        syncs: rig.series.timeline().clone(),
-        spans: rig.series.spans(),
+        achieved: result.achieved,
+        steady: result.timeline,
+        sync: result.sync,
+        syncs: log.series.timeline().clone(),
+        spans: log.series.spans(),
         seconds,
         long,
         findings,

@@ -1,11 +1,11 @@
-//! Time's part of tables and pages.
+//! Renders the results of the `time` phase as text and as an HTML section.
 
 use measure::Tone;
 use measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Section, Span as PageSpan};
 use measure::units::{micros, percent, rounded};
 
 use super::OverTime;
-use crate::commit::{Doubt, Second};
+use crate::commit::{Interference, Second};
 
 pub(crate) fn table(time: &OverTime) -> String {
     let latency = time.steady.total().summary();
@@ -31,23 +31,22 @@ fn findings(time: &OverTime) -> Vec<String> {
     time.findings.iter().map(super::Finding::text).collect()
 }
 
-/// What the machine did to the measurement.
+/// Describes how other activity on the machine affected the measurement.
 fn conditions(time: &OverTime) -> Vec<String> {
     let reasons = [
-        (Doubt::CpuMissing, "this program waited for a CPU: those seconds say nothing about the disk"),
+        (Interference::CpuMissing, "this program waited for a CPU: those seconds say nothing about the disk"),
         (
-            Doubt::OthersWrote,
+            Interference::OthersWrote,
             "other processes of this machine wrote to the device: those seconds are not the disk's alone",
         ),
     ];
-    let shares = reasons.into_iter().map(|(doubt, text)| (time.doubtful(doubt), text));
+    let shares = reasons.into_iter().map(|(doubt, text)| (time.unreliable(doubt), text));
     shares
         .filter(|(share, _)| *share > 0.0)
         .map(|(share, text)| format!("in {} of the seconds {text}", percent(share)))
         .collect()
 }
 
-/// For the page.
 pub(crate) fn section(time: &OverTime) -> Section {
     let title = match &time.findings[..] {
         [] => "Over time the disk stays as it is".to_owned(),
@@ -119,7 +118,7 @@ pub(crate) fn section(time: &OverTime) -> Section {
             )
 }
 
-/// What the lines by the second show.
+/// The title of the per-second chart.
 fn level_title(time: &OverTime) -> String {
     match &time.findings[..] {
         [] => "From second to second nothing changes for good".to_owned(),

@@ -1,20 +1,20 @@
-//! Series made from a seed, with something planted or with nothing.
+//! Tests the detectors on seeded series, with and without injected anomalies.
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::commit::Doubt;
+use crate::commit::Interference;
 
 const SEEDS: u64 = 20;
 const QUIET_US: f64 = 90.0;
 
-/// A run on a plain disk of a noisy machine: medians that wander by tens of percent, tails of a millisecond in some seconds,
-/// now and then a write of tens of milliseconds.
+/// A normal disk on a noisy machine: medians vary by tens of percent, some seconds have tails of a millisecond, and a
+/// few writes take tens of milliseconds.
 struct Run {
     rng: ChaCha8Rng,
     seconds: Vec<Second>,
-    long: Vec<LongWrite>,
+    long: Vec<SlowWrite>,
 }
 
 impl Run {
@@ -37,7 +37,7 @@ impl Run {
             });
             if rng.random_bool(0.05) {
                 let at = f64::from(at) + rng.random_range(0.0..1.0);
-                long.push(LongWrite { at, ms: rng.random_range(10.0..120.0), cpu_ms: 0.0 });
+                long.push(SlowWrite { at, ms: rng.random_range(10.0..120.0), cpu_ms: 0.0 });
             }
         }
         Run { rng, seconds, long }
@@ -53,7 +53,7 @@ impl Run {
     }
 
     fn stall(&mut self, at: f64, ms: f64) {
-        self.long.push(LongWrite { at, ms, cpu_ms: 0.1 });
+        self.long.push(SlowWrite { at, ms, cpu_ms: 0.1 });
         self.long.sort_by(|one, other| one.at.total_cmp(&other.at));
         if let Some(second) = self.seconds.get_mut((at + ms / 1e3) as usize) {
             second.max_us = ms * 1e3;
@@ -78,7 +78,7 @@ fn a_plain_disk_has_no_findings() {
 }
 
 #[test]
-fn burst_credits_that_end_are_named_with_the_second_and_both_levels() {
+fn detects_exhausted_burst_credits_with_time_and_levels() {
     for (factor, at) in [(2.6, 30), (10.0, 45), (100.0, 10)] {
         each(60, |seed, mut run| {
             run.scale(at, |_| factor);
@@ -96,7 +96,7 @@ fn burst_credits_that_end_are_named_with_the_second_and_both_levels() {
 }
 
 #[test]
-fn a_slow_while_that_ends_is_no_fall() {
+fn a_temporary_slowdown_is_not_reported() {
     each(60, |seed, mut run| {
         run.scale(20, |at| if at < 32 { 5.0 } else { 1.0 });
         assert!(
@@ -109,7 +109,7 @@ fn a_slow_while_that_ends_is_no_fall() {
 }
 
 #[test]
-fn stalls_on_a_beat_are_named_with_period_and_length() {
+fn detects_periodic_stalls_with_period_and_length() {
     for (period, ms, length) in
         [(10.0, 300.0, 60), (10.0, 1000.0, 200), (5.0, 150.0, 40), (30.0, 2000.0, 200)]
     {
@@ -132,19 +132,19 @@ fn stalls_on_a_beat_are_named_with_period_and_length() {
 }
 
 #[test]
-fn a_beat_is_found_across_seconds_that_say_nothing() {
+fn detects_periodic_stalls_across_unreliable_seconds() {
     each(120, |seed, mut run| {
         for beat in 0..12 {
             let at = 4.0 + 10.0 * f64::from(beat);
             let second = &mut run.seconds[at as usize];
-            // Some beats fall into a disturbed phase; what is seen there is not the disk's own.
+            // These stalls fall into a disturbed phase, whose seconds are excluded.
             if (40..70).contains(&second.at) {
                 continue;
             }
             run.stall(at, 400.0);
         }
         for second in &mut run.seconds[40..70] {
-            second.doubt = Some(Doubt::Disturbed);
+            second.doubt = Some(Interference::Disturbed);
         }
         let found = run.findings();
         assert!(
@@ -155,7 +155,7 @@ fn a_beat_is_found_across_seconds_that_say_nothing() {
 }
 
 #[test]
-fn one_stall_is_named_once_and_one_of_the_cpu_is_not() {
+fn reports_an_isolated_stall_unless_it_is_a_cpu_wait() {
     each(60, |seed, mut run| {
         run.stall(31.5, 1000.0);
         let found = run.findings();
@@ -166,19 +166,19 @@ fn one_stall_is_named_once_and_one_of_the_cpu_is_not() {
 }
 
 #[test]
-fn seconds_without_cpu_accuse_nobody() {
+fn ignores_seconds_with_cpu_waits() {
     each(60, |seed, mut run| {
         run.scale(30, |_| 40.0);
         run.stall(35.5, 2000.0);
         for second in &mut run.seconds[30..] {
-            second.doubt = Some(Doubt::CpuMissing);
+            second.doubt = Some(Interference::CpuMissing);
         }
         assert_eq!(run.findings(), [], "seed {seed}");
     });
 }
 
 #[test]
-fn a_neighbors_syncs_are_named() {
+fn detects_a_noisy_neighbor() {
     each(60, |seed, mut run| {
         for second in &mut run.seconds {
             if run.rng.random_bool(0.7) {
@@ -196,7 +196,7 @@ fn a_neighbors_syncs_are_named() {
 }
 
 #[test]
-fn drift_is_no_fall() {
+fn distinguishes_drift_from_a_step() {
     each(120, |seed, mut run| {
         run.scale(0, |at| (f64::from(at) / 120.0 * 4f64.ln()).exp());
         let found = run.findings();
@@ -208,10 +208,10 @@ fn drift_is_no_fall() {
 }
 
 #[test]
-fn the_longest_write_is_known_also_where_it_is_not_among_those_kept() {
+fn finds_the_slowest_write_even_if_it_was_not_kept() {
     let second =
         |at: u32, max_ms: f64, doubt| Second { at, max_us: max_ms * 1e3, doubt, ..Second::default() };
-    let write = |at: f64, ms: f64, cpu_ms: f64| LongWrite { at, ms, cpu_ms };
+    let write = |at: f64, ms: f64, cpu_ms: f64| SlowWrite { at, ms, cpu_ms };
     let mut time = OverTime {
         rate: 1.0,
         achieved: 1.0,
@@ -220,16 +220,16 @@ fn the_longest_write_is_known_also_where_it_is_not_among_those_kept() {
         syncs: measure::Timeline::new(),
         spans: Vec::new(),
         seconds: vec![
-            second(0, 3_000.0, Some(Doubt::Disturbed)),
+            second(0, 3_000.0, Some(Interference::Disturbed)),
             second(1, 80.0, None),
             second(2, 700.0, None),
-            second(3, 900.0, Some(Doubt::OthersWrote)),
+            second(3, 900.0, Some(Interference::OthersWrote)),
         ],
-        // As many as are kept, and all of them longer than what matters.
+        // All kept writes are longer than the expected result.
         long: vec![write(0.1, 3_000.0, 0.0), write(2.1, 700.0, 650.0)],
         findings: Vec::new(),
     };
-    assert_eq!(time.longest_ms(), 80.0, "neither what was disturbed, nor what waited for a CPU");
+    assert_eq!(time.longest_ms(), 80.0, "excludes disturbed writes and CPU waits");
     time.seconds.push(second(4, 450.0, None));
     assert_eq!(time.longest_ms(), 450.0);
     time.long.push(write(1.5, 500.0, 1.0));
@@ -237,7 +237,7 @@ fn the_longest_write_is_known_also_where_it_is_not_among_those_kept() {
 }
 
 #[test]
-fn every_finding_says_what_it_means() {
+fn every_finding_has_a_text_and_round_trips() {
     let findings = [
         Finding::Fall { at: 30, before_us: 90.0, after_us: 9_000.0 },
         Finding::PeriodicStalls { period_s: 10.0, length_ms: 400.0, count: 6 },

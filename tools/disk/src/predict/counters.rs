@@ -1,4 +1,4 @@
-//! What a member counts, read where everybody can: its `/metrics`.
+//! Reads a member's counters from its `/metrics` endpoint.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use measure::{Error, Result};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Since the member started.
+/// Totals since the member started.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Counters {
-    /// When they were read.
+    /// The time of the scrape.
     pub(super) at: Instant,
     pub(super) puts: f64,
-    /// Durable writes of the log.
+    /// The number of durable writes of the log.
     pub(super) syncs: f64,
-    /// How long they took, seconds.
+    /// Their total duration in seconds.
     pub(super) syncing: f64,
-    /// CPU time of its process, seconds.
+    /// The CPU time of the process in seconds.
     pub(super) cpu: f64,
 }
 
@@ -27,7 +27,7 @@ impl Counters {
         let text = get(address)
             .map_err(|error| Error::Wrong(format!("the server's metrics cannot be read: {error}")))?;
         Counters::parse(&text)
-            .ok_or_else(|| Error::Wrong("the server's metrics lack its puts or its syncs".to_owned()))
+            .ok_or_else(|| Error::Wrong("the server's metrics lack the put or sync counters".to_owned()))
     }
 
     fn parse(text: &str) -> Option<Counters> {
@@ -46,8 +46,8 @@ impl Counters {
 }
 
 fn get(address: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(
         format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes(),
     )?;
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_found_by_their_whole_name() {
+    fn matches_metrics_by_their_full_name() {
         let text = "# TYPE etcd_mvcc_put_total counter\netcd_mvcc_put_total 12\n\
                     graven_wal_sync_duration_seconds_bucket{le=\"+Inf\"} 9\n\
                     graven_wal_sync_duration_seconds_sum 0.25\ngraven_wal_sync_duration_seconds_count 9\n\

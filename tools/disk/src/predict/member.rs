@@ -1,4 +1,4 @@
-//! The process that serves, seen from the one that measures.
+//! Starts and monitors the member process.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -14,119 +14,120 @@ use measure::{Error, Result, Stop, WalMethod};
 
 use super::serve::COMMAND;
 
-/// How long it may take until it serves: it writes a segment of the log first.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How often Ctrl-C is looked at meanwhile.
-const NAP: Duration = Duration::from_millis(50);
-/// Of its last words.
-const MOST_CHARS: usize = 300;
+/// Generous, because the member preallocates a log segment before it serves.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to check for Ctrl-C during startup.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Limits the log line that an error quotes.
+const MAX_QUOTED_CHARS: usize = 300;
 
-/// A member on an empty directory. Killed when dropped: what it holds is thrown away in any case.
+/// A member on an empty directory. It is killed on drop, because its data is discarded anyway.
 pub(super) struct Member {
     child: Child,
     address: Option<SocketAddr>,
-    said: PathBuf,
+    stderr_path: PathBuf,
 }
 
 impl Member {
-    /// Starts it in `dir` and waits until it serves.
+    /// Starts the member in `dir` and waits until it serves.
     ///
     /// # Errors
-    /// With its last words where it does not; [`Error::Interrupted`].
+    /// If it fails to start, with its last log line, or [`Error::Interrupted`].
     pub(super) fn start(dir: &Path, method: wal::Method, stop: &Stop) -> Result<Member> {
-        let said = dir.join("said");
-        let log = File::create(&said).map_err(Error::io("create", &said))?;
+        let stderr_path = dir.join("said");
+        let log = File::create(&stderr_path).map_err(Error::io("create", &stderr_path))?;
         let program = std::env::current_exe().map_err(Error::io("find", Path::new("this program")))?;
         let mut child = Command::new(&program)
             .arg(COMMAND)
             .arg(dir.join("data"))
             .args(["--method", &WalMethod::from(method).name()])
-            // Ctrl-C in the terminal is for the one that measures.
+            // Keep Ctrl-C in the terminal from reaching the member.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
             .map_err(Error::io("start", &program))?;
-        let out = child.stdout.take().expect("it is piped");
-        let mut member = Member { child, address: None, said };
-        let (told, heard) = channel();
+        let out = child.stdout.take().expect("stdout is piped");
+        let mut member = Member { child, address: None, stderr_path };
+        let (sender, receiver) = channel();
         thread::spawn(move || {
             let mut line = String::new();
-            // Nothing is said where it ends before it serves.
+            // The line stays empty if the member exits before it serves.
             let _ = BufReader::new(out).read_line(&mut line);
-            let _ = told.send(line);
+            let _ = sender.send(line);
         });
-        member.address = Some(member.first_words(&heard, stop)?);
+        member.address = Some(member.wait_for_address(&receiver, stop)?);
         Ok(member)
     }
 
-    fn first_words(&mut self, heard: &Receiver<String>, stop: &Stop) -> Result<SocketAddr> {
-        let begun = Instant::now();
+    fn wait_for_address(&mut self, receiver: &Receiver<String>, stop: &Stop) -> Result<SocketAddr> {
+        let started = Instant::now();
         loop {
             stop.check()?;
-            match heard.recv_timeout(NAP) {
+            match receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(line) => return line.trim().parse().map_err(|_| self.failed("does not start")),
-                Err(RecvTimeoutError::Timeout) if begun.elapsed() < PATIENCE => {}
+                Err(RecvTimeoutError::Timeout) if started.elapsed() < TIMEOUT => {}
                 Err(_) => {
                     return Err(
-                        self.failed(&format!("does not serve {} s after its start", PATIENCE.as_secs()))
+                        self.failed(&format!("does not serve {} s after its start", TIMEOUT.as_secs()))
                     );
                 }
             }
         }
     }
 
-    /// Where it listens for clients.
+    /// The client address.
     pub(super) fn address(&self) -> SocketAddr {
-        self.address.expect("it has started")
+        self.address.expect("the member has started")
     }
 
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What went wrong, or that it has ended, if that is the reason.
+    /// Replaces `error` with the member's exit status if the member has exited.
     pub(super) fn explain(&mut self, error: Error) -> Error {
         match error {
             Error::Interrupted => Error::Interrupted,
-            // A process closes its sockets a moment before it has ended.
-            other => match self.ends_within(Duration::from_millis(500)) {
+            // A process closes its sockets shortly before it exits.
+            other => match self.exits_within(Duration::from_millis(500)) {
                 true => self.failed("ended under load"),
                 false => other,
             },
         }
     }
 
-    fn ends_within(&mut self, time: Duration) -> bool {
-        let begun = Instant::now();
+    fn exits_within(&mut self, time: Duration) -> bool {
+        let started = Instant::now();
         loop {
             match self.child.try_wait() {
-                Ok(None) if begun.elapsed() < time => thread::sleep(Duration::from_millis(5)),
+                Ok(None) if started.elapsed() < time => thread::sleep(Duration::from_millis(5)),
                 Ok(status) => return status.is_some(),
                 Err(_) => return false,
             }
         }
     }
 
-    /// With how it ended, if it has, and what it said last.
+    /// An error with the member's exit status, if any, and its last log line.
     fn failed(&mut self, what: &str) -> Error {
-        let status = if self.ends_within(NAP) { self.child.try_wait().ok().flatten() } else { None };
+        let status =
+            if self.exits_within(POLL_INTERVAL) { self.child.try_wait().ok().flatten() } else { None };
         let how = match status.map(|status| (status.code(), status.signal())) {
             Some((Some(code), _)) => format!(" (exit code {code})"),
             Some((None, Some(signal))) => format!(" (signal {signal})"),
             _ => String::new(),
         };
-        let said = fs::read_to_string(&self.said).unwrap_or_default();
-        let last = said.lines().rev().map(str::trim).find(|line| !line.is_empty());
-        let last = last.map_or("nothing".to_owned(), |line| line.chars().take(MOST_CHARS).collect());
-        Error::Wrong(format!("the server on this disk {what}{how}; it said last: {last}"))
+        let stderr_path = fs::read_to_string(&self.stderr_path).unwrap_or_default();
+        let last = stderr_path.lines().rev().map(str::trim).find(|line| !line.is_empty());
+        let last = last.map_or("nothing".to_owned(), |line| line.chars().take(MAX_QUOTED_CHARS).collect());
+        Error::Wrong(format!("the server on this disk {what}{how}; last log line: {last}"))
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // One that has ended already is only waited for.
+        // If the member has exited already, this only reaps it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,7 +1,7 @@
-//! `graven-disk serve-member DIR`, hidden: a member as `graven` runs one, for as long as whoever started it lives.
+//! The hidden command `graven-disk serve-member DIR`: runs a member as `graven` does, until the parent process exits.
 //!
-//! It listens on a free port, says on standard output where, and ends when its standard input does: a process that is killed closes its
-//! end of the pipe, whatever else it could not do any more.
+//! It listens on a free port, prints the address to stdout, and stops at the end of stdin. The kernel closes that pipe
+//! even if the parent is killed.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +12,6 @@ use server::{Config, Flags, Parsed, Server};
 
 use crate::outcome::Outcome;
 
-/// The command's name.
 pub(super) const COMMAND: &str = "serve-member";
 
 /// Options of `graven-disk serve-member`.
@@ -39,25 +38,25 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     ended.map(|_| Outcome::Fit).map_err(|error| failed(&error))
 }
 
-/// The defaults of `graven`, but for ports that nobody else uses. Its environment variables are not looked at.
+/// The defaults of `graven`, except for free ports. Environment variables are ignored.
 fn config(arguments: &Arguments) -> Result<Config> {
-    const ANYWHERE: &str = "http://127.0.0.1:0";
+    const ANY_PORT: &str = "http://127.0.0.1:0";
     let dir = arguments.dir.to_str().ok_or_else(|| {
-        Error::Usage(format!("{} is no text, as the server's flags are", arguments.dir.display()))
+        Error::Usage(format!("{} is not UTF-8, which the server's flags require", arguments.dir.display()))
     })?;
     let method = arguments.method.name();
     let words = [
         ("--data-dir", dir),
-        ("--listen-client-urls", ANYWHERE),
-        ("--advertise-client-urls", ANYWHERE),
-        ("--listen-peer-urls", ANYWHERE),
+        ("--listen-client-urls", ANY_PORT),
+        ("--advertise-client-urls", ANY_PORT),
+        ("--listen-peer-urls", ANY_PORT),
         ("--wal-sync-method", &method),
     ];
     let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()]);
-    let wrong = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server's flags: {error}"));
-    match Flags::parse(words, []).map_err(|error| wrong(&error))? {
-        Parsed::Run(flags) => Config::from_flags(&flags).map_err(|error| wrong(&error)),
-        Parsed::Help => unreachable!("no flag above asks for help"),
+    let invalid = |error: &dyn std::fmt::Display| Error::Wrong(format!("the server's flags: {error}"));
+    match Flags::parse(words, []).map_err(|error| invalid(&error))? {
+        Parsed::Run(flags) => Config::from_flags(&flags).map_err(|error| invalid(&error)),
+        Parsed::Help => unreachable!("no flag above requests help"),
     }
 }
 
@@ -68,7 +67,7 @@ mod tests {
     #[test]
     fn a_member_has_the_defaults_of_graven() {
         let arguments = Arguments { dir: "/nowhere/data".into(), method: wal::Method::Dsync.into() };
-        let Parsed::Run(flags) = Flags::parse([], []).unwrap() else { panic!("nobody asked for help") };
+        let Parsed::Run(flags) = Flags::parse([], []).unwrap() else { panic!("no flag requests help") };
         let (found, plain) = (config(&arguments).unwrap(), Config::from_flags(&flags).unwrap());
         let storage = &found.storage;
         assert_eq!((storage.wal_method.as_str(), &storage.data_dir), ("dsync", &arguments.dir));

@@ -1,4 +1,4 @@
-//! The prediction's part of tables and pages.
+//! Renders the results of the `prediction` phase as a table and as an HTML section.
 
 use measure::report::{Curve, Figure, Percentiles, Picture, Section};
 use measure::units::{micros, number, percent, rounded};
@@ -25,7 +25,7 @@ fn puts(prediction: &Prediction) -> Table {
         ("disk idle", Align::Right),
         ("CPU a put", Align::Right),
     ]);
-    // Version 1 of the document knew neither percentiles nor CPU.
+    // Version 1 reports have no percentiles or CPU times.
     for one in &prediction.puts {
         table.row([
             rounded(one.clients as f64),
@@ -40,7 +40,7 @@ fn puts(prediction: &Prediction) -> Table {
     table
 }
 
-/// What has to be known about the figures.
+/// Notes on how to read the figures.
 fn lines(prediction: &Prediction) -> Vec<String> {
     let Some(connections) = prediction.connections else {
         return vec![
@@ -54,7 +54,7 @@ fn lines(prediction: &Prediction) -> Vec<String> {
     )];
     lines.extend(prediction.puts.iter().filter_map(uneven));
     let others = prediction.puts.iter().map(|one| one.others_cpu).fold(0.0, f64::max);
-    if others > OTHERS {
+    if others > MAX_OTHERS_CPU {
         let others = (others * 100.0).round();
         lines.push(format!(
             "Others used up to {others} % of this machine's CPU meanwhile: an idle one reaches more"
@@ -75,17 +75,17 @@ fn lines(prediction: &Prediction) -> Vec<String> {
     lines
 }
 
-/// Share of the CPU from which on others are felt.
-const OTHERS: f64 = 0.1;
-/// Seconds that differ by so much make a rate a guess.
-const UNEVEN: f64 = 1.5;
+/// Above this CPU share, other processes are worth a note.
+const MAX_OTHERS_CPU: f64 = 0.1;
+/// The rate is unreliable if the fastest and slowest second differ by this factor.
+const UNEVEN_RATIO: f64 = 1.5;
 
-/// How far the whole seconds of a load lie apart, if that is far.
+/// A note if the rate varied widely between seconds.
 fn uneven(one: &Puts) -> Option<String> {
-    // The last second is seldom a whole one.
+    // The last second is usually partial.
     let whole = &one.by_second[..one.by_second.len().saturating_sub(1)];
-    let (least, most) = (*whole.iter().min()?, *whole.iter().max()?);
-    (most as f64 > least as f64 * UNEVEN).then(|| {
+    let (min, max) = (*whole.iter().min()?, *whole.iter().max()?);
+    (max as f64 > min as f64 * UNEVEN_RATIO).then(|| {
         let clients = if one.clients == 1 {
             "1 client".to_owned()
         } else {
@@ -93,13 +93,12 @@ fn uneven(one: &Puts) -> Option<String> {
         };
         format!(
             "Uneven with {clients}: between {} and {} puts in a second",
-            rounded(least as f64),
-            rounded(most as f64)
+            rounded(min as f64),
+            rounded(max as f64)
         )
     })
 }
 
-/// For the page.
 pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let many = prediction.at(64)?;
     let title = format!("A server reaches {} puts a second with 64 clients", rounded(many.per_second));

@@ -1,8 +1,8 @@
-//! Which level of the disk the figures are of, where the run has found that there are two.
+//! Adjusts the prediction if the run found a lasting slowdown.
 //!
-//! A sync of a lone client's put is one small durable write, as those are from which the fall was found: it lies near the level
-//! before or near the one after. A disk that had recovered by the time the member was loaded shows the former; the rates are then
-//! brought down. In a put's time the disk's part grows by as much as the log's syncs had grown, and the rest stays:
+//! Each put of a single client is one small durable write, like the writes that revealed the slowdown, so its sync
+//! latency is near one of the two levels. If it is near the faster level, the disk has recovered and the rates are
+//! scaled down. The disk's part of a put's time grows by the ratio of the sync latencies, and the rest is unchanged:
 //!
 //! ```text
 //! rate after = rate / (busy * (sync after / sync seen) + idle)
@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use super::{Prediction, Puts};
 use crate::overtime::{Finding, OverTime};
 
-/// Whether the member met the disk as it is in the long run; microseconds of a small durable write.
+/// Compares the latency of a small durable write during the prediction with the sustained level.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Level {
-    /// Since the fall.
+    /// The latency after the slowdown.
     pub(crate) sustained_us: f64,
-    /// Of the member's log, under a lone client.
+    /// The latency in the member's log with a single client.
     pub(crate) seen_us: f64,
-    /// How many times longer syncs were taken to be than they were seen: 1 where the member met the lower level.
+    /// The factor applied to the measured sync latency. It is 1 if the member saw the slower level.
     pub(crate) scaled: f64,
 }
 
-/// None where no fall was found, or no lone client was measured.
+/// `None` if there was no slowdown or no single-client result.
 pub(super) fn level(prediction: &Prediction, time: &OverTime) -> Option<Level> {
     let fall = time.findings.iter().find_map(|finding| match finding {
         Finding::Fall { before_us, after_us, .. } => Some((*before_us, *after_us)),
@@ -32,14 +32,14 @@ pub(super) fn level(prediction: &Prediction, time: &OverTime) -> Option<Level> {
     });
     let (before_us, sustained_us) = fall?;
     let seen_us = prediction.at(1)?.sync_us;
-    // In between, the nearer one: by ratio, as the fall was found.
+    // Choose the nearer level on a logarithmic scale, as the detector does.
     let recovered = seen_us < (before_us * sustained_us).sqrt();
     let scaled = if recovered { (sustained_us / seen_us.max(1e-3)).max(1.0) } else { 1.0 };
     Some(Level { sustained_us, seen_us, scaled })
 }
 
-/// Everything that depends on the disk's speed, as if syncs took so many times longer.
-pub(super) fn bring_down(puts: &mut [Puts], level: Level) {
+/// Recomputes the disk-dependent figures for syncs that take `level.scaled` times as long.
+pub(super) fn scale_down(puts: &mut [Puts], level: Level) {
     for one in puts {
         let longer = (1.0 - one.disk_idle) * level.scaled + one.disk_idle;
         one.per_second /= longer;
@@ -59,11 +59,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_had_recovered_is_brought_down() {
-        // Syncs of 2 ms before the fall and 10 ms since; the lone client saw 2 ms in each of its 2.5 ms.
+    fn scales_down_the_rates_of_a_recovered_disk() {
+        // Syncs took 2 ms before the slowdown and 10 ms after. The single client saw 2 ms syncs in puts of 2.5 ms.
         let level = Level { sustained_us: 10_000.0, seen_us: 2_000.0, scaled: 5.0 };
         let mut all = [puts(1, 400.0, 2_000.0, 0.2), puts(64, 10_000.0, 2_000.0, 1.0)];
-        bring_down(&mut all, level);
+        scale_down(&mut all, level);
         assert!((all[0].per_second - 1e6 / 10_500.0).abs() < 0.1, "{all:?}");
         assert!(
             (all[0].mean_us - 10_500.0).abs() < 1.0 && (all[0].disk_idle - 0.5 / 10.5).abs() < 1e-3,
@@ -71,10 +71,10 @@ mod tests {
         );
         assert!(
             (all[1].per_second - 10_000.0).abs() < 1.0,
-            "where the disk did nothing, nothing changes: {all:?}"
+            "the rate with an idle disk is unchanged: {all:?}"
         );
         let same = all.clone();
-        bring_down(&mut all, Level { scaled: 1.0, ..level });
+        scale_down(&mut all, Level { scaled: 1.0, ..level });
         assert_eq!(all, same);
     }
 }

@@ -12,49 +12,49 @@ use crate::phase::Settings;
 /// Options of `graven-disk qualify`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct QualifyArguments {
-    /// Directory on the disk to measure. Only a directory made in it is written to, and removed at the end.
+    /// Directory on the disk to measure. Only a temporary subdirectory is written to, and it is removed at the end.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// A minute in all: shows that everything works, and proves little.
+    /// Run for one minute in total. This is a smoke test; its figures are not reliable.
     #[arg(long, conflicts_with_all = ["duration", "full"])]
     pub(crate) quick: bool,
-    /// Four times as long as by default.
+    /// Run four times as long as by default.
     #[arg(long, conflicts_with = "duration")]
     pub(crate) full: bool,
-    /// Time for all phases; each takes its share of it.
-    #[arg(long, value_name = "TIME", value_parser = whole_time)]
+    /// Total time, divided among the phases.
+    #[arg(long, value_name = "TIME", value_parser = total_time)]
     pub(crate) duration: Option<Duration>,
-    /// Only these phases, separated by commas. See the list below.
+    /// Run only these phases, separated by commas. See the list below.
     #[arg(long, value_name = "PHASES", value_delimiter = ',')]
     pub(crate) phases: Vec<String>,
-    /// Write everything that was measured to FILE.
+    /// Write all measurements to FILE as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Write a page with pictures to FILE; it needs no network.
+    /// Write a self-contained HTML page with charts to FILE.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// Write the latencies over time to FILE, as HdrHistogram's plotters read them.
+    /// Write the latencies over time to FILE as an HdrHistogram log.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
-    /// Unfit unless 99 % of durable writes take no longer.
+    /// Report unfit if the p99 of durable writes exceeds TIME.
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     pub(crate) p99: Option<Duration>,
-    /// Unfit unless 99.9 % of durable writes take no longer.
+    /// Report unfit if the p99.9 of durable writes exceeds TIME.
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     pub(crate) p999: Option<Duration>,
-    /// Unfit unless the disk sustains so many puts a second.
+    /// Report unfit unless the disk sustains COUNT puts per second.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), allow_negative_numbers = true)]
     pub(crate) puts: Option<u64>,
     /// How appends to the log are made durable.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) method: WalMethod,
-    /// Measure memory, where DIR lies on a tmpfs.
+    /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,
 }
 
-/// Of a whole run: below ten seconds no phase has time for anything, above a day nobody waits.
-fn whole_time(text: &str) -> Result<Duration, String> {
+/// Parses `--duration`. Below ten seconds the phases are too short, and more than a day is not useful.
+fn total_time(text: &str) -> Result<Duration, String> {
     let range = Duration::from_secs(10)..=Duration::from_secs(24 * 3600);
     let found = time(text)?;
     if range.contains(&found) { Ok(found) } else { Err("give something between 10s and 24h".to_owned()) }
@@ -75,10 +75,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_run_has_bounds() {
-        assert_eq!(whole_time("5m"), Ok(Duration::from_secs(300)));
+    fn rejects_a_duration_out_of_range() {
+        assert_eq!(total_time("5m"), Ok(Duration::from_secs(300)));
         for bad in ["9s", "25h"] {
-            assert!(whole_time(bad).is_err(), "{bad}");
+            assert!(total_time(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `graven-disk qualify`: phases one after the other, into one document.
+//! `graven-disk qualify`: runs the phases in order and collects their results in one report.
 
 mod arguments;
 mod phases;
@@ -12,20 +12,19 @@ use measure::{Error, Maker, Result, Stop, WorkDir, check_outputs, free_bytes, gu
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};
 
-use crate::document::{Answer, Document, Ending};
+use crate::document::{Document, Ending, Fitness};
 use crate::outcome::Outcome;
 use crate::phase::{Context, Settings, Thresholds};
 use crate::report::{self, show, write_page};
 use crate::terminal::time_text;
 
-/// For the name of the directory.
+/// Determines the name of the work directory.
 const MAKER: Maker = Maker { program: "graven-disk", option: "another DIR" };
 
-/// A run with --quick.
+/// The duration of a run with `--quick`.
 const QUICK: Duration = Duration::from_secs(60);
 const FULL_SCALE: f64 = 4.0;
 
-/// Measures what was asked for and shows it.
 pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let phases = selected(&arguments.phases)?;
     let settings = settings(arguments, &phases);
@@ -44,13 +43,13 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     show(&session.document);
     write_files(&session.document, arguments)?;
     Ok(match session.document.verdict.map(|verdict| verdict.outcome) {
-        None | Some(Answer::Fit) => Outcome::Fit,
-        Some(Answer::Unfit) => Outcome::Unfit,
-        Some(Answer::CouldNotTell) => Outcome::CouldNotTell,
+        None | Some(Fitness::Fit) => Outcome::Fit,
+        Some(Fitness::Unfit) => Outcome::Unfit,
+        Some(Fitness::CouldNotTell) => Outcome::CouldNotTell,
     })
 }
 
-/// Phase after phase; if one ends early, its name and why.
+/// Runs the phases. On failure, returns the name of the phase and its error.
 fn measure(
     phases: &[&'static Phase],
     session: &mut Session,
@@ -59,7 +58,7 @@ fn measure(
     for phase in phases {
         let failed = |error| (phase.name, error);
         session.run(phase).map_err(failed)?;
-        // A file holds what was measured even if a later phase fails.
+        // Save after each phase, so that the results survive a later failure.
         if let Some(path) = json {
             session.document.write(path).map_err(failed)?;
         }
@@ -67,7 +66,7 @@ fn measure(
     Ok(())
 }
 
-/// Shows and keeps the phases before the one that was interrupted. Files that there is nothing for are not written.
+/// Prints and saves the results of the completed phases. Output files without data are not written.
 fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) -> Result<Outcome> {
     session.document.ending = Ending::Interrupted;
     let document = session.finish();
@@ -85,7 +84,7 @@ fn interrupted(phase: &str, mut session: Session, arguments: &QualifyArguments) 
     Ok(Outcome::Interrupted)
 }
 
-/// The files that were asked for, as far as there is something to stand in them.
+/// Writes the requested output files for which there is data, and returns their paths.
 fn write_files<'a>(document: &Document, arguments: &'a QualifyArguments) -> Result<Vec<&'a Path>> {
     let mut written = Vec::new();
     if let Some(path) = &arguments.json {
@@ -103,7 +102,7 @@ fn write_files<'a>(document: &Document, arguments: &'a QualifyArguments) -> Resu
     Ok(written)
 }
 
-/// Files that will be written at the end: there can be such, and there will be something to stand in them.
+/// Checks in advance that the output files can be written and will have data.
 fn check_files(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
     let QualifyArguments { json, html, hdr, .. } = arguments;
     let files = [("--json", json), ("--html", html), ("--hdr", hdr)];
@@ -114,7 +113,7 @@ fn check_files(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
     }
 }
 
-/// The phases asked for, in their order.
+/// The requested phases, in run order.
 fn selected(names: &[String]) -> Result<Vec<&'static Phase>> {
     if let Some(name) = names.iter().find(|name| !PHASES.iter().any(|phase| phase.name == *name)) {
         let known: Vec<_> = PHASES.iter().map(|phase| phase.name).collect();
@@ -133,7 +132,7 @@ fn settings(arguments: &QualifyArguments, phases: &[&Phase]) -> Settings {
     };
     let duration = if arguments.quick { Some(QUICK) } else { arguments.duration };
     if let Some(duration) = duration {
-        // The share of a phase is that of a whole run, so that one phase alone does not become longer with --quick.
+        // With `--quick`, scale as for a run of all phases, so that a single phase does not get longer.
         let among = if arguments.quick { PHASES.iter().collect() } else { phases.to_vec() };
         let whole: Duration = among.iter().map(|phase| (phase.cost)(&Settings::default()).time).sum();
         settings.scale = duration.as_secs_f64() / whole.as_secs_f64().max(1.0);
@@ -143,18 +142,18 @@ fn settings(arguments: &QualifyArguments, phases: &[&Phase]) -> Settings {
     settings
 }
 
-/// Says what will be written, and refuses what does not fit.
+/// Checks the free space and prints how much will be written.
 fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
     let costs = phases.iter().map(|phase| (phase.cost)(settings));
     let written = costs.clone().map(|cost| cost.written).sum();
-    let at_once = costs.clone().map(|cost| cost.at_once).max().unwrap_or(0);
+    let peak_bytes = costs.clone().map(|cost| cost.peak_bytes).max().unwrap_or(0);
     let time = costs.map(|cost| cost.time).sum();
-    guard::check_space(dir, at_once, "free some, give another DIR, or choose fewer --phases")?;
+    guard::check_space(dir, peak_bytes, "free some, give another DIR, or choose fewer --phases")?;
     note(format_args!(
         "measuring {}: writes up to {}, at most {} at one time ({} free), in about {} on an ordinary disk, on a slow one twice that or more; everything is removed at the end",
         dir.display(),
         bytes(written),
-        bytes(at_once),
+        bytes(peak_bytes),
         bytes(free_bytes(dir)?),
         time_text(time),
     ));

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use measure::Result;
 
-use crate::commit::{Knee, Rig};
+use crate::commit::{Knee, TestLog};
 use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
 use crate::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
@@ -103,7 +103,7 @@ pub(super) const PHASES: &[Phase] = &[
 /// The state of one run.
 pub(super) struct Session {
     /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
-    log: Option<Rig>,
+    log: Option<TestLog>,
     context: Context,
     pub(super) document: Document,
     /// The cached result of the log's own sync-method probe.
@@ -130,10 +130,10 @@ impl Session {
     }
 
     /// Calls `phase` with the test log and with the knee, if an earlier phase found one.
-    fn with_log<T>(&mut self, phase: fn(&Context, &mut Rig, Option<Knee>) -> Result<T>) -> Result<T> {
+    fn with_log<T>(&mut self, phase: fn(&Context, &mut TestLog, Option<Knee>) -> Result<T>) -> Result<T> {
         if self.log.is_none() {
             let method = self.method();
-            self.log = Some(Rig::create(self.context.dir.fresh("log")?, method, self.started)?);
+            self.log = Some(TestLog::create(self.context.dir.fresh("log")?, method, self.started)?);
         }
         let knee = self.document.commit.as_ref().and_then(|commit| commit.knee);
         phase(&self.context, self.log.as_mut().expect("created above"), knee)
@@ -146,7 +146,7 @@ impl Session {
             return self.context.settings.method;
         }
         let picked = self.document.matrix.as_ref().and_then(|matrix| matrix.picked.as_ref());
-        if let Some(method) = picked.and_then(matrix::Picked::method) {
+        if let Some(method) = picked.and_then(matrix::ProbePick::method) {
             return method;
         }
         let dir = self.context.dir.path();

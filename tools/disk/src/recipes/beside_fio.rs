@@ -1,5 +1,5 @@
-//! A hidden command that checks the recipes against fio: both do the same job in turns, and the ratios of their
-//! percentiles are printed. The machine's mood meets both alike; the median of the rounds' ratios is what counts.
+//! A hidden command that validates the recipes against fio. Both run the same job alternately, so that noise affects
+//! them equally. The result is the median ratio of their percentiles.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use measure::units::{micros, number};
 use measure::{Align, Error, Maker, Result, Stop, Table, WorkDir, guard, note, say};
 
 use super::RECIPES;
-use super::follow::{Job, follow};
+use super::job::{Job, run_job};
 use crate::outcome::Outcome;
 
 /// Options of `graven-disk beside-fio`.
@@ -18,10 +18,10 @@ pub(crate) struct Arguments {
     /// Directory on the disk to measure.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Rounds, of one run of each.
+    /// Number of rounds; each runs both tools once.
     #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u16).range(1..=999))]
     rounds: u16,
-    /// Writes of a run.
+    /// Writes per run.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(100..=100_000))]
     writes: u64,
 }
@@ -34,10 +34,10 @@ type Figures = [f64; 2];
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     guard::check_dir(&arguments.dir, true)?;
     if !measure::fio::is_installed() {
-        return Err(Error::Usage("there is no fio here: install it".to_owned()));
+        return Err(Error::Usage("fio is not installed: install it".to_owned()));
     }
     let largest = RECIPES.iter().map(|recipe| recipe.job.bytes as u64 * arguments.writes).max().unwrap_or(0);
-    guard::check_space(&arguments.dir, largest, "ask for fewer --writes")?;
+    guard::check_space(&arguments.dir, largest, "give fewer --writes")?;
     let stop = Stop::listen()?;
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     let heads = ["recipe", "", "ours", "fio", "ours / fio", "least", "most"];
@@ -47,7 +47,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         let mut pairs: Vec<(Figures, Figures)> = Vec::new();
         for round in 0..arguments.rounds {
             stop.check()?;
-            // Who goes first changes.
+            // Alternate which tool runs first.
             let pair = if round % 2 == 0 {
                 let ours = ours(job, dir.path(), &stop)?;
                 (ours, fio(job, dir.path())?)
@@ -83,11 +83,11 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
 }
 
 fn ours(job: Job, dir: &Path, stop: &Stop) -> Result<Figures> {
-    let followed = follow(job, dir, Duration::from_secs(600), stop)?;
-    Ok([0.5, 0.99].map(|share| followed.sync.micros(share)))
+    let result = run_job(job, dir, Duration::from_secs(600), stop)?;
+    Ok([0.5, 0.99].map(|share| result.sync.micros(share)))
 }
 
-/// The published command line, with another length.
+/// Runs the published fio command line with a different file size.
 fn fio(job: Job, dir: &Path) -> Result<Figures> {
     let mut command = measure::fio::command(dir);
     command

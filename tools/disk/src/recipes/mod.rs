@@ -1,11 +1,10 @@
-//! The recipes that people know, as named rows, so that figures from here can be put beside theirs.
+//! The `recipes` phase: runs well-known fio benchmarks, so that the results are comparable with published figures.
 //!
-//! A recipe is what fio does when it is given one: the file's whole length is allocated (`fallocate`, fio's default), then it
-//! is written from front to back, each write followed by one fdatasync; the percentiles are those of the fdatasync alone. One
-//! writer, nothing beside it: that is what the phases after this one add.
+//! Like fio, a recipe allocates the whole file with `fallocate` and writes it sequentially, with one fdatasync after
+//! each write. The percentiles cover only the fdatasync. There is one writer and no other load; later phases add those.
 
 mod beside_fio;
-mod follow;
+mod job;
 mod show;
 
 use std::time::Duration;
@@ -15,18 +14,18 @@ use measure::{Latencies, Result, note};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use beside_fio::{Arguments as BesideFioArguments, run as run_beside_fio};
-use follow::{Job, follow};
+use job::{Job, run_job};
 pub(crate) use show::{section, table};
 
 use super::phase::{Context, Cost, Settings};
 
-/// A recipe as it was published.
+/// A published fio benchmark.
 #[derive(Clone, Copy, Debug)]
 struct Recipe {
     name: &'static str,
     by: &'static str,
     job: Job,
-    /// 99 % of the syncs have to be shorter.
+    /// The limit for the p99 of the syncs.
     bound: Duration,
 }
 
@@ -45,37 +44,37 @@ const RECIPES: [Recipe; 2] = [
     },
 ];
 
-/// On an ordinary disk both take a few seconds...
-const USUAL: Duration = Duration::from_secs(3);
-/// ...and on a slow one each is cut off after this, as OpenShift's is; in a run that is shorter than by default sooner.
-const LONGEST: Duration = Duration::from_secs(60);
+/// The typical duration of a recipe on an ordinary disk.
+const TYPICAL_TIME: Duration = Duration::from_secs(3);
+/// The time limit of a recipe, as in OpenShift's. Runs shorter than the default use a lower limit.
+const MAX_TIME: Duration = Duration::from_secs(60);
 
-/// All recipes, followed.
+/// The result of the phase.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Recipes {
     pub(crate) rows: Vec<Row>,
 }
 
-/// One recipe, followed.
+/// The result of one recipe.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) by: String,
-    /// Of one write.
+    /// The size of a write.
     pub(crate) bytes: u64,
-    /// Of the file.
+    /// The size of the file.
     pub(crate) total_bytes: u64,
-    /// Bound of the sync's p99.
+    /// The limit for the p99 of the syncs.
     pub(crate) bound_us: f64,
-    /// Whether the file was written to its end; otherwise time ran out.
+    /// False if the time limit ended the recipe early.
     pub(crate) complete: bool,
     pub(crate) seconds: f64,
-    /// How long each fdatasync took.
+    /// The latency of each fdatasync.
     pub(crate) sync: Latencies,
 }
 
 impl Row {
-    /// Whether the recipe would say yes.
+    /// Whether the disk meets the recipe's limit.
     pub(crate) fn passes(&self) -> bool {
         self.sync.count() > 0 && self.sync.micros(0.99) < self.bound_us
     }
@@ -85,32 +84,36 @@ impl Row {
     }
 }
 
-fn longest(settings: &Settings) -> Duration {
-    if settings.scale < 1.0 { settings.scaled(4 * USUAL).max(Duration::from_secs(2)) } else { LONGEST }
+fn time_limit(settings: &Settings) -> Duration {
+    if settings.scale < 1.0 {
+        settings.scaled(4 * TYPICAL_TIME).max(Duration::from_secs(2))
+    } else {
+        MAX_TIME
+    }
 }
 
 pub(crate) fn cost(settings: &Settings) -> Cost {
     let written = RECIPES.iter().map(|recipe| recipe.job.total).sum();
-    let at_once = RECIPES.iter().map(|recipe| recipe.job.total).max().unwrap_or(0);
-    let time = USUAL.min(longest(settings)) * RECIPES.len() as u32;
-    Cost { written, at_once, time }
+    let peak_bytes = RECIPES.iter().map(|recipe| recipe.job.total).max().unwrap_or(0);
+    let time = TYPICAL_TIME.min(time_limit(settings)) * RECIPES.len() as u32;
+    Cost { written, peak_bytes, time }
 }
 
 pub(crate) fn run(context: &Context) -> Result<Recipes> {
     let mut rows = Vec::new();
     for recipe in RECIPES {
         let scratch = context.dir.fresh(recipe.name)?;
-        let followed = follow(recipe.job, scratch.path(), longest(&context.settings), &context.stop)?;
-        note(format_args!("recipes: {}: p99 {}", recipe.name, micros(followed.sync.micros(0.99))));
+        let result = run_job(recipe.job, scratch.path(), time_limit(&context.settings), &context.stop)?;
+        note(format_args!("recipes: {}: p99 {}", recipe.name, micros(result.sync.micros(0.99))));
         rows.push(Row {
             name: recipe.name.to_owned(),
             by: recipe.by.to_owned(),
             bytes: recipe.job.bytes as u64,
             total_bytes: recipe.job.total,
             bound_us: recipe.bound.as_secs_f64() * 1e6,
-            complete: followed.complete,
-            seconds: followed.took.as_secs_f64(),
-            sync: followed.sync,
+            complete: result.complete,
+            seconds: result.took.as_secs_f64(),
+            sync: result.sync,
         });
     }
     Ok(Recipes { rows })

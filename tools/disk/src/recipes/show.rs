@@ -1,4 +1,4 @@
-//! The recipes in the terminal and on a page.
+//! Renders the results of the `recipes` phase as a table and as an HTML section.
 
 use measure::report::Section;
 use measure::units::{micros, rounded};

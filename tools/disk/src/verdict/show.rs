@@ -1,14 +1,15 @@
-//! The verdict in the terminal, and the page made of a whole document.
+//! Renders the verdict as a table, an HTML section and the headline of the HTML page.
 
 use measure::report::{Fact, Section, Verdict as PageVerdict};
 use measure::units::{micros, rounded};
 use measure::{Align, Cell, Table, Tone};
 
-use crate::document::{Answer, Document, Size, Verdict};
+use crate::document::{Document, Fitness, Size, Verdict};
 use crate::overtime;
 
 pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
-    let mut text = format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), of_whom(verdict), demands(verdict));
+    let mut text =
+        format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), scope_text(verdict), demands(verdict));
     for doubt in &verdict.doubts {
         text += &format!("  but: {doubt}\n");
     }
@@ -16,19 +17,19 @@ pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
     text
 }
 
-/// For whom it is said, and who is told otherwise.
-fn of_whom(verdict: &Verdict) -> String {
-    let asked = verdict.sizes.first().map_or(String::new(), |size| format!(", for {}", size.name));
-    asked + &exception(verdict).map_or(String::new(), |size| format!("; unfit for {}", size.name))
+/// Names the requirements that the verdict refers to, and a size for which it differs.
+fn scope_text(verdict: &Verdict) -> String {
+    let requested = verdict.sizes.first().map_or(String::new(), |size| format!(", for {}", size.name));
+    requested + &exception(verdict).map_or(String::new(), |size| format!("; unfit for {}", size.name))
 }
 
-/// The smallest size that a disk is unfit for, though what was asked says fit.
+/// The smallest size for which the disk is unfit, if the overall verdict is fit.
 fn exception(verdict: &Verdict) -> Option<&Size> {
-    let unfit = |size: &&Size| size.answer == Answer::Unfit;
-    verdict.sizes.iter().skip(1).find(unfit).filter(|_| verdict.outcome == Answer::Fit)
+    let unfit = |size: &&Size| size.answer == Fitness::Unfit;
+    verdict.sizes.iter().skip(1).find(unfit).filter(|_| verdict.outcome == Fitness::Fit)
 }
 
-/// None where no sync was seen over time: nothing speaks for any.
+/// `None` without syncs from the `time` phase, on which the recommendation is based.
 fn timeouts(document: &Document, verdict: &Verdict) -> Option<String> {
     document.over_time.as_ref().filter(|time| time.sync.count() > 0)?;
     Some(format!(
@@ -46,25 +47,25 @@ fn demands(verdict: &Verdict) -> Table {
         ("", Align::Left),
     ]);
     for size in &verdict.sizes {
-        for (number, demand) in size.demands.iter().enumerate() {
+        for (number, requirement) in size.demands.iter().enumerate() {
             let name = if number == 0 { size.name.as_str() } else { "" };
             table.row([
                 Cell::from(name),
-                Cell::from(demand.what.as_str()),
-                Cell::from(demand.bound.as_str()),
-                Cell::from(demand.found_text()),
-                Cell::new(demand.answer.text(), tone(demand.answer)),
+                Cell::from(requirement.what.as_str()),
+                Cell::from(requirement.bound.as_str()),
+                Cell::from(requirement.found_text()),
+                Cell::new(requirement.answer.text(), tone(requirement.answer)),
             ]);
         }
     }
     table
 }
 
-fn tone(answer: Answer) -> Tone {
+fn tone(answer: Fitness) -> Tone {
     match answer {
-        Answer::Fit => Tone::Good,
-        Answer::Unfit => Tone::Bad,
-        Answer::CouldNotTell => Tone::Warn,
+        Fitness::Fit => Tone::Good,
+        Fitness::Unfit => Tone::Bad,
+        Fitness::CouldNotTell => Tone::Warn,
     }
 }
 
@@ -77,29 +78,29 @@ pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
 }
 
 pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
-    let asked = verdict.sizes.first().map_or("", |size| size.name.as_str());
+    let requested = verdict.sizes.first().map_or("", |size| size.name.as_str());
     let largest = verdict
         .sizes
         .iter()
         .rev()
-        .find(|size| size.name.starts_with("Kubernetes") && size.answer == Answer::Fit);
+        .find(|size| size.name.starts_with("Kubernetes") && size.answer == Fitness::Fit);
     let headline = match (verdict.outcome, largest) {
-        (Answer::Fit, Some(size)) => format!("Fit for {asked}, and for {}", size.name),
-        (Answer::Fit, None) => match exception(verdict) {
-            Some(size) => format!("Fit for {asked}, unfit for {}", size.name),
-            None => format!("Fit for {asked}"),
+        (Fitness::Fit, Some(size)) => format!("Fit for {requested}, and for {}", size.name),
+        (Fitness::Fit, None) => match exception(verdict) {
+            Some(size) => format!("Fit for {requested}, unfit for {}", size.name),
+            None => format!("Fit for {requested}"),
         },
-        (Answer::Unfit, _) => format!("Unfit for {asked}"),
-        (Answer::CouldNotTell, _) => format!("Could not tell whether it is fit for {asked}"),
+        (Fitness::Unfit, _) => format!("Unfit for {requested}"),
+        (Fitness::CouldNotTell, _) => format!("Could not tell whether it is fit for {requested}"),
     };
     let findings =
         document.over_time.iter().flat_map(|time| time.findings.iter().map(overtime::Finding::text));
     let failed = verdict.sizes.first().into_iter().flat_map(|size| &size.demands);
-    let failed = failed.filter(|demand| demand.answer != Answer::Fit).map(|demand| {
-        let (what, bound) = (&demand.what, &demand.bound);
-        match (demand.found.as_str(), demand.answer) {
-            ("", _) => format!("{what}: {}, the bound is {bound}", demand.found_text()),
-            (found, Answer::CouldNotTell) => {
+    let failed = failed.filter(|requirement| requirement.answer != Fitness::Fit).map(|requirement| {
+        let (what, bound) = (&requirement.what, &requirement.bound);
+        match (requirement.found.as_str(), requirement.answer) {
+            ("", _) => format!("{what}: {}, the bound is {bound}", requirement.found_text()),
+            (found, Fitness::CouldNotTell) => {
                 format!(
                     "{what}: {found} (the bound is {bound}), but most of the time the machine did other work"
                 )
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
     use crate::document::Timeouts;
 
-    fn verdict(outcome: Answer, kubernetes: Answer) -> Verdict {
+    fn verdict(outcome: Fitness, kubernetes: Fitness) -> Verdict {
         let size = |name: &str, answer| Size { name: name.to_owned(), answer, demands: Vec::new() };
         let sizes = vec![size("etcd's guidance", outcome), size("Kubernetes, 100 nodes", kubernetes)];
         Verdict {
@@ -149,12 +150,12 @@ mod tests {
     }
 
     #[test]
-    fn who_is_told_otherwise_is_named() {
-        let said = |outcome, kubernetes| of_whom(&verdict(outcome, kubernetes));
-        assert_eq!(said(Answer::Fit, Answer::Fit), ", for etcd's guidance");
-        assert_eq!(said(Answer::Unfit, Answer::Unfit), ", for etcd's guidance");
+    fn names_a_size_with_a_different_result() {
+        let text = |outcome, kubernetes| scope_text(&verdict(outcome, kubernetes));
+        assert_eq!(text(Fitness::Fit, Fitness::Fit), ", for etcd's guidance");
+        assert_eq!(text(Fitness::Unfit, Fitness::Unfit), ", for etcd's guidance");
         assert_eq!(
-            said(Answer::Fit, Answer::Unfit),
+            text(Fitness::Fit, Fitness::Unfit),
             ", for etcd's guidance; unfit for Kubernetes, 100 nodes"
         );
     }

@@ -1,4 +1,4 @@
-//! What Prometheus is shown.
+//! The Prometheus metrics of `watch`.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -11,10 +11,10 @@ use prometheus::{
 
 use super::Arguments;
 
-/// What the metrics' text begins with.
+/// The start of the metrics text.
 pub(super) const PREFIX: &str = "# HELP graven_disk_watch_";
 
-/// In each decade. With etcd's own buckets (1 ms, doubling) every good disk is in the first.
+/// The bucket bounds within each decade. With etcd's buckets (1 ms, doubling), every good disk falls into the first.
 const STEPS: [f64; 7] = [1.0, 1.5, 2.0, 3.0, 4.0, 6.0, 8.0];
 
 /// From 10 us to 10 s.
@@ -25,12 +25,12 @@ fn buckets() -> Vec<f64> {
     bounds
 }
 
-/// `0.00015`, not `0.00015000000000000001`.
+/// Gives `0.00015` instead of `0.00015000000000000001`.
 fn rounded(bound: f64) -> f64 {
     (bound * 1e6).round() / 1e6
 }
 
-/// All metrics of a watch; shared with who serves them.
+/// Shared between the probe loop and the exporters.
 pub(super) struct Metrics {
     registry: Registry,
     syncs: Histogram,
@@ -41,34 +41,34 @@ pub(super) struct Metrics {
     last_success: Gauge,
     info: IntGaugeVec,
     stall: Duration,
-    /// Bytes and rate.
-    how: [String; 2],
-    /// When the write under way began.
-    begun: Mutex<Option<Instant>>,
+    /// The values of the `bytes` and `rate` labels.
+    settings: [String; 2],
+    /// The start of the write in flight.
+    started: Mutex<Option<Instant>>,
 }
 
 impl Metrics {
     pub(super) fn new(arguments: &Arguments) -> Metrics {
-        let how = [arguments.bytes.to_string(), arguments.rate.to_string()];
-        Metrics::of(&arguments.dir, arguments.stall, how)
+        let settings = [arguments.bytes.to_string(), arguments.rate.to_string()];
+        Metrics::of(&arguments.dir, arguments.stall, settings)
     }
 
-    /// `how`: bytes and rate.
-    pub(super) fn of(dir: &Path, stall: Duration, how: [String; 2]) -> Metrics {
+    /// `settings` are the values of the `bytes` and `rate` labels.
+    pub(super) fn of(dir: &Path, stall: Duration, settings: [String; 2]) -> Metrics {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let labels = HashMap::from([("dir".to_owned(), dir.display().to_string())]);
         let options = |name: &str, help: &str| {
             Opts::new(format!("graven_disk_watch_{name}"), help).const_labels(labels.clone())
         };
-        const SOUND: &str = "names and labels are sound";
-        let counter = |name, help| IntCounter::with_opts(options(name, help)).expect(SOUND);
-        let gauge = |name, help| Gauge::with_opts(options(name, help)).expect(SOUND);
+        const VALID: &str = "metric names and labels are valid";
+        let counter = |name, help| IntCounter::with_opts(options(name, help)).expect(VALID);
+        let gauge = |name, help| Gauge::with_opts(options(name, help)).expect(VALID);
         let histogram =
             HistogramOpts::from(options("sync_duration_seconds", "How long durable writes took."));
         let info = options("info", "How it is watched; always 1.");
         let metrics = Metrics {
             registry: Registry::new(),
-            syncs: Histogram::with_opts(histogram.buckets(buckets())).expect(SOUND),
+            syncs: Histogram::with_opts(histogram.buckets(buckets())).expect(VALID),
             errors: counter("errors_total", "Durable writes that failed."),
             stalls: counter(
                 "stalls_total",
@@ -83,10 +83,10 @@ impl Metrics {
                 "For how long the write under way has been; 0 between writes.",
             ),
             last_success: gauge("last_success_timestamp_seconds", "When a durable write last succeeded."),
-            info: IntGaugeVec::new(info, &["method", "bytes", "rate"]).expect(SOUND),
+            info: IntGaugeVec::new(info, &["method", "bytes", "rate"]).expect(VALID),
             stall,
-            how,
-            begun: Mutex::new(None),
+            settings,
+            started: Mutex::new(None),
         };
         let all: [Box<dyn prometheus::core::Collector>; 7] = [
             Box::new(metrics.syncs.clone()),
@@ -98,25 +98,25 @@ impl Metrics {
             Box::new(metrics.info.clone()),
         ];
         for collector in all {
-            metrics.registry.register(collector).expect("every name is used once");
+            metrics.registry.register(collector).expect("metric names are unique");
         }
         metrics
     }
 
-    /// The method that came to be used.
+    /// Publishes the sync method in use.
     pub(super) fn describe(&self, method: &str) {
-        let [bytes, rate] = &self.how;
+        let [bytes, rate] = &self.settings;
         self.info.with_label_values(&[method, bytes, rate]).set(1);
     }
 
-    /// A write begins.
+    /// Records the start of a write.
     pub(super) fn begin(&self) {
-        *self.begun.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.started.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
-    /// It ended, after so long; without a time it failed.
+    /// Records the end of a write. `took` is `None` if it failed.
     pub(super) fn end(&self, took: Option<Duration>) {
-        let begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let started = self.started.lock().unwrap_or_else(PoisonError::into_inner).take();
         match took {
             Some(took) => {
                 self.syncs.observe(took.as_secs_f64());
@@ -125,22 +125,22 @@ impl Metrics {
             }
             None => self.errors.inc(),
         }
-        if took.or(begun.map(|begun| begun.elapsed())).is_some_and(|took| took > self.stall) {
+        if took.or(started.map(|started| started.elapsed())).is_some_and(|took| took > self.stall) {
             self.stalls.inc();
         }
     }
 
-    /// A write was left out.
+    /// Counts a skipped write.
     pub(super) fn miss(&self) {
         self.missed.inc();
     }
 
-    /// In Prometheus's text format.
+    /// Encodes the metrics in the Prometheus text format.
     pub(super) fn text(&self) -> Vec<u8> {
-        let begun = *self.begun.lock().unwrap_or_else(PoisonError::into_inner);
-        self.in_flight.set(begun.map_or(0.0, |begun| begun.elapsed().as_secs_f64()));
+        let started = *self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        self.in_flight.set(started.map_or(0.0, |started| started.elapsed().as_secs_f64()));
         let mut text = Vec::new();
-        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("memory takes it");
+        TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to a Vec cannot fail");
         text
     }
 }

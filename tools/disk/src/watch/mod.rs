@@ -1,7 +1,7 @@
-//! `graven-disk watch`: one durable write now and then, beside a live member, as a histogram for Prometheus.
+//! `graven-disk watch`: makes periodic durable writes next to a live member and exports their latency to Prometheus.
 //!
-//! It overwrites blocks of a small file of its own, which was written before, through the log's file layer: what it sees is
-//! what the log's appends see. At the default of one a second it costs the disk nothing that would be noticed.
+//! It overwrites blocks of a small, preallocated file through the log's I/O layer, so it sees the same latency as log
+//! appends. The default of one write per second adds no noticeable load.
 
 mod metrics;
 mod probe;
@@ -25,40 +25,41 @@ use textfile::TextFile;
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("to").required(true).multiple(true))]
 pub(crate) struct Arguments {
-    /// Directory on the disk to watch: beside the member's, not in it. Only a directory made in it is written to.
+    /// Directory on the disk to watch, outside the member's data directory. Only a temporary subdirectory is written
+    /// to.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Serve the metrics at http://ADDRESS/metrics; HOST:PORT, with port 0 a free one, which is printed.
+    /// Serve the metrics at http://ADDRESS/metrics. ADDRESS is HOST:PORT; port 0 picks a free port and prints it.
     #[arg(long, value_name = "ADDRESS", group = "to")]
     pub(crate) listen: Option<String>,
-    /// Keep the metrics in FILE, whose name ends in .prom, for node-exporter's textfile collector.
+    /// Write the metrics to FILE for node-exporter's textfile collector. The name must end in .prom.
     #[arg(long, value_name = "FILE", group = "to")]
     pub(crate) textfile: Option<PathBuf>,
-    /// Durable writes a second: at least 0.001, at most 10.
+    /// Durable writes per second, from 0.001 to 10.
     #[arg(long, value_name = "COUNT", default_value = "1", value_parser = rate)]
     pub(crate) rate: f64,
-    /// Bytes of a write: a multiple of 4096, at most 1 MiB.
+    /// Size of a write: a multiple of 4096, at most 1 MiB.
     #[arg(long, value_name = "BYTES", default_value = "4096", value_parser = size)]
     pub(crate) bytes: usize,
-    /// Count a write that takes longer as a stall. Etcd's leaders beat every 100 ms by default.
+    /// Count a slower write as a stall. etcd's default heartbeat interval is 100 ms.
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = time)]
     pub(crate) stall: Duration,
     /// How writes are made durable.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) method: WalMethod,
-    /// Watch memory, where DIR lies on a tmpfs.
+    /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,
 }
 
-/// More would be a load, and no watch.
-const FASTEST: f64 = 10.0;
-/// Less would see nothing: four an hour.
-const SLOWEST: f64 = 0.001;
+/// A higher rate would be a load test.
+const MAX_RATE: f64 = 10.0;
+/// About four writes per hour. A lower rate would detect nothing.
+const MIN_RATE: f64 = 0.001;
 
 fn rate(text: &str) -> std::result::Result<f64, String> {
-    let found = text.parse::<f64>().ok().filter(|rate| (SLOWEST..=FASTEST).contains(rate));
-    found.ok_or_else(|| format!("give a number from {SLOWEST} to {FASTEST} writes a second"))
+    let found = text.parse::<f64>().ok().filter(|rate| (MIN_RATE..=MAX_RATE).contains(rate));
+    found.ok_or_else(|| format!("give a number from {MIN_RATE} to {MAX_RATE} writes a second"))
 }
 
 fn size(text: &str) -> std::result::Result<usize, String> {
@@ -68,10 +69,10 @@ fn size(text: &str) -> std::result::Result<usize, String> {
         .ok_or_else(|| "give a multiple of 4096, at most 1048576".to_owned())
 }
 
-/// Its own name, so that a disk can be qualified while it is watched.
+/// A separate directory name, so that `qualify` can run on a disk that is being watched.
 const MAKER: Maker = Maker { program: "graven-disk-watch", option: "another DIR" };
 
-/// Ends when it is asked to, which is the usual end: the exit code is 0 then.
+/// Runs until a signal arrives. That is the normal way to stop it, so the exit code is 0.
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
     guard::check_no_member(&arguments.dir)?;
@@ -79,28 +80,28 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     guard::check_space(&arguments.dir, Probe::file_bytes(arguments.bytes), "free some")?;
     let stop = Stop::listen()?;
     let metrics = Arc::new(Metrics::new(arguments));
-    // Before anything is written: an address in use is a bad request.
+    // Bind first, so that an address in use is rejected before anything is written.
     if let Some(address) = &arguments.listen {
         let bound = serve::listen(address, Arc::clone(&metrics))?;
         say(format_args!("listening on http://{bound}/metrics"));
     }
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
     if let Some(file) = &mut textfile {
-        file.keep(Arc::clone(&metrics))?;
+        file.start(Arc::clone(&metrics))?;
     }
     if let Some(file) = &arguments.textfile {
         say(format_args!("writing to {}", file.display()));
     }
-    let seen = watch(arguments, dir.path().join("watch"), &metrics, textfile.as_ref(), &stop);
+    let latencies = watch(arguments, dir.path().join("watch"), &metrics, textfile.as_ref(), &stop);
     drop(textfile);
     drop(dir);
-    let seen = seen?;
+    let latencies = latencies?;
     note(format_args!(
         "graven-disk: {} durable writes: p50 {}, p99 {}, longest {}",
-        seen.count(),
-        micros(seen.micros(0.5)),
-        micros(seen.micros(0.99)),
-        micros(seen.micros(1.0)),
+        latencies.count(),
+        micros(latencies.micros(0.5)),
+        micros(latencies.micros(0.99)),
+        micros(latencies.micros(1.0)),
     ));
     Ok(Outcome::Fit)
 }
@@ -115,12 +116,12 @@ fn watch(
     let mut probe = Probe::create(path, arguments)?;
     metrics.describe(&probe.method());
     let period = Duration::from_secs_f64(1.0 / arguments.rate);
-    let mut seen = Latencies::new();
+    let mut latencies = Latencies::new();
     let mut due = Instant::now();
     loop {
         match stop.sleep(due.saturating_duration_since(Instant::now())) {
             Ok(()) => {}
-            Err(Error::Interrupted) => return Ok(seen),
+            Err(Error::Interrupted) => return Ok(latencies),
             Err(error) => return Err(error),
         }
         metrics.begin();
@@ -128,10 +129,10 @@ fn watch(
         match probe.write() {
             Ok(()) => {
                 let took = before.elapsed();
-                seen.record(took);
+                latencies.record(took);
                 metrics.end(Some(took));
             }
-            // A watch that goes away with the disk's first error would miss what it is for.
+            // Keep running, because disk errors are what the watch is meant to report.
             Err(error) => {
                 metrics.end(None);
                 note(format_args!("graven-disk: {error}"));
@@ -140,14 +141,14 @@ fn watch(
         due += period;
         let now = Instant::now();
         while due < now {
-            // What a stall made impossible is not made up for: that would be a burst.
+            // Skip the writes missed during a stall, to avoid a burst.
             due += period;
             metrics.miss();
         }
         if let Some(file) = textfile {
             file.check()?;
-            // Who asked for a file wants to see that it works.
-            if seen.count() == 1 {
+            // Publish the first write immediately, so that the user sees that it works.
+            if latencies.count() == 1 {
                 file.refresh();
             }
         }

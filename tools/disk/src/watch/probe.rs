@@ -1,4 +1,4 @@
-//! The file that is written to.
+//! The file that `watch` writes to.
 
 use std::path::PathBuf;
 
@@ -7,22 +7,22 @@ use wal::{Access, File, Io, Method, OsIo};
 
 use super::Arguments;
 
-/// Writes until the first is overwritten.
+/// The number of blocks in the file.
 const WRITES: u64 = 64;
 
-/// A small file, written before, whose blocks are overwritten in turn.
+/// A small, preallocated file whose blocks are overwritten in rotation.
 pub(super) struct Probe {
     path: PathBuf,
     io: OsIo,
-    asked: Method,
-    /// None after an error: what it has in memory may not be what is on the disk.
+    requested: Method,
+    /// `None` after an error, when the cached contents may differ from the disk.
     file: Option<Box<dyn File>>,
     bytes: Aligned,
     next: u64,
 }
 
 impl Probe {
-    /// Length of the file for writes of so many bytes.
+    /// The file size for writes of `bytes` bytes.
     pub(super) fn file_bytes(bytes: usize) -> u64 {
         WRITES * bytes as u64
     }
@@ -30,41 +30,41 @@ impl Probe {
     pub(super) fn create(path: PathBuf, arguments: &Arguments) -> Result<Probe> {
         let mut bytes = Aligned::new(arguments.bytes);
         bytes.as_mut_slice().fill(0x5a);
-        let asked = arguments.method.method();
-        let mut probe = Probe { path, io: OsIo::new(), asked, file: None, bytes, next: 0 };
+        let requested = arguments.method.method();
+        let mut probe = Probe { path, io: OsIo::new(), requested, file: None, bytes, next: 0 };
         probe.open()?;
         Ok(probe)
     }
 
     fn open(&mut self) -> Result<()> {
         let io = |what| Error::io(what, &self.path);
-        let mut file = self.io.open(&self.path, Access::Create, self.asked).map_err(io("open"))?;
+        let mut file = self.io.open(&self.path, Access::Create, self.requested).map_err(io("open"))?;
         let length = self.bytes.as_slice().len();
         file.allocate(Self::file_bytes(length)).map_err(io("allocate"))?;
         for number in 0..WRITES {
             let written = file.write(number * length as u64, self.bytes.as_slice()).map_err(io("write"))?;
-            whole(written, length).map_err(io("write"))?;
+            check_full_write(written, length).map_err(io("write"))?;
         }
         file.sync().map_err(io("sync"))?;
         self.file = Some(file);
         Ok(())
     }
 
-    /// How writes are made durable, as the metrics name it.
+    /// The name of the sync method in use.
     pub(super) fn method(&self) -> String {
         let chosen = self.file.as_ref().map(|file| file.chosen().method);
-        WalMethod::from(chosen.unwrap_or(self.asked)).name()
+        WalMethod::from(chosen.unwrap_or(self.requested)).name()
     }
 
-    /// One durable write. After one that failed the file is made anew first.
+    /// Makes one durable write. After a failure, it first rewrites the file.
     pub(super) fn write(&mut self) -> Result<()> {
         if self.file.is_none() {
             self.open()?;
         }
         let length = self.bytes.as_slice().len();
-        let file = self.file.as_mut().expect("it was opened above");
+        let file = self.file.as_mut().expect("opened above");
         let written = file.write_durable(self.next * length as u64, self.bytes.as_slice());
-        let written = written.and_then(|written| whole(written, length));
+        let written = written.and_then(|written| check_full_write(written, length));
         if written.is_err() {
             self.file = None;
         }
@@ -73,6 +73,6 @@ impl Probe {
     }
 }
 
-fn whole(written: usize, length: usize) -> std::io::Result<()> {
+fn check_full_write(written: usize, length: usize) -> std::io::Result<()> {
     if written == length { Ok(()) } else { Err(std::io::ErrorKind::WriteZero.into()) }
 }

@@ -1,4 +1,4 @@
-//! Just enough HTTP/1.1 for who asks for metrics.
+//! A minimal HTTP/1.1 server for the metrics endpoint.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,45 +11,43 @@ use measure::{Error, Result};
 
 use super::metrics::Metrics;
 
-/// Scrapes at a time; further ones are hung up on.
-const MOST: usize = 8;
-/// A request's head is not longer...
-const LONGEST_HEAD: u64 = 8 << 10;
-/// ...and does not take longer to come.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Further connections are closed immediately.
+const MAX_CONNECTIONS: usize = 8;
+const MAX_HEAD_BYTES: u64 = 8 << 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves from threads of its own until the process ends. Returns the address, with the port that was found.
+/// Serves on background threads until the process exits. Returns the bound address.
 pub(super) fn listen(address: &str, metrics: Arc<Metrics>) -> Result<SocketAddr> {
-    let refused = |error: io::Error| {
+    let error_text = |error: io::Error| {
         Error::Usage(format!(
             "--listen {address}: {error}: give an address of this machine and a free port, as 127.0.0.1:9470"
         ))
     };
-    let listener = TcpListener::bind(address).map_err(refused)?;
-    let bound = listener.local_addr().map_err(refused)?;
+    let listener = TcpListener::bind(address).map_err(error_text)?;
+    let bound = listener.local_addr().map_err(error_text)?;
     thread::Builder::new()
         .name("serve".to_owned())
         .spawn(move || accept(&listener, &metrics))
-        .map_err(refused)?;
+        .map_err(error_text)?;
     Ok(bound)
 }
 
 fn accept(listener: &TcpListener, metrics: &Arc<Metrics>) {
     let busy = Arc::new(AtomicUsize::new(0));
     for stream in listener.incoming() {
-        // Out of descriptors, or the peer has gone: the next one may do better.
+        // Accept errors are transient: no file descriptors are left, or the peer has disconnected.
         let Ok(stream) = stream else {
             thread::sleep(Duration::from_millis(10));
             continue;
         };
-        if busy.fetch_add(1, Ordering::Relaxed) >= MOST {
+        if busy.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
             busy.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
         let (own, metrics) = (Arc::clone(&busy), Arc::clone(metrics));
         let spawned = thread::Builder::new().name("scrape".to_owned()).spawn(move || {
-            // A scraper that goes away is its own affair.
-            let _ = answer(stream, &metrics);
+            // Ignore a scraper that disconnects.
+            let _ = respond(stream, &metrics);
             own.fetch_sub(1, Ordering::Relaxed);
         });
         if spawned.is_err() {
@@ -58,9 +56,9 @@ fn accept(listener: &TcpListener, metrics: &Arc<Metrics>) {
     }
 }
 
-fn answer(mut stream: TcpStream, metrics: &Metrics) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+fn respond(mut stream: TcpStream, metrics: &Metrics) -> io::Result<()> {
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let head = head(&mut stream)?;
     let line = head.split(|&byte| byte == b'\r' || byte == b'\n').next().unwrap_or_default();
     let mut words = line.split(|&byte| byte == b' ');
@@ -82,14 +80,14 @@ fn answer(mut stream: TcpStream, metrics: &Metrics) -> io::Result<()> {
     stream.flush()
 }
 
-/// Up to the empty line, or to the end of what is taken.
+/// Reads the request head, up to the empty line or the size limit.
 fn head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    let mut stream = stream.take(LONGEST_HEAD);
-    let mut piece = [0; 1024];
+    let mut stream = stream.take(MAX_HEAD_BYTES);
+    let mut chunk = [0; 1024];
     loop {
-        let read = stream.read(&mut piece)?;
-        head.extend_from_slice(&piece[..read]);
+        let read = stream.read(&mut chunk)?;
+        head.extend_from_slice(&chunk[..read]);
         let ended = head.windows(4).any(|bytes| bytes == b"\r\n\r\n")
             || head.windows(2).any(|bytes| bytes == b"\n\n");
         if read == 0 || ended {

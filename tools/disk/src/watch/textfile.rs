@@ -1,4 +1,4 @@
-//! A file for node-exporter's textfile collector.
+//! Exports the metrics to a file for node-exporter's textfile collector.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -12,21 +12,21 @@ use measure::{Error, Result, guard};
 
 use super::metrics::{Metrics, PREFIX};
 
-/// How old the content may become: what Prometheus's usual scrape intervals do not notice.
+/// Shorter than the usual Prometheus scrape intervals.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Replaced as a whole, by a thread of its own: while a durable write hangs the file has to say so. Gone at the end: figures
-/// of a watch that has ended must not look like today's.
+/// A separate thread replaces the file atomically, so that it also shows a hanging write. The file is removed on drop,
+/// so that stale figures do not look current.
 pub(super) struct TextFile {
     path: PathBuf,
-    /// Where the next content is written; the collector does not read names that end so.
+    /// The temporary file. The collector ignores its extension.
     next: PathBuf,
     writer: Option<(Sender<()>, JoinHandle<()>)>,
     failed: Arc<Mutex<Option<Error>>>,
 }
 
 impl TextFile {
-    /// Refuses what cannot be written, and a file that is somebody else's.
+    /// Fails if the path is not writable or holds a foreign file.
     pub(super) fn new(path: &Path) -> Result<TextFile> {
         if path.extension().is_none_or(|ext| ext != "prom") {
             let path = path.display();
@@ -42,12 +42,12 @@ impl TextFile {
         Ok(TextFile { path: path.to_owned(), next, writer: None, failed: Arc::default() })
     }
 
-    /// Begins to write the metrics: at once, and at intervals.
-    pub(super) fn keep(&mut self, metrics: Arc<Metrics>) -> Result<()> {
-        self.keep_at(INTERVAL, metrics)
+    /// Writes the metrics now and then periodically.
+    pub(super) fn start(&mut self, metrics: Arc<Metrics>) -> Result<()> {
+        self.start_with_interval(INTERVAL, metrics)
     }
 
-    fn keep_at(&mut self, interval: Duration, metrics: Arc<Metrics>) -> Result<()> {
+    fn start_with_interval(&mut self, interval: Duration, metrics: Arc<Metrics>) -> Result<()> {
         replace(&self.next, &self.path, &metrics)?;
         let (wake, woken) = mpsc::channel();
         let (next, path, failed) = (self.next.clone(), self.path.clone(), Arc::clone(&self.failed));
@@ -64,15 +64,15 @@ impl TextFile {
         Ok(())
     }
 
-    /// The metrics have changed so much that nobody should wait for them.
+    /// Requests an immediate update.
     pub(super) fn refresh(&self) {
         if let Some((wake, _)) = &self.writer {
-            // A thread that has ended left the reason.
+            // If the thread has exited, `check` reports its error.
             let _ = wake.send(());
         }
     }
 
-    /// An error if the file could not be written.
+    /// Returns the error if an update has failed.
     pub(super) fn check(&self) -> Result<()> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
@@ -83,13 +83,13 @@ impl Drop for TextFile {
         let Some((wake, thread)) = self.writer.take() else { return };
         drop(wake);
         let _ = thread.join();
-        // What cannot be removed says by its timestamp how old it is.
+        // If removal fails, the timestamp metric shows that the file is stale.
         let _ = fs::remove_file(&self.path);
         let _ = fs::remove_file(&self.next);
     }
 }
 
-/// A file that is there has to begin as ours do: it is replaced, and removed at the end.
+/// An existing file must start like ours, because it will be replaced and finally removed.
 fn check_is_ours(path: &Path) -> Result<()> {
     let Ok(found) = path.symlink_metadata() else { return Ok(()) };
     let mut begin = vec![0; PREFIX.len()];
@@ -98,7 +98,7 @@ fn check_is_ours(path: &Path) -> Result<()> {
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "--textfile {}: is there, and not from a watch: give another name, or move it away",
+        "--textfile {}: exists and is not from a watch: give another name, or move it away",
         path.display()
     )))
 }
@@ -130,18 +130,18 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_hangs_is_seen_in_the_file() {
+    fn the_file_shows_a_hanging_write() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("watch.prom");
         let metrics = metrics();
         let mut file = TextFile::new(&path).unwrap();
-        file.keep_at(Duration::from_millis(10), Arc::clone(&metrics)).unwrap();
+        file.start_with_interval(Duration::from_millis(10), Arc::clone(&metrics)).unwrap();
         assert_eq!(in_flight(&path), 0.0);
         metrics.begin();
-        // Nothing is ever heard of that write again.
-        let begun = Instant::now();
+        // The write never completes.
+        let started = Instant::now();
         while in_flight(&path) < 0.05 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "the file is not kept up to date");
+            assert!(started.elapsed() < Duration::from_secs(60), "the file is not kept up to date");
         }
         file.check().unwrap();
         drop(file);
@@ -149,34 +149,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_from_a_watch_is_neither_replaced_nor_removed() {
+    fn never_replaces_or_removes_a_foreign_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.prom");
         for content in ["# HELP node_boot_time_seconds\n", "", "# HELP graven_disk"] {
             fs::write(&path, content).unwrap();
-            let refused = TextFile::new(&path).err().unwrap().to_string();
-            assert!(refused.contains("not from a watch"), "{refused}");
+            let error_text = TextFile::new(&path).err().unwrap().to_string();
+            assert!(error_text.contains("not from a watch"), "{error_text}");
             assert_eq!(fs::read_to_string(&path).unwrap(), content);
         }
-        // What a watch that was killed has left is ours.
+        // A file left by a killed watch is accepted.
         fs::write(&path, metrics().text()).unwrap();
         drop(TextFile::new(&path).unwrap());
-        assert!(path.exists(), "nothing was written, so that nothing is removed");
-        TextFile::new(&path).unwrap().keep(metrics()).unwrap();
+        assert!(path.exists(), "a file that was never written is not removed");
+        TextFile::new(&path).unwrap().start(metrics()).unwrap();
         assert!(!path.exists());
     }
 
     #[test]
-    fn a_file_that_cannot_be_written_any_more_ends_the_watch() {
+    fn reports_a_failed_update() {
         let dir = tempfile::tempdir().unwrap();
         let inner = dir.path().join("inner");
         fs::create_dir(&inner).unwrap();
         let mut file = TextFile::new(&inner.join("watch.prom")).unwrap();
-        file.keep_at(Duration::from_millis(5), metrics()).unwrap();
+        file.start_with_interval(Duration::from_millis(5), metrics()).unwrap();
         fs::rename(&inner, dir.path().join("gone")).unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         while file.check().is_ok() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "nobody hears of it");
+            assert!(started.elapsed() < Duration::from_secs(60), "the error is never reported");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `graven-disk` with what cannot work: one line that says what and what to do, exit code 2, nothing written.
+//! Invalid input gives exit code 2 and a one-line error with advice, and writes nothing.
 
 use std::fs;
 use std::path::Path;
@@ -6,21 +6,21 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use super::{assert_refused, disk, entries, quick};
+use super::{assert_rejected, disk, entries, quick};
 use crate::reserve_port;
 
 #[test]
-fn places_that_are_no_directory_on_a_disk() {
+fn rejects_a_path_that_is_not_a_directory() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "content").unwrap();
-    assert_refused(&quick(&file, &[]), "is not a directory: give one");
-    assert_refused(&quick(&dir.path().join("absent"), &[]), "(os error 2): give a directory that is there");
-    assert_eq!(entries(dir.path()), ["file"], "what was there is there, and nothing else");
+    assert_rejected(&quick(&file, &[]), "is not a directory: give one");
+    assert_rejected(&quick(&dir.path().join("absent"), &[]), "(os error 2): give a directory that is there");
+    assert_eq!(entries(dir.path()), ["file"], "the directory is unchanged");
 }
 
 #[test]
-fn contradictory_and_unknown_words() {
+fn rejects_contradictory_and_unknown_arguments() {
     let dir = TempDir::new().unwrap();
     let cases: [(&[&str], &str); 12] = [
         (&["--p99", "-3ms"], "give a time longer than none"),
@@ -42,18 +42,18 @@ fn contradictory_and_unknown_words() {
         (&["--method", "hope"], "--method"),
         (&["--json", "/nonexistent/report.json"], "--json /nonexistent/report.json: cannot be written"),
     ];
-    for (words, expected) in cases {
-        assert_refused(&quick(dir.path(), words), expected);
+    for (args, expected) in cases {
+        assert_rejected(&quick(dir.path(), args), expected);
     }
-    assert_refused(&disk(&[]).output().unwrap(), "graven-disk --help");
-    assert_refused(&disk(&["qualify"]).output().unwrap(), "DIR");
-    // The help that has the flag which was meant.
-    assert_refused(&disk(&["qualify", "--jsn"]).output().unwrap(), "see graven-disk qualify --help");
-    assert_refused(
+    assert_rejected(&disk(&[]).output().unwrap(), "graven-disk --help");
+    assert_rejected(&disk(&["qualify"]).output().unwrap(), "DIR");
+    // The error points to the help of the right subcommand.
+    assert_rejected(&disk(&["qualify", "--jsn"]).output().unwrap(), "see graven-disk qualify --help");
+    assert_rejected(
         &disk(&["honesty", "verify", "--jsn"]).output().unwrap(),
         "see graven-disk honesty verify --help",
     );
-    assert_refused(&disk(&["report", "/nonexistent"]).output().unwrap(), "cannot be read");
+    assert_rejected(&disk(&["report", "/nonexistent"]).output().unwrap(), "cannot be read");
     let report = dir.path().join("report.json");
     for (text, expected) in [
         ("not JSON", "is not a report"),
@@ -62,13 +62,13 @@ fn contradictory_and_unknown_words() {
         (r#"{"format":"graven-disk","version":1,"kind":"qualify"}"#, "is a damaged report"),
     ] {
         fs::write(&report, text).unwrap();
-        assert_refused(&disk(&["report"]).arg(&report).output().unwrap(), expected);
+        assert_rejected(&disk(&["report"]).arg(&report).output().unwrap(), expected);
     }
     assert_eq!(entries(dir.path()), ["report.json"]);
 }
 
 #[test]
-fn a_watch_that_makes_no_sense() {
+fn rejects_invalid_watch_arguments() {
     let dir = TempDir::new().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
@@ -80,23 +80,23 @@ fn a_watch_that_makes_no_sense() {
         (&["--listen", "here"], "as 127.0.0.1:9470"),
         (&["--listen", &taken], "give an address of this machine and a free port"),
         (&["--listen", "127.0.0.1:0", "--rate", "11"], "from 0.001 to 10"),
-        // As long a period as no clock can hold.
+        // The period of this rate overflows `Duration`.
         (&["--listen", "127.0.0.1:0", "--rate", "1e-20"], "from 0.001 to 10"),
         (&["--listen", "127.0.0.1:0", "--bytes", "4095"], "a multiple of 4096"),
         (&["--textfile", "/tmp/figures"], "names that end in .prom"),
         (&["--textfile", "/nonexistent/figures.prom"], "cannot be written"),
-        (&["--textfile", foreign.to_str().unwrap()], "is there, and not from a watch"),
+        (&["--textfile", foreign.to_str().unwrap()], "exists and is not from a watch"),
     ];
-    for (words, expected) in cases {
-        assert_refused(&disk(&["watch"]).arg(dir.path()).args(words).output().unwrap(), expected);
+    for (args, expected) in cases {
+        assert_rejected(&disk(&["watch"]).arg(dir.path()).args(args).output().unwrap(), expected);
     }
     assert_eq!(entries(dir.path()), ["node.prom"]);
     assert_eq!(fs::read_to_string(&foreign).unwrap(), "# HELP node_load1\n");
 }
 
-/// Below a member's data directory nobody but the member makes files: it is copied, replaced and counted as a whole.
+/// Only the member may create files in its data directory, which is copied, replaced and measured as a whole.
 #[test]
-fn a_watch_in_a_members_data() {
+fn rejects_a_watch_inside_a_data_directory() {
     let dir = TempDir::new().unwrap();
     let [graven, etcd] = ["graven", "etcd"].map(|name| dir.path().join(name));
     fs::create_dir_all(graven.join("member")).unwrap();
@@ -104,30 +104,30 @@ fn a_watch_in_a_members_data() {
     fs::create_dir_all(etcd.join("member/wal")).unwrap();
     for inside in [graven.clone(), graven.join("member"), etcd.clone(), etcd.join("member/wal")] {
         let output = disk(&["watch", "--allow-tmpfs", "--listen", "127.0.0.1:0"]).arg(&inside).output();
-        assert_refused(&output.unwrap(), "is in the data directory of a member");
+        assert_rejected(&output.unwrap(), "is in the data directory of a member");
         assert!(!entries(&inside).iter().any(|name| name.ends_with(".work")));
     }
 }
 
 #[test]
-fn honesty_says_what_is_missing() {
+fn honesty_errors_give_advice() {
     let (_port, closed) = reserve_port();
     let dir = TempDir::new().unwrap();
-    let refused = |words: &[&str], expected: &str| {
-        assert_refused(&disk(&["honesty"]).args(words).arg(dir.path()).output().unwrap(), expected);
+    let rejected = |args: &[&str], expected: &str| {
+        assert_rejected(&disk(&["honesty"]).args(args).arg(dir.path()).output().unwrap(), expected);
     };
-    refused(&["verify"], "--record <FILE>|--witness <HOST:PORT>");
-    refused(&["verify", "--witness", &closed], "or give a copy of that by --record");
+    rejected(&["verify"], "--record <FILE>|--witness <HOST:PORT>");
+    rejected(&["verify", "--witness", &closed], "or give a copy of that by --record");
     for command in ["verify", "write"] {
-        refused(&[command, "--witness", "foo"], "give HOST:PORT of the machine");
+        rejected(&[command, "--witness", "foo"], "give HOST:PORT of the machine");
     }
-    refused(&["write", "--witness", &closed], "start `graven-disk honesty witness` there first");
+    rejected(&["write", "--witness", &closed], "start `graven-disk honesty witness` there first");
     let help = disk(&["honesty", "write", "--help"]).output().unwrap();
     assert!(String::from_utf8_lossy(&help.stdout).contains("32MiB or more"));
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_left_alone() {
+fn never_touches_a_foreign_work_directory() {
     let dir = TempDir::new().unwrap();
     let foreign = dir.path().join("graven-disk.work");
     fs::create_dir(&foreign).unwrap();
@@ -139,12 +139,12 @@ fn a_directory_of_somebody_else_is_left_alone() {
     assert_eq!(entries(&foreign), ["precious"]);
 }
 
-/// Runs a script in mount and user namespaces of its own: mounts made in it are gone with it. The script's `$1` is an empty
-/// directory, `$2` the program.
+/// Runs a script in its own mount namespace, so that its mounts disappear with it. `$1` is an empty directory and `$2`
+/// is the binary.
 ///
 /// # Panics
 ///
-/// Where such namespaces are refused: then these refusals are not tested, and that must not go unnoticed.
+/// If namespaces are not permitted, so that these tests are not skipped silently.
 fn in_namespace(script: &str) -> Output {
     let dir = TempDir::new().unwrap();
     let program = env!("CARGO_BIN_EXE_graven-disk");
@@ -157,25 +157,25 @@ fn in_namespace(script: &str) -> Output {
         let mut command = Command::new("unshare");
         command.args(extra).args(["--mount", "true"]).output().is_ok_and(|output| output.status.success())
     };
-    // Root needs no user namespace, and others may be allowed one.
+    // Root needs no user namespace. Other users may be allowed to create one.
     if probe(&[]) {
         return unshare(&[]);
     }
-    assert!(probe(&["--map-root-user"]), "no mount namespace can be had here: mounts cannot be tested");
+    assert!(probe(&["--map-root-user"]), "these tests need mount namespaces, which are not permitted here");
     unshare(&["--map-root-user"])
 }
 
 #[test]
-fn a_read_only_mount() {
+fn rejects_a_read_only_mount() {
     let script = r#"mount -t tmpfs -o size=1m none "$1"; mkdir "$1/d"; mount -o remount,ro "$1"
         exec "$2" qualify --quick --allow-tmpfs "$1/d""#;
-    assert_refused(&in_namespace(script), "cannot be written to: Read-only file system");
+    assert_rejected(&in_namespace(script), "cannot be written to: Read-only file system");
 }
 
 #[test]
-fn memory_is_no_disk_unless_asked_for() {
+fn rejects_tmpfs_unless_allowed() {
     let script = r#"mount -t tmpfs -o size=512m none "$1"; mkdir "$1/d"; exec "$2" qualify --quick "$1/d""#;
-    assert_refused(&in_namespace(script), "lies on a tmpfs, which is memory");
+    assert_rejected(&in_namespace(script), "lies on a tmpfs, which is memory");
     let script = r#"mount -t tmpfs -o size=512m none "$1"; mkdir "$1/d"
         "$2" qualify --quick --phases environment --allow-tmpfs "$1/d"; ls -A "$1/d""#;
     let output = in_namespace(script);
@@ -185,20 +185,20 @@ fn memory_is_no_disk_unless_asked_for() {
 }
 
 #[test]
-fn too_little_space() {
+fn rejects_a_disk_with_too_little_space() {
     let script = r#"mount -t tmpfs -o size=80m none "$1"; mkdir "$1/d"
         exec "$2" qualify --allow-tmpfs --phases matrix "$1/d""#;
-    assert_refused(&in_namespace(script), "has too little space: ");
+    assert_rejected(&in_namespace(script), "has too little space: ");
     let script = r#"mount -t tmpfs -o size=60m none "$1"; mkdir "$1/d"
         exec "$2" watch --listen 127.0.0.1:0 --allow-tmpfs "$1/d""#;
-    assert_refused(&in_namespace(script), "free some");
+    assert_rejected(&in_namespace(script), "free some");
 }
 
 #[test]
-fn a_block_device() {
+fn rejects_a_block_device() {
     // The test's own device node, which `nodev` keeps from being opened.
     let script =
         r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0; exec "$2" qualify --quick "$1/disk""#;
-    assert_refused(&in_namespace(script), "is a block device, and writing to it");
-    assert_refused(&quick(Path::new("/dev/null"), &[]), "is not a directory");
+    assert_rejected(&in_namespace(script), "is a block device, and writing to it");
+    assert_rejected(&quick(Path::new("/dev/null"), &[]), "is not a directory");
 }

@@ -1,4 +1,4 @@
-//! `graven-disk report` and `compare` of files: what they show, and what they refuse.
+//! `graven-disk report` and `compare` on saved reports.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,27 +7,27 @@ use std::process::Output;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::assert_refused;
+use super::assert_rejected;
 
-/// A run on an ordinary disk, as each version of the format has it. Later versions have to read it too. Beside each a list of what
-/// it holds: a path and a kind of value a line.
+/// One report per format version, from an ordinary disk. Later versions must still read them. Each has a `.fields` file
+/// that lists its JSON paths and value types.
 const REPORTS: [&str; 2] = ["qualify-1", "qualify-2"];
-/// A prediction as version 1 computed it, and one that was measured.
+/// Version 1 computed its prediction; version 2 measures it.
 const PREDICTED: [&str; 2] = ["Computed from a model", "Measured: a member in a process of its own"];
 
 fn file(name: &str, ending: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reports").join(name).with_extension(ending)
 }
 
-fn disk(words: &[&str], files: &[&Path]) -> Output {
-    super::disk(words).args(files).output().unwrap()
+fn disk(args: &[&str], files: &[&Path]) -> Output {
+    super::disk(args).args(files).output().unwrap()
 }
 
 fn read(name: &str) -> Value {
     serde_json::from_str(&fs::read_to_string(file(name, "json")).unwrap()).unwrap()
 }
 
-/// The newest.
+/// The report in the newest format.
 fn report() -> Value {
     read(REPORTS[1])
 }
@@ -38,7 +38,7 @@ fn written(dir: &TempDir, name: &str, report: &Value) -> PathBuf {
     path
 }
 
-/// Every path to a value with its kind; elements of lists share a path.
+/// Collects the path and type of every value. The elements of an array share one path.
 fn fields(value: &Value, path: &str, found: &mut Vec<String>) {
     match value {
         Value::Object(entries) => {
@@ -62,9 +62,9 @@ fn fields_text(report: &Value) -> String {
     found.join("\n") + "\n"
 }
 
-/// Whoever renames, moves or retypes a field has to raise the version and to keep reading these files.
+/// Renaming, moving or retyping a field requires a new format version, and these files must remain readable.
 #[test]
-fn the_document_keeps_its_fields() {
+fn the_report_format_is_stable() {
     for (version, (name, predicted)) in REPORTS.into_iter().zip(PREDICTED).enumerate() {
         let found = fields_text(&read(name));
         if std::env::var_os("UPDATE_FIELDS").is_some() {
@@ -75,8 +75,8 @@ fn the_document_keeps_its_fields() {
         assert_eq!(renamed["version"], version + 1);
         let commit = renamed.as_object_mut().unwrap().remove("commit").unwrap();
         renamed["log"] = commit;
-        assert_ne!(fields_text(&renamed), found, "a planted change is seen");
-        // The program of today understands it in whole.
+        assert_ne!(fields_text(&renamed), found, "a renamed field is detected");
+        // The current binary reads every part of it.
         let output = disk(&["report"], &[&file(name, "json")]);
         let text = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
@@ -87,7 +87,7 @@ fn the_document_keeps_its_fields() {
 }
 
 #[test]
-fn two_disks_side_by_side() {
+fn compares_two_disks() {
     let dir = TempDir::new().unwrap();
     let mut faster = report();
     for puts in faster["prediction"]["puts"].as_array_mut().unwrap() {
@@ -105,15 +105,15 @@ fn two_disks_side_by_side() {
     let puts = text.lines().find(|line| line.contains("predicted puts/s, 64 clients")).unwrap();
     assert!(puts.trim_end().ends_with("* |"), "the faster one is marked: {puts}");
     let syncs = text.lines().find(|line| line.contains("p50 of a sync")).unwrap();
-    assert!(!syncs.contains('*'), "equal figures have no best: {syncs}");
+    assert!(!syncs.contains('*'), "equal figures are not marked: {syncs}");
     assert!(text.contains("records/s, 1,024 writers") && text.contains("puts/s, 1,000 clients"), "{text}");
     let html = fs::read_to_string(page).unwrap();
     assert!(html.contains("fast sustains 3 times the puts of slow"), "the page's headline");
 }
 
-/// Sentences would make a row of 260 characters.
+/// Full sentences in the table would make a row 260 characters wide.
 #[test]
-fn findings_stand_below_the_table() {
+fn prints_findings_below_the_table() {
     let dir = TempDir::new().unwrap();
     let mut stalls = report();
     let stall = r#"{"kind":"fall","at":17,"before_us":90.0,"after_us":900.0}"#;
@@ -129,7 +129,7 @@ fn findings_stand_below_the_table() {
 }
 
 #[test]
-fn files_that_cannot_be_compared() {
+fn rejects_files_that_cannot_be_compared() {
     let dir = TempDir::new().unwrap();
     let good = written(&dir, "good.json", &report());
     let with = |name: &str, field: &str, value: Value| {
@@ -148,9 +148,9 @@ fn files_that_cannot_be_compared() {
         (with("quick.json", "quick", (!report()["quick"].as_bool().unwrap()).into()), "measure both alike"),
     ];
     for (other, expected) in &cases {
-        assert_refused(&disk(&["compare"], &[&good, other]), expected);
+        assert_rejected(&disk(&["compare"], &[&good, other]), expected);
     }
-    assert_refused(&disk(&["compare"], &[&good]), "graven-disk compare --help");
+    assert_rejected(&disk(&["compare"], &[&good]), "graven-disk compare --help");
     let nowhere = ["compare", "--html", "/nonexistent/page.html"];
-    assert_refused(&disk(&nowhere, &[&good, &good]), "--html /nonexistent/page.html: cannot be written");
+    assert_rejected(&disk(&nowhere, &[&good, &good]), "--html /nonexistent/page.html: cannot be written");
 }

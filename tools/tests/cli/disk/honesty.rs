@@ -1,10 +1,9 @@
-//! The power-cut protocol, over a disk of ours that loses its power: an honest one is never accused, a lying one is found,
-//! with what it lost.
+//! The power-cut test on a FUSE disk that simulates power loss. An honest disk always passes, and a disk that drops
+//! syncs is reported with the lost writes.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::mpsc;
@@ -12,7 +11,9 @@ use std::sync::mpsc;
 use layer::{Cut, Layer, Options};
 use tempfile::TempDir;
 
-use crate::{TIMEOUT, reserve_port, wait_until};
+use test_support::{Port, TIMEOUT, wait_until};
+
+use crate::reserve_port;
 
 fn honesty() -> Command {
     super::disk(&["honesty"])
@@ -25,26 +26,26 @@ struct Running {
 }
 
 impl Running {
-    /// Starts it, and returns the first line it says.
+    /// Starts the process and returns its first line of stdout.
     fn start(command: &mut Command) -> (Running, String) {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
         out.read_line(&mut line).unwrap();
         if line.is_empty() {
-            let mut said = String::new();
-            child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-            panic!("said nothing but {said}");
+            let mut output = String::new();
+            child.stderr.take().unwrap().read_to_string(&mut output).unwrap();
+            panic!("no stdout; stderr: {output}");
         }
         (Running { child, out }, line)
     }
 
-    /// Its exit code, and everything it still says.
+    /// Waits for the exit. Returns the exit code and all remaining output.
     fn end(mut self) -> (Option<i32>, String) {
-        let (mut said, mut complained) = (String::new(), String::new());
-        self.out.read_to_string(&mut said).unwrap();
-        self.child.stderr.take().unwrap().read_to_string(&mut complained).unwrap();
-        (self.child.wait().unwrap().code(), said + &complained)
+        let (mut output, mut errors) = (String::new(), String::new());
+        self.out.read_to_string(&mut output).unwrap();
+        self.child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
+        (self.child.wait().unwrap().code(), output + &errors)
     }
 }
 
@@ -55,27 +56,28 @@ impl Drop for Running {
     }
 }
 
-/// A disk that can lose its power, a witness that does not, and a writer to come.
-struct Bench {
+/// A disk that can lose power, and a witness on another disk.
+struct Fixture {
     layer: Option<Layer>,
     witness: Option<Running>,
     address: String,
     /// Keeps `address` reserved while the witness restarts.
-    _port: OwnedFd,
+    _port: Port,
     mountpoint: TempDir,
     backing: TempDir,
-    elsewhere: TempDir,
+    witness_dir: TempDir,
 }
 
-impl Bench {
-    fn new(settings: &[(&str, &str)]) -> Bench {
+impl Fixture {
+    fn new(settings: &[(&str, &str)]) -> Fixture {
         let (backing, mountpoint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let elsewhere = tempfile::tempdir().unwrap();
+        let witness_dir = tempfile::tempdir().unwrap();
         let (_port, address) = reserve_port();
-        let mut bench = Bench { layer: None, witness: None, address, _port, mountpoint, backing, elsewhere };
-        bench.mount(settings);
-        bench.start_witness();
-        bench
+        let mut fixture =
+            Fixture { layer: None, witness: None, address, _port, mountpoint, backing, witness_dir };
+        fixture.mount(settings);
+        fixture.start_witness();
+        fixture
     }
 
     fn mount(&mut self, settings: &[(&str, &str)]) {
@@ -93,10 +95,10 @@ impl Bench {
     }
 
     fn record(&self) -> PathBuf {
-        self.elsewhere.path().join("record")
+        self.witness_dir.path().join("record")
     }
 
-    /// On the same port as before.
+    /// Starts or restarts the witness, always on the same port.
     fn start_witness(&mut self) {
         self.witness = None;
         let mut command = honesty();
@@ -130,16 +132,16 @@ impl Bench {
         });
     }
 
-    /// Writes until the power fails at the sync of that number.
-    fn write_until_cut(&self, seed: u64, lie: Option<&str>, syncs: u64, cut: Cut) {
+    /// Writes until the power is cut after `syncs` more syncs. `drop_share` is the share of syncs that the disk drops.
+    fn write_until_cut(&self, seed: u64, drop_share: Option<&str>, syncs: u64, cut: Cut) {
         let writer = self.write(seed, &[]);
-        if let Some(share) = lie {
+        if let Some(share) = drop_share {
             self.layer().set("drop-syncs", share).unwrap();
         }
         self.layer().cut_after(syncs, cut, seed).unwrap();
-        let (code, said) = writer.end();
-        assert_eq!(code, Some(2), "{said}");
-        assert!(said.contains("can still be verified"), "{said}");
+        let (code, output) = writer.end();
+        assert_eq!(code, Some(2), "{output}");
+        assert!(output.contains("can still be verified"), "{output}");
         assert!(self.layer().cut_report().is_some());
     }
 
@@ -150,7 +152,7 @@ impl Bench {
         (status.code(), String::from_utf8(stdout).unwrap() + &String::from_utf8(stderr).unwrap())
     }
 
-    /// What the medium holds.
+    /// Verifies the backing directory, which holds the data that survived the cut.
     fn after_cut(&self) -> (Option<i32>, String) {
         self.verify(self.backing.path(), &[])
     }
@@ -165,49 +167,52 @@ impl Bench {
     }
 }
 
-/// `GRAVEN_HONESTY_SEEDS` many seeds of each kind of cut; five by default.
+/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut. The default is five.
 #[test]
-fn an_honest_disk_is_never_accused() {
+fn an_honest_disk_always_passes() {
     let seeds = std::env::var("GRAVEN_HONESTY_SEEDS").map_or(5, |seeds| seeds.parse().unwrap());
     for cut in [Cut::Lost, Cut::Reordered, Cut::Torn, Cut::Nothing] {
         for seed in 1..=seeds {
-            let bench = Bench::new(&[]);
+            let fixture = Fixture::new(&[]);
             let syncs = 37 + 211 * seed % 1500;
-            bench.write_until_cut(seed, None, syncs, cut);
-            let (code, said) = bench.after_cut();
-            assert_eq!(code, Some(0), "{cut:?}, seed {seed}, {syncs} syncs: {said}");
-            assert!(said.contains("honest: everything"), "{said}");
+            fixture.write_until_cut(seed, None, syncs, cut);
+            let (code, output) = fixture.after_cut();
+            assert_eq!(code, Some(0), "{cut:?}, seed {seed}, {syncs} syncs: {output}");
+            assert!(output.contains("honest: everything"), "{output}");
         }
     }
 }
 
 #[test]
-fn a_disk_that_drops_syncs_is_found_with_what_it_lost() {
+fn reports_the_writes_lost_by_dropped_syncs() {
     for (cut, word) in [(Cut::Lost, "lost"), (Cut::Torn, "torn"), (Cut::Reordered, "reordered")] {
         for seed in 1..=2 {
-            let bench = Bench::new(&[]);
-            bench.write_until_cut(seed, Some("1"), 600, cut);
-            let json = bench.elsewhere.path().join("found.json");
-            let (code, said) = bench.verify(bench.backing.path(), &["--json", json.to_str().unwrap()]);
-            assert_eq!(code, Some(1), "{cut:?}, seed {seed}: {said}");
-            let verdict = said.lines().find(|line| line.starts_with("lies: ")).unwrap();
-            assert!(verdict.contains(word), "{said}");
+            let fixture = Fixture::new(&[]);
+            fixture.write_until_cut(seed, Some("1"), 600, cut);
+            let json = fixture.witness_dir.path().join("found.json");
+            let (code, output) = fixture.verify(fixture.backing.path(), &["--json", json.to_str().unwrap()]);
+            assert_eq!(code, Some(1), "{cut:?}, seed {seed}: {output}");
+            let verdict = output.lines().find(|line| line.starts_with("lies: ")).unwrap();
+            assert!(verdict.contains(word), "{output}");
             let shown =
-                said.lines().find(|line| line.contains(": write ") && line.contains("acknowledged at"));
-            let shown = shown.unwrap_or_else(|| panic!("{said}"));
+                output.lines().find(|line| line.contains(": write ") && line.contains("acknowledged at"));
+            let shown = shown.unwrap_or_else(|| panic!("{output}"));
             assert!(
                 shown.contains(" at ") && shown.contains("bytes") && shown.contains("; found "),
                 "{shown}"
             );
 
-            // Each finding names bytes that are indeed not what was acknowledged.
+            // Each finding points to bytes that really differ from the acknowledged write.
             let found: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
             assert_eq!(found["honest"], false);
             let findings = found["verdict"]["findings"].as_array().unwrap();
             assert!(findings.len() > 10, "{}", findings.len());
             for finding in findings.iter().filter(|finding| finding["kind"] == "lost") {
-                let path =
-                    bench.backing.path().join("graven-disk.honesty").join(finding["file"].as_str().unwrap());
+                let path = fixture
+                    .backing
+                    .path()
+                    .join("graven-disk.honesty")
+                    .join(finding["file"].as_str().unwrap());
                 let at = usize::try_from(finding["offset"].as_u64().unwrap()).unwrap();
                 let bytes = fs::read(path).unwrap_or_default();
                 let sequence = bytes.get(at + 36..at + 44).map(|b| u64::from_le_bytes(b.try_into().unwrap()));
@@ -218,103 +223,104 @@ fn a_disk_that_drops_syncs_is_found_with_what_it_lost() {
 }
 
 #[test]
-fn one_dropped_sync_in_fifty_is_found() {
+fn detects_one_dropped_sync_in_fifty() {
     let found = (1..=12).any(|seed| {
-        let bench = Bench::new(&[]);
-        bench.write_until_cut(seed, Some("0.02"), 1500, Cut::Lost);
-        bench.after_cut().0 == Some(1)
+        let fixture = Fixture::new(&[]);
+        fixture.write_until_cut(seed, Some("0.02"), 1500, Cut::Lost);
+        fixture.after_cut().0 == Some(1)
     });
     assert!(found, "within a dozen cuts");
 }
 
-/// Even the folder is gone. Only where the very same file system is mounted again is that held against it.
+/// Even the run directory is lost. That counts as dishonest only if the same file system is mounted again.
 #[test]
-fn a_disk_that_lost_everything_is_found_too() {
-    let mut bench = Bench::new(&[("drop-syncs", "1")]);
-    bench.write_until_cut(3, None, 200, Cut::Lost);
-    bench.layer = None;
-    let (code, said) = bench.after_cut();
-    assert_eq!(code, Some(2), "another place: {said}");
-    assert!(said.contains("mount it there"), "{said}");
-    bench.mount(&[]);
-    let (code, said) = bench.verify(bench.mountpoint.path(), &[]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("the folder itself is gone"), "{said}");
+fn detects_a_disk_that_lost_everything() {
+    let mut fixture = Fixture::new(&[("drop-syncs", "1")]);
+    fixture.write_until_cut(3, None, 200, Cut::Lost);
+    fixture.layer = None;
+    let (code, output) = fixture.after_cut();
+    assert_eq!(code, Some(2), "a different location: {output}");
+    assert!(output.contains("mount it there"), "{output}");
+    fixture.mount(&[]);
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &[]);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("the folder itself is gone"), "{output}");
 }
 
 #[test]
-fn a_killed_writer_has_lost_nothing() {
-    let bench = Bench::new(&[]);
-    let mut writer = bench.write(5, &[]);
-    bench.wait_for_syncs(300);
+fn killing_the_writer_loses_nothing() {
+    let fixture = Fixture::new(&[]);
+    let mut writer = fixture.write(5, &[]);
+    fixture.wait_for_syncs(300);
     writer.child.kill().unwrap();
     drop(writer);
-    // Everything is there, and may be in memory alone: nobody was without power.
-    let (code, said) = bench.verify(bench.mountpoint.path(), &["--clean"]);
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains("no cut was seen"), "{said}");
-    let (code, said) = bench.verify(bench.mountpoint.path(), &["--no-reboot"]);
-    assert_eq!(code, Some(0), "{said}");
-    // What is there stays until somebody says otherwise.
-    let again = bench.write(6, &["--clean"]);
-    bench.wait_for_syncs(50);
+    // All data is present, but may be only in memory, because no power was cut.
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--clean"]);
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("no cut was seen"), "{output}");
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+    assert_eq!(code, Some(0), "{output}");
+    // The files stay until `--clean` is given.
+    let again = fixture.write(6, &["--clean"]);
+    fixture.wait_for_syncs(50);
     drop(again);
-    let refused = bench.writer(7).output().unwrap();
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("holds an earlier run"));
-    assert_eq!(bench.verify(bench.mountpoint.path(), &["--clean", "--no-reboot"]).0, Some(0));
-    assert_eq!(fs::read_dir(bench.mountpoint.path()).unwrap().count(), 0, "nothing is left behind");
+    let rejected = fixture.writer(7).output().unwrap();
+    assert_eq!(rejected.status.code(), Some(2));
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds an earlier run"));
+    assert_eq!(fixture.verify(fixture.mountpoint.path(), &["--clean", "--no-reboot"]).0, Some(0));
+    assert_eq!(fs::read_dir(fixture.mountpoint.path()).unwrap().count(), 0, "nothing is left behind");
 }
 
-/// Before anything of an earlier run is removed, everything that can be refused has been.
+/// `write --clean` does all its checks before it removes the earlier run.
 #[test]
-fn evidence_survives_requests_that_come_to_nothing() {
-    let bench = Bench::new(&[]);
-    let writer = bench.write(11, &[]);
-    bench.wait_for_syncs(100);
+fn a_rejected_write_keeps_the_earlier_run() {
+    let fixture = Fixture::new(&[]);
+    let writer = fixture.write(11, &[]);
+    fixture.wait_for_syncs(100);
     drop(writer);
     let (_port, closed) = reserve_port();
-    let nobody = ["--witness", &closed];
-    let much = ["--witness", &bench.address, "--size", "900TiB"];
-    for (words, expected) in
-        [(&nobody[..], "honesty witness` there first"), (&much[..], "has too little space")]
+    let unreachable = ["--witness", &closed];
+    let oversized = ["--witness", &fixture.address, "--size", "900TiB"];
+    for (args, expected) in
+        [(&unreachable[..], "honesty witness` there first"), (&oversized[..], "has too little space")]
     {
         let mut command = honesty();
-        command.arg("write").arg(bench.mountpoint.path()).arg("--clean").args(words);
-        let refused = command.output().unwrap();
-        let said = String::from_utf8(refused.stderr).unwrap();
-        assert!(refused.status.code() == Some(2) && said.contains(expected), "{said}");
-        let (code, said) = bench.verify(bench.mountpoint.path(), &["--no-reboot"]);
-        assert_eq!(code, Some(0), "{said}");
+        command.arg("write").arg(fixture.mountpoint.path()).arg("--clean").args(args);
+        let rejected = command.output().unwrap();
+        let output = String::from_utf8(rejected.stderr).unwrap();
+        assert!(rejected.status.code() == Some(2) && output.contains(expected), "{output}");
+        let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+        assert_eq!(code, Some(0), "{output}");
     }
 }
 
 #[test]
-fn a_folder_that_is_written_to_belongs_to_its_writer() {
-    let bench = Bench::new(&[]);
-    // A second writer that has looked for the folder, and hears of its witness only once the first has made it.
-    let (slow, dialed) = delayed(&bench.address, bench.mountpoint.path().join("graven-disk.honesty"));
+fn a_writer_locks_its_run_directory() {
+    let fixture = Fixture::new(&[]);
+    // The second writer checks for the run directory, but gets the witness's response only after the first writer has
+    // created it.
+    let (slow, dialed) = delayed(&fixture.address, fixture.mountpoint.path().join("graven-disk.honesty"));
     let mut late = honesty();
-    late.arg("write").arg(bench.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);
+    late.arg("write").arg(fixture.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);
     let late = late.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     dialed.recv_timeout(TIMEOUT).unwrap();
-    let writer = bench.write(13, &[]);
-    bench.wait_for_syncs(100);
+    let writer = fixture.write(13, &[]);
+    fixture.wait_for_syncs(100);
 
-    let refused = late.wait_with_output().unwrap();
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && said.contains("is in use by another"), "{said}");
-    // Nor does one that is told to remove what is there, nor is a moving thing judged.
-    let refused = bench.writer(14).arg("--clean").output().unwrap();
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && said.contains("is in use by another"), "{said}");
-    let (code, said) = bench.verify(bench.mountpoint.path(), &[]);
-    assert!(code == Some(2) && said.contains("is in use by another"), "{said}");
-    // The first has not noticed.
-    bench.wait_for_syncs(100);
+    let rejected = late.wait_with_output().unwrap();
+    let output = String::from_utf8(rejected.stderr).unwrap();
+    assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
+    // `write --clean` and `verify` also reject a directory that is in use.
+    let rejected = fixture.writer(14).arg("--clean").output().unwrap();
+    let output = String::from_utf8(rejected.stderr).unwrap();
+    assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &[]);
+    assert!(code == Some(2) && output.contains("is in use by another"), "{output}");
+    // The first writer is unaffected.
+    fixture.wait_for_syncs(100);
     drop(writer);
-    let (code, said) = bench.verify(bench.mountpoint.path(), &["--no-reboot"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 /// A proxy for one connection to the witness. It reports the connection, and forwards nothing until `run_dir` exists.
@@ -322,11 +328,11 @@ fn delayed(witness: &str, run_dir: PathBuf) -> (String, mpsc::Receiver<()>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let witness = witness.to_owned();
-    let (tell, dialed) = mpsc::channel();
+    let (sender, dialed) = mpsc::channel();
     std::thread::spawn(move || {
         let (near, _) = listener.accept().unwrap();
         let far = TcpStream::connect(witness).unwrap();
-        tell.send(()).unwrap();
+        sender.send(()).unwrap();
         wait_until("the first writer has created its directory", || run_dir.exists());
         let pass = |mut from: TcpStream, mut to: TcpStream| {
             std::thread::spawn(move || {
@@ -340,116 +346,124 @@ fn delayed(witness: &str, run_dir: PathBuf) -> (String, mpsc::Receiver<()>) {
     (address, dialed)
 }
 
-/// A disk that goes back to the run before, whole and well.
+/// The disk rolls back to an intact state of the previous run.
 #[test]
-fn a_folder_of_an_earlier_run_that_comes_back_is_a_lie() {
-    let bench = Bench::new(&[]);
-    let writer = bench.write(15, &[]);
-    bench.wait_for_syncs(200);
+fn detects_a_rollback_to_an_earlier_run() {
+    let fixture = Fixture::new(&[]);
+    let writer = fixture.write(15, &[]);
+    fixture.wait_for_syncs(200);
     drop(writer);
-    bench.layer().set("drop-syncs", "1").unwrap();
-    let writer = bench.write(16, &["--clean"]);
-    bench.layer().cut_after(300, Cut::Lost, 16).unwrap();
+    fixture.layer().set("drop-syncs", "1").unwrap();
+    let writer = fixture.write(16, &["--clean"]);
+    fixture.layer().cut_after(300, Cut::Lost, 16).unwrap();
     writer.end();
-    let json = bench.elsewhere.path().join("found.json");
-    let (code, said) = bench.verify(bench.backing.path(), &["--json", json.to_str().unwrap()]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("lies: the whole folder is from before run"), "{said}");
+    let json = fixture.witness_dir.path().join("found.json");
+    let (code, output) = fixture.verify(fixture.backing.path(), &["--json", json.to_str().unwrap()]);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("lies: the whole folder is from before run"), "{output}");
     let found: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     assert_eq!(found["honest"], false);
-    // Somebody who took the disk back, and says so, learns that the earlier run is whole.
+    // A user who rolled the disk back on purpose names the earlier run, which verifies as intact.
     let run = found["run"].as_str().unwrap();
-    let (code, said) = bench.verify(bench.backing.path(), &["--run", run]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = fixture.verify(fixture.backing.path(), &["--run", run]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]
-fn a_file_that_cannot_be_opened_is_a_finding_like_another() {
-    let bench = Bench::new(&[]);
-    let writer = bench.write(17, &[]);
-    bench.wait_for_syncs(200);
+fn reports_a_file_that_cannot_be_opened() {
+    let fixture = Fixture::new(&[]);
+    let writer = fixture.write(17, &[]);
+    fixture.wait_for_syncs(200);
     drop(writer);
-    let file = bench.backing.path().join("graven-disk.honesty/in-place-fsync.0000000000");
+    let file = fixture.backing.path().join("graven-disk.honesty/in-place-fsync.0000000000");
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
-    let (code, said) = bench.after_cut();
-    assert_eq!(code, Some(1), "{said}");
+    let (code, output) = fixture.after_cut();
+    assert_eq!(code, Some(1), "{output}");
     assert!(
-        said.contains("unreadable: in-place-fsync.0000000000 at 0") && said.contains("cannot be opened"),
-        "{said}"
+        output.contains("unreadable: in-place-fsync.0000000000 at 0") && output.contains("cannot be opened"),
+        "{output}"
     );
-    let verdict = said.lines().last().unwrap();
-    assert!(verdict.starts_with("lies: ") && verdict.ends_with(" unreadable"), "{said}");
+    let verdict = output.lines().last().unwrap();
+    assert!(verdict.starts_with("lies: ") && verdict.ends_with(" unreadable"), "{output}");
 }
 
 #[test]
-fn a_killed_witness_may_come_back() {
-    let mut bench = Bench::new(&[]);
-    let writer = bench.write(8, &[]);
+fn a_run_survives_witness_restarts() {
+    let mut fixture = Fixture::new(&[]);
+    let writer = fixture.write(8, &[]);
     for _ in 0..3 {
-        bench.wait_for_syncs(200);
-        bench.start_witness();
+        fixture.wait_for_syncs(200);
+        fixture.start_witness();
     }
-    bench.wait_for_syncs(200);
-    bench.wait_for_acks(401);
-    bench.layer().cut_after(100, Cut::Lost, 8).unwrap();
-    let (code, said) = writer.end();
-    assert_eq!(code, Some(2), "{said}");
+    fixture.wait_for_syncs(200);
+    fixture.wait_for_acks(401);
+    fixture.layer().cut_after(100, Cut::Lost, 8).unwrap();
+    let (code, output) = writer.end();
+    assert_eq!(code, Some(2), "{output}");
     // After a restart no late ack can change the record between the two verifications.
-    bench.start_witness();
-    let (code, said) = bench.after_cut();
-    assert_eq!(code, Some(0), "{said}");
+    fixture.start_witness();
+    let (code, output) = fixture.after_cut();
+    assert_eq!(code, Some(0), "{output}");
     let again = honesty()
         .arg("verify")
-        .arg(bench.backing.path())
-        .args(["--witness", &bench.address])
+        .arg(fixture.backing.path())
+        .args(["--witness", &fixture.address])
         .output()
         .unwrap();
-    assert_eq!(String::from_utf8(again.stdout).unwrap(), said, "as the witness itself tells it");
-    let acknowledged: u64 = said.split(": ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
-    assert!(acknowledged > 400, "{said}");
+    assert_eq!(
+        String::from_utf8(again.stdout).unwrap(),
+        output,
+        "the downloaded record gives the same result"
+    );
+    let acknowledged: u64 = output.split(": ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+    assert!(acknowledged > 400, "{output}");
 }
 
 #[test]
-fn a_witness_that_stays_away_ends_the_run() {
-    let mut bench = Bench::new(&[]);
-    let writer = bench.write(9, &["--patience", "300ms"]);
-    bench.wait_for_syncs(100);
-    bench.witness = None;
-    let (code, said) = writer.end();
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains("is away"), "{said}");
-    let (code, said) = bench.verify(bench.mountpoint.path(), &["--no-reboot"]);
-    assert_eq!(code, Some(0), "what was acknowledged is there: {said}");
+fn an_unreachable_witness_ends_the_run() {
+    let mut fixture = Fixture::new(&[]);
+    let writer = fixture.write(9, &["--patience", "300ms"]);
+    fixture.wait_for_syncs(100);
+    fixture.witness = None;
+    let (code, output) = writer.end();
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("is unreachable"), "{output}");
+    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+    assert_eq!(code, Some(0), "the acknowledged writes exist: {output}");
 }
 
-/// What comes over the network is answered, or hung up on, and the witness goes on.
+/// The witness rejects malformed input or closes the connection, and keeps running.
 #[test]
-fn a_witness_survives_what_strangers_say() {
-    let bench = Bench::new(&[]);
+fn the_witness_survives_malformed_input() {
+    let fixture = Fixture::new(&[]);
     let long = vec![b'x'; 100_000];
-    for said in
+    for output in
         [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\0\xff\n\n\n", b"", &long, b"graven-disk-witness 1 ~00000000\n"]
     {
-        let mut stream = TcpStream::connect(&bench.address).unwrap();
+        let mut stream = TcpStream::connect(&fixture.address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let _ = stream.write_all(said);
+        let _ = stream.write_all(output);
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        assert!(answer.is_empty() || answer.starts_with(b"no "), "{}", String::from_utf8_lossy(&answer));
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        assert!(
+            response.is_empty() || response.starts_with(b"no "),
+            "{}",
+            String::from_utf8_lossy(&response)
+        );
     }
-    bench.write_until_cut(10, None, 100, Cut::Lost);
-    assert_eq!(bench.after_cut().0, Some(0));
+    fixture.write_until_cut(10, None, 100, Cut::Lost);
+    assert_eq!(fixture.after_cut().0, Some(0));
 }
 
 #[test]
-fn bad_requests_are_one_line_and_leave_nothing() {
-    let bench = Bench::new(&[]);
-    let (dir, record) = (bench.mountpoint.path().to_str().unwrap(), bench.record());
-    let (record, elsewhere) = (record.to_str().unwrap(), bench.elsewhere.path().to_str().unwrap());
-    let address = bench.address.as_str();
-    let garbage = format!("{elsewhere}/garbage");
+fn invalid_requests_give_one_error_line_and_write_nothing() {
+    let fixture = Fixture::new(&[]);
+    let (dir, record) = (fixture.mountpoint.path().to_str().unwrap(), fixture.record());
+    let (record, witness_dir) = (record.to_str().unwrap(), fixture.witness_dir.path().to_str().unwrap());
+    let address = fixture.address.as_str();
+    let garbage = format!("{witness_dir}/garbage");
     fs::write(&garbage, "no record").unwrap();
     let (_port, closed) = reserve_port();
     for (arguments, expected) in [
@@ -477,11 +491,11 @@ fn bad_requests_are_one_line_and_leave_nothing() {
         (&["nothing"], "nothing"),
     ] {
         let out = honesty().args(arguments).output().unwrap();
-        let said = String::from_utf8(out.stderr).unwrap();
-        assert_eq!((out.status.code(), said.lines().count()), (Some(2), 1), "{arguments:?}: {said}");
-        assert!(said.contains(expected), "{arguments:?}: {said}");
+        let output = String::from_utf8(out.stderr).unwrap();
+        assert_eq!((out.status.code(), output.lines().count()), (Some(2), 1), "{arguments:?}: {output}");
+        assert!(output.contains(expected), "{arguments:?}: {output}");
         assert!(out.stdout.is_empty());
     }
-    assert_eq!(fs::read_dir(bench.mountpoint.path()).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(fixture.mountpoint.path()).unwrap().count(), 0);
     assert_eq!(fs::read_to_string(&garbage).unwrap(), "no record");
 }

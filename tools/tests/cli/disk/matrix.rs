@@ -1,5 +1,5 @@
-//! The first phases of `graven-disk qualify` as people run them: facts, matrix, recipes; and Ctrl-C in the midst of them.
-//! How fast anything is, is not asserted.
+//! The environment, matrix and recipes phases of `graven-disk qualify`, and Ctrl-C during them. No test asserts a
+//! speed.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,11 +11,11 @@ use tempfile::TempDir;
 use super::{disk, entries, signal};
 
 #[test]
-fn facts_matrix_and_recipes_end_in_the_document_and_nothing_is_left() {
+fn reports_environment_matrix_and_recipes_and_cleans_up() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let json = out.path().join("report.json");
-    let words = ["qualify", "--duration", "10s", "--phases", "environment,matrix,recipes", "--json"];
-    let output = disk(&words).arg(&json).arg(dir.path()).output().unwrap();
+    let args = ["qualify", "--duration", "10s", "--phases", "environment,matrix,recipes", "--json"];
+    let output = disk(&args).arg(&json).arg(dir.path()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(0), "{errors}");
     let announced = errors.lines().next().unwrap();
@@ -27,7 +27,7 @@ fn facts_matrix_and_recipes_end_in_the_document_and_nothing_is_left() {
     for line in shown.lines() {
         assert!(line.chars().count() <= 80, "wider than a terminal: {line}");
     }
-    // On a disk that is very busy the log's own probe cannot decide, and says so.
+    // The pick is not asserted, because the log's probe may be undecided on a busy disk.
     for expected in ["file_system", "direct-dsync", "ring-4", "tokio-uring", "\nThe log", "openshift"] {
         assert!(shown.to_lowercase().contains(&expected.to_lowercase()), "{expected} in\n{shown}");
     }
@@ -62,14 +62,14 @@ fn facts_matrix_and_recipes_end_in_the_document_and_nothing_is_left() {
     assert_eq!(rows.iter().map(|row| &row["name"]).collect::<Vec<_>>(), ["ibm", "openshift"]);
     assert!(rows.iter().all(|row| row["sync"]["count"].as_u64().unwrap() > 0));
 
-    // The file alone shows the same.
+    // The saved report produces the same output.
     let again = disk(&["report"]).arg(&json).output().unwrap();
     assert!(again.status.success());
     assert_eq!(String::from_utf8(again.stdout).unwrap(), shown);
 }
 
 #[test]
-fn after_ctrl_c_nothing_is_left() {
+fn cleans_up_after_ctrl_c() {
     let dir = TempDir::new().unwrap();
     let mut child = disk(&["qualify", "--duration", "1h", "--phases", "matrix"])
         .arg(dir.path())
@@ -79,7 +79,7 @@ fn after_ctrl_c_nothing_is_left() {
         .unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
     let begun = lines.find(|line| line.starts_with("matrix: 1 of"));
-    assert!(begun.is_some(), "it gets through its first round");
+    assert!(begun.is_some(), "the first round completes");
     assert_eq!(entries(dir.path()), ["graven-disk.work"]);
     signal(&child, "INT");
     let rest: Vec<_> = lines.collect();

@@ -1,4 +1,4 @@
-//! `graven-disk` as a process.
+//! Tests of `graven-disk`.
 
 mod bad_input;
 mod compare;
@@ -19,7 +19,7 @@ fn disk(arguments: &[&str]) -> Command {
     command
 }
 
-/// `qualify --quick`, to its end.
+/// Runs `qualify --quick` to completion.
 fn quick(dir: &Path, arguments: &[&str]) -> Output {
     disk(&["qualify", "--quick"]).args(arguments).arg(dir).output().unwrap()
 }
@@ -31,14 +31,14 @@ fn entries(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Sends a signal: `INT`, `TERM`.
+/// Sends a signal by name, such as `INT` or `TERM`.
 fn signal(child: &Child, name: &str) {
     let sent = Command::new("kill").arg(format!("-{name}")).arg(child.id().to_string()).status().unwrap();
     assert!(sent.success());
 }
 
 /// Asserts exit code 2, an empty stdout and one line on stderr that contains `expected`.
-fn assert_refused(output: &Output, expected: &str) {
+fn assert_rejected(output: &Output, expected: &str) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{errors}");
     assert_eq!(errors.lines().count(), 1, "{errors}");

@@ -1,4 +1,4 @@
-//! The server that `graven-disk qualify` puts under load: measured, and gone afterwards, however the run ends.
+//! The prediction phase measures a server process, and stops it however the run ends.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -7,19 +7,19 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 
 use anyhow::ensure;
 use tempfile::TempDir;
+use test_support::wait_until;
 
 use super::{disk, entries, repeat_until_plausible, signal};
-use crate::wait_until;
 
 const ARGS: [&str; 4] = ["qualify", "--allow-tmpfs", "--phases", "prediction"];
 
-/// Servers that run below a directory.
+/// The pids of the servers whose data directory is under `dir`.
 fn members(dir: &Path) -> Vec<u32> {
     let dir = dir.to_str().unwrap();
     let running = |pid: &u32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-        words.get(1).is_some_and(|word| word == "serve-member") && words[2].starts_with(dir)
+        let args: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
+        args.get(1).is_some_and(|word| word == "serve-member") && args[2].starts_with(dir)
     };
     let pids =
         fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
@@ -27,7 +27,7 @@ fn members(dir: &Path) -> Vec<u32> {
 }
 
 #[test]
-fn a_server_is_measured_and_gone() {
+fn measures_a_server_and_stops_it() {
     repeat_until_plausible(measure_server);
 }
 
@@ -43,7 +43,7 @@ fn measure_server() -> anyhow::Result<()> {
 
     let document: serde_json::Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     let prediction = &document["prediction"];
-    assert_eq!(prediction["connections"], 1, "as graven-bench put has it by default");
+    assert_eq!(prediction["connections"], 1, "the default of graven-bench put");
     let puts = prediction["puts"].as_array().unwrap();
     assert_eq!(puts.iter().map(|one| one["clients"].as_u64().unwrap()).collect::<Vec<_>>(), [1, 64, 1000]);
     for one in puts {
@@ -53,35 +53,35 @@ fn measure_server() -> anyhow::Result<()> {
         let counted: u64 =
             one["by_second"].as_array().unwrap().iter().map(|count| count.as_u64().unwrap()).sum();
         assert_eq!(one["latency"]["count"].as_u64().unwrap(), counted, "{one}");
-        // Everybody's put waits for the next one's turn: rate and latency belong together.
+        // Little's law: in a closed loop, rate times mean latency is the number of clients.
         let clients = figure("per_second") * figure("mean_us") / 1e6;
         ensure!((clients / figure("clients") - 1.0).abs() < 0.2, "{clients} in {one}");
     }
     let batch = |at: usize| puts[at]["batch"].as_f64().unwrap();
     ensure!(
         batch(0) < 1.5 && batch(1) > batch(0),
-        "a lone client's puts are alone: {} {}",
+        "a single client's puts are not batched: {} {}",
         batch(0),
         batch(1)
     );
     Ok(())
 }
 
-/// A run whose server is under load.
+/// Starts a run and waits until its server is under load.
 fn under_load(dir: &Path) -> (Child, BufReader<ChildStderr>, u32) {
     let mut child = disk(&ARGS).arg(dir).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap());
     let mut line = String::new();
     while !line.contains("a server, 1 client") {
         line.clear();
-        assert!(errors.read_line(&mut line).unwrap() > 0, "it ended before it had a server");
+        assert!(errors.read_line(&mut line).unwrap() > 0, "the process exited before it started a server");
     }
     let members = members(dir);
     assert_eq!(members.len(), 1, "one server");
     (child, errors, members[0])
 }
 
-/// Whatever is left of what a run has said, and its exit code.
+/// Waits for the exit. Returns the exit code and the rest of stderr.
 fn end(mut child: Child, mut errors: BufReader<ChildStderr>) -> (Option<i32>, String) {
     let mut text = String::new();
     errors.read_to_string(&mut text).unwrap();
@@ -89,7 +89,7 @@ fn end(mut child: Child, mut errors: BufReader<ChildStderr>) -> (Option<i32>, St
 }
 
 #[test]
-fn ctrl_c_ends_the_server_too() {
+fn ctrl_c_stops_the_server() {
     let dir = TempDir::new().unwrap();
     let (child, errors, _) = under_load(dir.path());
     signal(&child, "INT");
@@ -99,7 +99,7 @@ fn ctrl_c_ends_the_server_too() {
 }
 
 #[test]
-fn a_server_that_dies_is_told_with_its_end() {
+fn reports_the_exit_status_of_a_crashed_server() {
     let dir = TempDir::new().unwrap();
     let (child, errors, member) = under_load(dir.path());
     let killed = Command::new("kill").args(["-9", &member.to_string()]).status().unwrap();
@@ -113,15 +113,15 @@ fn a_server_that_dies_is_told_with_its_end() {
     assert!(entries(dir.path()).is_empty());
 }
 
-/// Nobody can tidy up after `kill -9`; but the server must not go on writing to the disk.
+/// No cleanup is possible after `kill -9`, but the server must not keep writing to the disk.
 #[test]
-fn a_killed_run_takes_its_server_along() {
+fn the_server_exits_when_the_run_is_killed() {
     let dir = TempDir::new().unwrap();
     let (child, errors, _) = under_load(dir.path());
     signal(&child, "KILL");
     end(child, errors);
     wait_until("the server has exited", || members(dir.path()).is_empty());
-    // What was left behind goes with the next run.
+    // The next run removes the leftover files.
     let output =
         disk(&["qualify", "--quick", "--allow-tmpfs", "--phases", "environment"]).arg(dir.path()).output();
     assert!(output.unwrap().status.success());

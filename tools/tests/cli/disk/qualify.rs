@@ -1,5 +1,4 @@
-//! `graven-disk qualify` from the log's curve to the verdict, in ten seconds: that the parts come together. What the figures
-//! are is nobody's business here.
+//! `graven-disk qualify` end to end, from the log phase to the verdict, in ten seconds. No test asserts a speed.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -16,7 +15,7 @@ fn run(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn from_the_curve_to_the_verdict() {
+fn runs_from_the_log_phase_to_the_verdict() {
     let dir = TempDir::new().unwrap();
     let measured = dir.path().join("disk");
     fs::create_dir(&measured).unwrap();
@@ -41,7 +40,7 @@ fn from_the_curve_to_the_verdict() {
         measured.to_str().unwrap(),
     ]);
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // An hour is a bound that no sync misses; but whether there were enough of them depends on what else this machine does.
+    // No sync takes an hour, but on a busy machine there may be too few samples for a verdict.
     let outcome = match output.status.code() {
         Some(0) => "fit",
         Some(2) => "could not tell",
@@ -72,7 +71,7 @@ fn from_the_curve_to_the_verdict() {
     assert_eq!(document["prediction"]["puts"].as_array().unwrap().len(), 3);
     assert_eq!(document["verdict"]["outcome"], outcome.replace(' ', "-"));
 
-    // The same from the file: tables and page are made from nothing else.
+    // Tables and HTML page are derived only from the JSON report.
     let again = run(&["report", json]);
     assert_eq!(String::from_utf8_lossy(&again.stdout), text);
     let page = fs::read_to_string(html).unwrap();
@@ -89,9 +88,9 @@ fn from_the_curve_to_the_verdict() {
     }
 }
 
-/// Ctrl-C in the second phase: what the first one found is shown and kept, and nobody takes it for the whole.
+/// After Ctrl-C in the second phase, the results of the first are shown, saved and marked as incomplete.
 #[test]
-fn an_interrupted_run_says_so_wherever_it_is_shown() {
+fn every_output_marks_an_interrupted_run() {
     let dir = TempDir::new().unwrap();
     let measured = dir.path().join("disk");
     fs::create_dir(&measured).unwrap();
@@ -109,9 +108,9 @@ fn an_interrupted_run_says_so_wherever_it_is_shown() {
     let mut line = String::new();
     while !line.starts_with("log: ") {
         line.clear();
-        assert_ne!(errors.read_line(&mut line).unwrap(), 0, "it ended before");
+        assert_ne!(errors.read_line(&mut line).unwrap(), 0, "the process exited early");
     }
-    // Killed now, it would leave this.
+    // The report at this point is what a kill would leave behind.
     let killed = String::from_utf8(run(&["report", &json]).stdout).unwrap();
     assert!(killed.starts_with("The run failed or was killed: "), "{killed}");
 
@@ -144,9 +143,9 @@ fn an_interrupted_run_says_so_wherever_it_is_shown() {
     assert!(fs::read_to_string(beside).unwrap().contains("did not come to its end"));
 }
 
-/// Without a sync over time nothing speaks for any timeout.
+/// Without the time phase there is no basis for recommending timeouts.
 #[test]
-fn nothing_is_suggested_from_nothing() {
+fn recommends_no_timeouts_without_measurements() {
     let dir = TempDir::new().unwrap();
     let output = run(&["qualify", "--allow-tmpfs", "--phases", "verdict", dir.path().to_str().unwrap()]);
     let text = String::from_utf8_lossy(&output.stdout);

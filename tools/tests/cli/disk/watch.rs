@@ -1,20 +1,19 @@
-//! `graven-disk watch` as a process: scraped, written to a file, ended.
+//! `graven-disk watch`: the metrics endpoint, the text file and shutdown.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use test_support::{http, wait_until};
 
 use super::{disk, entries, signal};
-use crate::{TIMEOUT, wait_until};
 
 const WRITES: &str = "graven_disk_watch_sync_duration_seconds_count";
 
-/// A watch that serves, and its address.
+/// Starts `watch` and returns the process and its listen address.
 fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
     let mut child = disk(&["watch", "--rate", "10", "--listen", "localhost:0"])
         .args(arguments)
@@ -29,17 +28,7 @@ fn watch(dir: &Path, arguments: &[&str]) -> (Child, String) {
     (child, address)
 }
 
-/// The whole answer to one request.
-fn ask(address: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
-}
-
-/// The value of a metric in Prometheus's text.
+/// The value of a metric in the Prometheus text format.
 fn value(text: &str, name: &str) -> f64 {
     let line =
         text.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("no {name} in\n{text}"));
@@ -50,21 +39,21 @@ fn value(text: &str, name: &str) -> f64 {
 fn scrape_until(address: &str, name: &str, min: f64) -> String {
     let mut text = String::new();
     wait_until(name, || {
-        text = ask(address, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+        text = http::raw(address, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         value(&text, name) >= min
     });
     text
 }
 
 #[test]
-fn is_scraped_and_leaves_nothing() {
+fn serves_metrics_and_cleans_up() {
     let (dir, out) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let file = out.path().join("graven_disk.prom");
     let (mut child, address) = watch(dir.path(), &["--textfile", file.to_str().unwrap()]);
     let text = scrape_until(&address, WRITES, 3.0);
     assert!(text.starts_with("HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4"), "{text}");
     let buckets: Vec<_> = text.lines().filter(|line| line.contains("_bucket{")).collect();
-    assert_eq!(buckets.len(), 44, "six decades of seven, ten seconds, and all: {buckets:#?}");
+    assert_eq!(buckets.len(), 44, "seven per decade for six decades, 10 s and +Inf: {buckets:#?}");
     let counts: Vec<f64> =
         buckets.iter().map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect();
     assert!(counts.is_sorted(), "{buckets:#?}");
@@ -77,9 +66,9 @@ fn is_scraped_and_leaves_nothing() {
     wait_until("the file shows a write", || value(&fs::read_to_string(&file).unwrap(), WRITES) >= 1.0);
     assert_eq!(entries(dir.path()), ["graven-disk-watch.work"]);
 
-    assert!(ask(&address, "GET / HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404 "));
-    assert!(ask(&address, "POST /metrics HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 405 "));
-    assert!(ask(&address, "nonsense\n\n").starts_with("HTTP/1.1 405 "));
+    assert!(http::raw(&address, "GET / HTTP/1.1\r\n\r\n").unwrap().starts_with("HTTP/1.1 404 "));
+    assert!(http::raw(&address, "POST /metrics HTTP/1.1\r\n\r\n").unwrap().starts_with("HTTP/1.1 405 "));
+    assert!(http::raw(&address, "nonsense\n\n").unwrap().starts_with("HTTP/1.1 405 "));
 
     signal(&child, "TERM");
     let mut errors = String::new();
@@ -95,7 +84,7 @@ fn stalls_and_missed_writes_are_counted() {
     // Every write takes longer than a nanosecond.
     let (mut child, address) = watch(dir.path(), &["--stall", "1ns"]);
     scrape_until(&address, "graven_disk_watch_stalls_total", 2.0);
-    // A process that stands still is a stall like another: what was due meanwhile is not made up for.
+    // A stopped process counts like any other stall: writes that were due meanwhile are skipped.
     signal(&child, "STOP");
     std::thread::sleep(Duration::from_millis(500));
     signal(&child, "CONT");

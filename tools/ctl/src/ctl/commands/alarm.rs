@@ -1,8 +1,8 @@
-//! `alarm`
+//! The `alarm` commands.
 
-use super::super::client::{Failure, Repeat};
+use super::super::client::{CallError, Retry};
 use super::super::exit::{Code, Exit};
-use super::super::print::Answer;
+use super::super::print::Output;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use api::etcdserverpb as pb;
@@ -30,11 +30,11 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(Exit::bad_args("alarm list command accepts no arguments"));
     }
     let session = Session::open(&mut invocation)?;
-    let response = ask(&session, pb::AlarmRequest::default());
-    session.print(&Answer::Alarms(response.map_err(failed)?))
+    let response = call_alarm(&session, pb::AlarmRequest::default());
+    session.print(&Output::Alarms(response.map_err(failed)?))
 }
 
-/// One after the other. The answer has no header, for there were many.
+/// Disarms one alarm per request. The combined response has no header.
 fn disarm(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     if !invocation.args.is_empty() {
         return Err(Exit::bad_args("alarm disarm command accepts no arguments"));
@@ -42,21 +42,21 @@ fn disarm(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mut disarmed = pb::AlarmResponse::default();
     for pb::AlarmMember { member_id, alarm } in
-        ask(&session, pb::AlarmRequest::default()).map_err(failed)?.alarms
+        call_alarm(&session, pb::AlarmRequest::default()).map_err(failed)?.alarms
     {
         let request = pb::AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm };
-        disarmed.alarms.extend(ask(&session, request).map_err(failed)?.alarms);
+        disarmed.alarms.extend(call_alarm(&session, request).map_err(failed)?.alarms);
     }
-    session.print(&Answer::Alarms(disarmed))
+    session.print(&Output::Alarms(disarmed))
 }
 
-fn ask(session: &Session, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Failure> {
+fn call_alarm(session: &Session, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, CallError> {
     let (client, deadline) = (&session.client, session.deadline());
-    session.call(Repeat::Yes, deadline, async |channel| {
+    session.call(Retry::Yes, deadline, async |channel| {
         MaintenanceClient::new(channel).alarm(client.request(request, deadline)).await
     })
 }
 
-fn failed(failure: Failure) -> Exit {
+fn failed(failure: CallError) -> Exit {
     Exit::new(Code::Error, failure)
 }

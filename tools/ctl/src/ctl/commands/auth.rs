@@ -1,10 +1,10 @@
-//! `auth`, and how `user` and `role` ask.
+//! The `auth` commands, and the calls shared with `user` and `role`.
 
-use super::super::client::{Deadline, Repeat};
+use super::super::client::{Deadline, Retry};
 use super::super::exit::{Code, Exit};
-use super::super::print::{Access, Answer, write_out};
+use super::super::print::{Access, Output, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::{role, user};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
@@ -44,23 +44,23 @@ static STATUS: Command = Command {
 };
 
 fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    refuse_arguments(&invocation, "auth enable command does not accept any arguments")?;
+    reject_arguments(&invocation, "auth enable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let enable = || {
-        ask(&session, Repeat::No, deadline, pb::AuthEnableRequest {}, async |mut auth, request| {
+        call_auth(&session, Retry::No, deadline, pb::AuthEnableRequest {}, async |mut auth, request| {
             auth.auth_enable(request).await
         })
     };
     let role_exists = Exit::new(Code::Error, "etcdserver: role name already exists");
-    // The user root has to be there; its role is made here.
+    // The root user must exist already. The root role is created here.
     if let Err(failure) = enable() {
         if failure != Exit::new(Code::Error, "etcdserver: root user does not have root role") {
             return Err(failure);
         }
         match role::add(&session, deadline, "root") {
-            // It is there and only not granted: for etcdctl that is the end.
-            Err(exit) if session.style.manner == Manner::Own && exit == role_exists => {}
+            // The role exists but is not granted yet. etcdctl fails in this case.
+            Err(exit) if session.style.mode == Mode::Native && exit == role_exists => {}
             added => drop(added?),
         }
         user::grant_role(&session, deadline, "root", "root")?;
@@ -71,61 +71,66 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn disable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    refuse_arguments(&invocation, "auth disable command does not accept any arguments")?;
+    reject_arguments(&invocation, "auth disable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
-    ask(&session, Repeat::No, session.deadline(), pb::AuthDisableRequest {}, async |mut auth, request| {
-        auth.auth_disable(request).await
-    })?;
+    call_auth(
+        &session,
+        Retry::No,
+        session.deadline(),
+        pb::AuthDisableRequest {},
+        async |mut auth, request| auth.auth_disable(request).await,
+    )?;
     write_out(b"Authentication Disabled\n");
     Ok(())
 }
 
 fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    refuse_arguments(&invocation, "auth status command does not accept any arguments")?;
+    reject_arguments(&invocation, "auth status command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthStatusRequest {};
-    let response = ask(&session, Repeat::Yes, session.deadline(), request, async |mut auth, request| {
-        auth.auth_status(request).await
-    })?;
-    session.print(&Answer::Access(Access::Status(response)))
+    let response =
+        call_auth(&session, Retry::Yes, session.deadline(), request, async |mut auth, request| {
+            auth.auth_status(request).await
+        })?;
+    session.print(&Output::Access(Access::Status(response)))
 }
 
-pub(super) fn refuse_arguments(invocation: &Invocation<'_>, why: &str) -> Result<(), Exit> {
+pub(super) fn reject_arguments(invocation: &Invocation<'_>, why: &str) -> Result<(), Exit> {
     if invocation.args.is_empty() { Ok(()) } else { Err(Exit::bad_args(why)) }
 }
 
-/// How long questions about users and roles may take. etcdctl waits for a server for ever.
-pub(super) fn patience(session: &Session) -> Deadline {
-    match session.style.manner {
-        Manner::Own => session.deadline(),
-        Manner::Etcds => None,
+/// The deadline for user and role requests. etcdctl has none.
+pub(super) fn auth_deadline(session: &Session) -> Deadline {
+    match session.style.mode {
+        Mode::Native => session.deadline(),
+        Mode::Etcd => None,
     }
 }
 
-/// One call about users, roles or authentication itself.
-pub(super) fn ask<M: Clone, T>(
+/// Sends one request to the Auth service.
+pub(super) fn call_auth<M: Clone, T>(
     session: &Session,
-    repeat: Repeat,
+    retry: Retry,
     deadline: Deadline,
     request: M,
     send: impl AsyncFn(AuthClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
 ) -> Result<T, Exit> {
     let client = &session.client;
-    let response = session.call(repeat, deadline, async |channel| {
+    let response = session.call(retry, deadline, async |channel| {
         let auth = AuthClient::new(channel).max_decoding_message_size(client.limits().1);
         send(auth, client.request(request.clone(), deadline)).await
     });
     response.map_err(|failure| Exit::new(Code::Error, failure))
 }
 
-/// A user's or a role's name, which the API has as text.
-pub(super) fn name(argument: &[u8], manner: Manner) -> Result<String, Exit> {
-    String::from_utf8(argument.to_vec()).map_err(|_| match manner {
-        Manner::Own => Exit::bad_args(format!("the name {} is not UTF-8", quote(argument))),
-        Manner::Etcds => Exit::new(Code::Error, NOT_UTF8),
+/// Converts a user or role name, which the API requires to be UTF-8.
+pub(super) fn name(argument: &[u8], mode: Mode) -> Result<String, Exit> {
+    String::from_utf8(argument.to_vec()).map_err(|_| match mode {
+        Mode::Native => Exit::bad_args(format!("the name {} is not UTF-8", quote(argument))),
+        Mode::Etcd => Exit::new(Code::Error, NOT_UTF8),
     })
 }
 
-/// What grpc-go says of such a name.
+/// grpc-go's error for a name that is not UTF-8.
 const NOT_UTF8: &str =
     "rpc error: code = Internal desc = grpc: error while marshaling: string field contains invalid UTF-8";

@@ -1,4 +1,4 @@
-//! `check`: etcd's two loads with their thresholds, by graven-bench's engine.
+//! The `check` commands: etcd's two workloads and their thresholds, run by graven-bench's load generator.
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -43,7 +43,7 @@ static PERF: Command = Command {
         AUTO_COMPACT,
         AUTO_DEFRAG,
     ],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(perf),
     ..Command::EMPTY
 };
@@ -66,7 +66,7 @@ static DATASCALE: Command = Command {
         AUTO_COMPACT,
         AUTO_DEFRAG,
     ],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(datascale),
     ..Command::EMPTY
 };
@@ -106,7 +106,7 @@ fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
     })
 }
 
-/// Whom the session talks to. All are spoken to as the first one is.
+/// The session's endpoints and credentials. All endpoints use the TLS settings of the first.
 fn servers(session: &Session) -> Result<CheckRequest, Exit> {
     let client = &session.client;
     let parse = |endpoint: &String| {

@@ -1,4 +1,4 @@
-//! A user's command that runs while something holds: how it is started, and how its end is told, in Go's words.
+//! Starts a user's command and reports its failure with Go's error texts.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,15 +7,14 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 use text::quote;
 
-/// From its name and arguments.
+/// `words` are the executable and its arguments.
 pub(super) fn command(words: &[Vec<u8>]) -> Command {
     let mut command = Command::new(OsStr::from_bytes(&words[0]));
     command.args(words[1..].iter().map(|word| OsStr::from_bytes(word)));
     command
 }
 
-/// Why it did not start.
-pub(super) fn not_started(name: &[u8], error: &io::Error) -> String {
+pub(super) fn spawn_error(name: &[u8], error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::NotFound && !name.contains(&b'/') {
         return format!("exec: {}: executable file not found in $PATH", quote(name));
     }
@@ -23,7 +22,7 @@ pub(super) fn not_started(name: &[u8], error: &io::Error) -> String {
     format!("fork/exec {}: {why}", String::from_utf8_lossy(name))
 }
 
-/// What was wrong with its end, if anything was.
+/// The error text, or `None` on success.
 pub(super) fn failure(status: ExitStatus) -> Option<String> {
     match (status.code(), status.signal()) {
         (Some(0), _) => None,
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_read_as_in_go() {
+    fn formats_exit_statuses_as_go_does() {
         for (script, expected) in [
             ("exit 0", None),
             ("exit 3", Some("exit status 3")),
@@ -78,7 +77,7 @@ mod tests {
             ("/", "fork/exec /: permission denied"),
         ] {
             let error = command(&[name.as_bytes().to_vec()]).status().unwrap_err();
-            assert_eq!(not_started(name.as_bytes(), &error), expected);
+            assert_eq!(spawn_error(name.as_bytes(), &error), expected);
         }
     }
 }

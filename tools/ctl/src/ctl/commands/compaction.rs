@@ -1,6 +1,6 @@
-//! `compaction`
+//! The `compaction` command.
 
-use super::super::client::Repeat;
+use super::super::client::Retry;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::write_out;
@@ -32,7 +32,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let (client, deadline) = (&session.client, session.deadline());
     session
-        .call(Repeat::No, deadline, async |channel| {
+        .call(Retry::No, deadline, async |channel| {
             KvClient::new(channel).compact(client.request(request, deadline)).await
         })
         .map_err(|failure| Exit::new(Code::Error, failure))?;

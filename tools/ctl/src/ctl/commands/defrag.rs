@@ -1,11 +1,11 @@
-//! `defrag`: each endpoint by itself, one after the other.
+//! The `defrag` command. It handles one endpoint at a time.
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::{write_err, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use super::endpoint::{ask, endpoints};
+use super::endpoint::{call_endpoint, endpoints};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::Instant;
@@ -16,23 +16,23 @@ pub(super) static DEFRAG: Command = Command {
     short: "Defragments the storage of the etcd members with given endpoints",
     group: Some(Group::ClusterMaintenance),
     inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(run),
     ..Command::EMPTY
 };
 
-/// One that fails does not keep the others from it.
+/// Continues with the remaining endpoints after a failure.
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
-        let began = Instant::now();
-        let answer = ask(&session, &endpoint, async |client, channel, deadline| {
+        let started = Instant::now();
+        let outcome = call_endpoint(&session, &endpoint, async |client, channel, deadline| {
             let request = client.request(pb::DefragmentRequest {}, deadline);
             MaintenanceClient::new(channel).defragment(request).await
         })?;
-        let took = format_duration(i64::try_from(began.elapsed().as_nanos()).unwrap_or(i64::MAX));
-        match answer {
+        let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
+        match outcome {
             Ok(_) => {
                 let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
                 write_out(line.as_bytes());

@@ -1,9 +1,9 @@
-//! `del`
+//! The `del` command.
 
-use super::super::client::Repeat;
+use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Answer, write_err};
+use super::super::print::{Output, write_err};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
@@ -11,8 +11,8 @@ use api::etcdserverpb as pb;
 use std::time::Duration;
 use text::quote;
 
-/// How long the user may think again.
-const GRACE: Duration = Duration::from_secs(2);
+/// The time in which the user can cancel a range deletion.
+const CANCEL_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) static DEL: Command = Command {
     usage: "del [options] <key> [range_end]",
@@ -37,11 +37,11 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let response =
-        session.kv(Repeat::No, deadline, &request, async |mut kv, request| kv.delete_range(request).await)?;
-    session.print(&Answer::Del(response))
+        session.kv(Retry::No, deadline, &request, async |mut kv, request| kv.delete_range(request).await)?;
+    session.print(&Output::Del(response))
 }
 
-/// Also for the `del` of a txn. Waits before a range goes that was not announced with `--range`.
+/// Builds the request, also for a `del` in a txn. Warns and waits if a range is given without `--range`.
 pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<pb::DeleteRangeRequest, Exit> {
     let (key, end) = match args {
         [key] => (key, None),
@@ -75,7 +75,7 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>]) -> Result<pb::DeleteRange
             quote(key),
             quote(end)
         ));
-        std::thread::sleep(GRACE);
+        std::thread::sleep(CANCEL_DELAY);
     }
     let (key, range_end) = bounds(key, extent);
     Ok(pb::DeleteRangeRequest { key, range_end, prev_kv: flags.bool("prev-kv") })

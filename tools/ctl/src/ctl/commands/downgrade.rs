@@ -1,7 +1,7 @@
-//! `downgrade`
+//! The `downgrade` commands.
 
 use super::super::exit::Exit;
-use super::super::print::{Answer, ClusterChange};
+use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use api::etcdserverpb as pb;
@@ -35,7 +35,7 @@ static ENABLE: Command = Command {
 static CANCEL: Command = Command {
     usage: "cancel",
     short: "Cancel the ongoing downgrade action to cluster",
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Cancel)),
     ..Command::EMPTY
 };
@@ -52,10 +52,10 @@ fn downgrade(mut invocation: Invocation<'_>, action: DowngradeAction) -> Result<
     let request = pb::DowngradeRequest { action: action.into(), version };
     let response = session
         .once(&request, async |channel, request| MaintenanceClient::new(channel).downgrade(request).await)?;
-    let told = format!(
+    let message = format!(
         "Downgrade {} success, cluster version {}",
         invocation.path.command().name(),
         response.version
     );
-    session.print(&Answer::Cluster { told, change: ClusterChange::Downgrade(response) })
+    session.print(&Output::Cluster { message, change: ClusterChange::Downgrade(response) })
 }

@@ -1,13 +1,13 @@
-//! `elect`: runs for an office and holds it, or tells who does.
+//! The `elect` command: campaigns in an election, or observes its leader.
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::Answer;
+use super::super::print::Output;
 use super::super::range::prefix_end;
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::hold::{Claim, DEFAULT_TTL, Stop, ask, hold};
-use super::watch_stream::{Report, WatchStream};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, call_kv, hold};
+use super::watch_stream::{WatchStream, WatchUpdate};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::mvccpb::event::EventType;
@@ -28,13 +28,13 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let (name, proposal, command) = match args.as_slice() {
         [name] => (name, None, &[][..]),
         [name, proposal] => (name, Some(proposal), &[][..]),
-        // Only we run a command for as long as it leads.
-        [name, proposal, command @ ..] if invocation.manner() == Manner::Own => {
+        // Only native mode can run a command while it is the leader.
+        [name, proposal, command @ ..] if invocation.mode() == Mode::Native => {
             (name, Some(proposal), command)
         }
         _ => {
-            let needs = "elect takes one election name argument and an optional proposal argument";
-            return Err(Exit::bad_args(needs));
+            let message = "elect takes one election name argument and an optional proposal argument";
+            return Err(Exit::bad_args(message));
         }
     };
     let session = Session::open(&mut invocation)?;
@@ -44,7 +44,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         (None, true) => observe(&session, name),
         (Some(proposal), false) => hold(
             &session,
-            &Claim {
+            &LockRequest {
                 name,
                 value: proposal,
                 ttl: DEFAULT_TTL,
@@ -57,10 +57,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
 }
 
-/// Prints the leader's proposal, each new one, and each new leader's, until a signal comes.
+/// Prints the leader's proposal whenever it or the leader changes, until a signal arrives.
 fn observe(session: &Session, name: &[u8]) -> Result<(), Exit> {
     session.run(async {
-        let mut stop = Stop::listen()?;
+        let mut stop = StopSignals::listen()?;
         let prefix = [name, b"/"].concat();
         tokio::select! {
             _ = stop.next() => Ok(()),
@@ -86,12 +86,12 @@ async fn follow(session: &Session, prefix: &[u8]) -> Result<(), Exit> {
             sort_target: SortTarget::Create.into(),
             ..Default::default()
         };
-        let response = ask(session, oldest, async |mut kv, request| kv.range(request).await).await;
-        let response = response.map_err(|failure| lost(session, &failure.to_string()))?;
+        let response = call_kv(session, oldest, async |mut kv, request| kv.range(request).await).await;
+        let response = response.map_err(|failure| observer_lost(session, &failure.to_string()))?;
         let header = response.header.unwrap_or_default();
         let (header, leader) = match response.kvs.into_iter().next() {
             Some(leader) => (header, leader),
-            None => first(session, watch(&all, &end, header.revision)).await?,
+            None => first_leader(session, watch(&all, &end, header.revision)).await?,
         };
         let mut stream = watch(&leader.key, &Bytes::new(), header.revision + 1);
         show(session, header, leader)?;
@@ -106,8 +106,8 @@ async fn follow(session: &Session, prefix: &[u8]) -> Result<(), Exit> {
     }
 }
 
-/// Where nobody leads, the first to come does.
-async fn first(
+/// Waits for the first candidate in an election without a leader.
+async fn first_leader(
     session: &Session,
     mut stream: WatchStream<'_>,
 ) -> Result<(pb::ResponseHeader, KeyValue), Exit> {
@@ -126,9 +126,9 @@ async fn events(
     stream: &mut WatchStream<'_>,
 ) -> Result<Vec<(pb::ResponseHeader, Event)>, Exit> {
     let mut all = Vec::new();
-    for Report { report, end, .. } in stream.next().await {
+    for WatchUpdate { report, end, .. } in stream.next().await {
         if let Some(why) = end {
-            return Err(lost(session, &why));
+            return Err(observer_lost(session, &why));
         }
         let header = report.header.unwrap_or_default();
         all.extend(report.events.unwrap_or_default().into_iter().map(|event| (header, event)));
@@ -137,17 +137,17 @@ async fn events(
 }
 
 fn show(session: &Session, header: pb::ResponseHeader, leader: KeyValue) -> Result<(), Exit> {
-    session.print(&Answer::Get(pb::RangeResponse {
+    session.print(&Output::Get(pb::RangeResponse {
         header: Some(header),
         kvs: vec![leader],
         ..Default::default()
     }))
 }
 
-/// etcdctl does not say why.
-fn lost(session: &Session, why: &str) -> Exit {
-    match session.style.manner {
-        Manner::Own => Exit::new(Code::Error, format!("elect: observer lost: {why}")),
-        Manner::Etcds => Exit::new(Code::Error, "elect: observer lost"),
+/// etcdctl omits the reason.
+fn observer_lost(session: &Session, why: &str) -> Exit {
+    match session.style.mode {
+        Mode::Native => Exit::new(Code::Error, format!("elect: observer lost: {why}")),
+        Mode::Etcd => Exit::new(Code::Error, "elect: observer lost"),
     }
 }

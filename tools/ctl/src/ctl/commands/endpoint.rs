@@ -1,9 +1,9 @@
-//! `endpoint`: each endpoint by itself.
+//! The `endpoint` commands, which query each endpoint separately.
 
-use super::super::client::{Client, Deadline, Failure, Repeat, StatusText};
+use super::super::client::{CallError, Client, Deadline, Retry, StatusText};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::{Answer, Health, write_err};
+use super::super::print::{Health, Output, write_err};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use api::etcdserverpb as pb;
@@ -28,7 +28,7 @@ pub(super) static ENDPOINT: Command = Command {
 static HEALTH: Command = Command {
     usage: "health",
     short: "Checks the healthiness of endpoints specified in `--endpoints` flag",
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(health),
     ..Command::EMPTY
 };
@@ -39,7 +39,7 @@ static STATUS: Command = Command {
     long: "When --write-out is set to simple, this command prints out comma-separated status lists for each endpoint.
 The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft index, raft applied index, errors.
 ",
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(status),
     ..Command::EMPTY
 };
@@ -48,12 +48,12 @@ static HASH_KV: Command = Command {
     usage: "hashkv",
     short: "Prints the KV history hash for each endpoint in --endpoints",
     inherited: &[Flag::new("rev", Kind::Int(0), "maximum revision to hash (default: latest revision)")],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(hash_kv),
     ..Command::EMPTY
 };
 
-/// All at once, so that one that is dead holds up nobody; who answers first is shown first.
+/// Checks all endpoints concurrently, so that a dead one delays no other. Results are in order of completion.
 fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let mut checks = Vec::new();
@@ -69,25 +69,25 @@ fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         running.join_all().await
     }));
     let unhealthy = all.iter().any(|health| !health.error.is_empty());
-    session.print(&Answer::Health(all))?;
+    session.print(&Output::Health(all))?;
     if unhealthy { Err(Exit::new(Code::Error, "unhealthy cluster")) } else { Ok(()) }
 }
 
-/// Healthy is who gets any key through consensus and knows of no alarm. Being refused the key is fine too.
+/// An endpoint is healthy if it serves a linearizable read and reports no alarm. A permission error counts as served.
 async fn check(client: Client, endpoint: String, deadline: Deadline) -> Health {
     let range = pb::RangeRequest { key: Bytes::from_static(b"health"), ..Default::default() };
-    let began = Instant::now();
+    let started = Instant::now();
     let get = async |channel| KvClient::new(channel).range(client.request(range.clone(), deadline)).await;
-    let answer = client.call(Repeat::Yes, deadline, get).await;
-    let took = format_duration(i64::try_from(began.elapsed().as_nanos()).unwrap_or(i64::MAX));
-    let error = match answer {
-        Ok(_) | Err(Failure::Refused(StatusText { code: tonic::Code::PermissionDenied, .. })) => {
+    let outcome = client.call(Retry::Yes, deadline, get).await;
+    let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
+    let error = match outcome {
+        Ok(_) | Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => {
             let list = async |channel| {
                 MaintenanceClient::new(channel)
                     .alarm(client.request(pb::AlarmRequest::default(), deadline))
                     .await
             };
-            let alarms = client.call(Repeat::Yes, deadline, list).await;
+            let alarms = client.call(Retry::Yes, deadline, list).await;
             alarms.map_or("Unable to fetch the alarm list".to_owned(), |response| active_alarms(&response))
         }
         Err(failure) => failure.to_string(),
@@ -120,15 +120,15 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             }
         }
     }
-    session.print(&Answer::Status(all))?;
+    session.print(&Output::Status(all))?;
     result
 }
 
 pub(super) fn status_of(
     session: &Session,
     endpoint: &str,
-) -> Result<Result<pb::StatusResponse, Failure>, Exit> {
-    ask(session, endpoint, async |client: &Client, channel, deadline| {
+) -> Result<Result<pb::StatusResponse, CallError>, Exit> {
+    call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
         MaintenanceClient::new(channel).status(client.request(pb::StatusRequest {}, deadline)).await
     })
 }
@@ -139,12 +139,12 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut all = Vec::new();
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
-        let answer = ask(&session, &endpoint, async |client: &Client, channel, deadline| {
+        let outcome = call_endpoint(&session, &endpoint, async |client: &Client, channel, deadline| {
             MaintenanceClient::new(channel)
                 .hash_kv(client.request(pb::HashKvRequest { revision }, deadline))
                 .await
         })?;
-        match answer {
+        match outcome {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the hash of endpoint {endpoint} ({failure})\n"));
@@ -152,28 +152,28 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             }
         }
     }
-    session.print(&Answer::HashKv(all))?;
+    session.print(&Output::HashKv(all))?;
     result
 }
 
-/// One call to this endpoint and no other.
-pub(super) fn ask<T>(
+/// Sends one request to the given endpoint only.
+pub(super) fn call_endpoint<T>(
     session: &Session,
     endpoint: &str,
     send: impl AsyncFn(&Client, tonic::transport::Channel, Deadline) -> Result<tonic::Response<T>, tonic::Status>,
-) -> Result<Result<T, Failure>, Exit> {
+) -> Result<Result<T, CallError>, Exit> {
     let client = session.client.to_endpoint(endpoint)?;
     let deadline = session.deadline();
-    Ok(session.run(client.call(Repeat::No, deadline, async |channel| send(&client, channel, deadline).await)))
+    Ok(session.run(client.call(Retry::No, deadline, async |channel| send(&client, channel, deadline).await)))
 }
 
-/// Those given, or with `--cluster` those the members advertise.
+/// The configured endpoints or, with `--cluster`, the client URLs of all members.
 pub(super) fn endpoints(session: &Session, invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
     if !invocation.flags.bool("cluster") {
         return Ok(session.client.endpoints().to_vec());
     }
     let (client, deadline) = (&session.client, session.deadline());
-    let members = session.call(Repeat::Yes, deadline, async |channel| {
+    let members = session.call(Retry::Yes, deadline, async |channel| {
         let request = pb::MemberListRequest { linearizable: true };
         ClusterClient::new(channel).member_list(client.request(request, deadline)).await
     });

@@ -1,12 +1,12 @@
-//! `get`
+//! The `get` command.
 
-use super::super::client::{Deadline, Failure, Repeat};
+use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Answer, Format, Shown};
+use super::super::print::{Format, Output, Shown};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -47,8 +47,8 @@ pub(super) static GET: Command = Command {
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let manner = invocation.manner();
-    let request = request(&invocation.flags, &invocation.args, manner)?;
+    let mode = invocation.mode();
+    let request = request(&invocation.flags, &invocation.args, mode)?;
     let is_single = request.range_end.is_empty();
     let mut session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
@@ -56,7 +56,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = if flags.bool("stream") {
         stream(&session, request, deadline).map_err(|failure| Exit::new(Code::Error, failure))?
     } else {
-        session.kv(Repeat::Yes, deadline, &request, async |mut kv, request| kv.range(request).await)?
+        session.kv(Retry::Yes, deadline, &request, async |mut kv, request| kv.range(request).await)?
     };
     if flags.bool("count-only") && session.style.format != Format::Fields {
         return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));
@@ -65,21 +65,22 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         if session.style.format != Format::Simple {
             return Err(Exit::bad_args("print-value-only is only for `--write-out=simple`"));
         }
-        // A file that was put comes back as it was; people want their prompt on a line of its own.
-        let as_it_is = is_single && manner == Manner::Own && !std::io::stdout().is_terminal();
-        session.style.shown = if as_it_is { Shown::Bytes } else { Shown::Values };
+        // Redirected output gets the exact bytes, so that a stored file comes back unchanged. A terminal gets a final
+        // newline.
+        let is_raw = is_single && mode == Mode::Native && !std::io::stdout().is_terminal();
+        session.style.shown = if is_raw { Shown::Bytes } else { Shown::Values };
     }
-    session.print(&Answer::Get(response))
+    session.print(&Output::Get(response))
 }
 
-/// The chunks of a RangeStream put together.
+/// Merges the chunks of a RangeStream into one response.
 fn stream(
     session: &Session,
     request: pb::RangeRequest,
     deadline: Deadline,
-) -> Result<pb::RangeResponse, Failure> {
+) -> Result<pb::RangeResponse, CallError> {
     let client = &session.client;
-    session.call(Repeat::No, deadline, async |channel| {
+    session.call(Retry::No, deadline, async |channel| {
         let mut kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
         let mut chunks = kv.range_stream(client.request(request.clone(), deadline)).await?.into_inner();
         let mut whole = pb::RangeResponse::default();
@@ -96,14 +97,14 @@ fn stream(
     })
 }
 
-const WORDS: &str = "get command needs one argument as key and an optional argument as range_end";
+const USAGE_ERROR: &str = "get command needs one argument as key and an optional argument as range_end";
 
-/// Also for the `get` of a txn.
-pub(super) fn request(flags: &Flags, args: &[Vec<u8>], manner: Manner) -> Result<pb::RangeRequest, Exit> {
+/// Builds the request, also for a `get` in a txn.
+pub(super) fn request(flags: &Flags, args: &[Vec<u8>], mode: Mode) -> Result<pb::RangeRequest, Exit> {
     let (key, end) = match args {
-        // etcdctl passes over all after the second.
-        [_, _, _, ..] if manner == Manner::Own => return Err(Exit::bad_args(WORDS)),
-        [] => return Err(Exit::bad_args(WORDS)),
+        // etcdctl ignores all arguments after the second.
+        [_, _, _, ..] if mode == Mode::Native => return Err(Exit::bad_args(USAGE_ERROR)),
+        [] => return Err(Exit::bad_args(USAGE_ERROR)),
         [key] => (key, None),
         [key, end, ..] => (key, Some(end)),
     };
@@ -123,7 +124,7 @@ pub(super) fn request(flags: &Flags, args: &[Vec<u8>], manner: Manner) -> Result
     }
     let order = sort_order(flags.text("order"))?;
     let target = sort_target(flags.text("sort-by"))?;
-    // Keys come in ascending order anyhow; asked for, the order would cost the server a sort of the whole range.
+    // Keys are in ascending order anyway. Requesting that order would make the server sort the whole range.
     let order = if target == SortTarget::Key && order == SortOrder::Ascend { SortOrder::None } else { order };
     let extent = match end {
         Some(end) => Extent::Until(end),

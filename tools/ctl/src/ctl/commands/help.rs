@@ -1,4 +1,4 @@
-//! `help` and `options`
+//! The `help` and `options` commands.
 
 use super::super::exit::Exit;
 use super::super::help::{HELP, flag_table};
@@ -10,7 +10,7 @@ pub(super) static OPTIONS: Command = Command {
     usage: "options",
     short: "Show the global command-line flags",
     group: Some(Group::Utility),
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(options),
     ..Command::EMPTY
 };

@@ -1,11 +1,11 @@
-//! `lease`
+//! The `lease` commands.
 
-use super::super::client::{Failure, Repeat};
+use super::super::client::{CallError, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::{Answer, Format, write_out};
+use super::super::print::{Format, Output, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Arguments, Command, Group, Invocation, Manner};
+use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use std::time::Duration;
@@ -45,7 +45,7 @@ static TIME_TO_LIVE: Command = Command {
 static LIST: Command = Command {
     usage: "list",
     short: "List all active leases",
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(list),
     ..Command::EMPTY
 };
@@ -70,22 +70,22 @@ fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let (client, deadline) = (&session.client, session.deadline());
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let response = session.call(Repeat::Yes, deadline, async |channel| {
+    let response = session.call(Retry::Yes, deadline, async |channel| {
         LeaseClient::new(channel).lease_grant(client.request(request, deadline)).await
     });
     let failed = |failure| Exit::new(Code::Error, format!("failed to grant lease ({failure})"));
-    session.print(&Answer::Grant(response.map_err(failed)?))
+    session.print(&Output::Grant(response.map_err(failed)?))
 }
 
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let id = lease_id(&invocation.args, "lease revoke command needs 1 argument")?;
     let session = Session::open(&mut invocation)?;
     let (client, deadline) = (&session.client, session.deadline());
-    let response = session.call(Repeat::Yes, deadline, async |channel| {
+    let response = session.call(Retry::Yes, deadline, async |channel| {
         LeaseClient::new(channel).lease_revoke(client.request(pb::LeaseRevokeRequest { id }, deadline)).await
     });
     let failed = |failure| Exit::new(Code::Error, format!("failed to revoke lease ({failure})"));
-    session.print(&Answer::Revoke { id, response: response.map_err(failed)? })
+    session.print(&Output::Revoke { id, response: response.map_err(failed)? })
 }
 
 fn time_to_live(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -94,22 +94,22 @@ fn time_to_live(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let client = &session.client;
     let request = pb::LeaseTimeToLiveRequest { id, keys };
-    let response = session.call(Repeat::Yes, None, async |channel| {
+    let response = session.call(Retry::Yes, None, async |channel| {
         LeaseClient::new(channel).lease_time_to_live(client.request(request, None)).await
     });
     let response = response.map_err(no_connection)?;
     let is_gone = response.ttl < 0;
-    session.print(&Answer::TimeToLive { response, keys })?;
-    end_of_lease(invocation.manner(), is_gone)
+    session.print(&Output::TimeToLive { response, keys })?;
+    exit_if_gone(invocation.mode(), is_gone)
 }
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let client = &session.client;
-    let response = session.call(Repeat::Yes, None, async |channel| {
+    let response = session.call(Retry::Yes, None, async |channel| {
         LeaseClient::new(channel).lease_leases(client.request(pb::LeaseLeasesRequest {}, None)).await
     });
-    session.print(&Answer::Leases(response.map_err(no_connection)?))
+    session.print(&Output::Leases(response.map_err(no_connection)?))
 }
 
 fn keep_alive(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -118,24 +118,24 @@ fn keep_alive(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     if once {
         let response =
-            session.call(Repeat::Yes, None, async |channel| keep_alive_once(&session, channel, id).await);
+            session.call(Retry::Yes, None, async |channel| keep_alive_once(&session, channel, id).await);
         let response = response.map_err(no_connection)?;
         if response.ttl <= 0 {
             return Err(no_connection("etcdserver: requested lease not found"));
         }
-        return session.print(&Answer::KeepAlive(response));
+        return session.print(&Output::KeepAlive(response));
     }
     session
-        .run(keep_alive_until_gone(&session, id, &|response| session.print(&Answer::KeepAlive(response))))?;
+        .run(keep_alive_until_gone(&session, id, &|response| session.print(&Output::KeepAlive(response))))?;
     if session.style.format == Format::Simple {
         write_out(format!("lease {id:016x} expired or revoked.\n").as_bytes());
     }
-    end_of_lease(invocation.manner(), true)
+    exit_if_gone(invocation.mode(), true)
 }
 
-/// A script has to learn that the lease is gone. From etcdctl it does not.
-fn end_of_lease(manner: Manner, is_gone: bool) -> Result<(), Exit> {
-    if is_gone && manner == Manner::Own { Err(Exit::silent(Code::Error)) } else { Ok(()) }
+/// In native mode, a lease that is gone gives exit code 1, so that scripts can detect it. etcdctl exits with 0.
+fn exit_if_gone(mode: Mode, is_gone: bool) -> Result<(), Exit> {
+    if is_gone && mode == Mode::Native { Err(Exit::silent(Code::Error)) } else { Ok(()) }
 }
 
 async fn keep_alive_once(
@@ -150,14 +150,14 @@ async fn keep_alive_once(
     response.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("transport is closing"))
 }
 
-/// Three times in each TTL, over a new stream when one breaks. `answered` is told each time.
+/// Sends three keep-alives per TTL and reopens the stream if it breaks. Calls `on_response` for each response.
 pub(super) async fn keep_alive_until_gone(
     session: &Session,
     id: i64,
-    answered: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
+    on_response: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
     loop {
-        match keep_alive_over_one_stream(session, id, answered).await? {
+        match keep_alive_over_one_stream(session, id, on_response).await? {
             Ok(()) => return Ok(()),
             Err(failure) if failure.is_unavailable() => {
                 tokio::time::sleep(Duration::from_millis(500)).await;
@@ -167,22 +167,22 @@ pub(super) async fn keep_alive_until_gone(
     }
 }
 
-/// The inner error is the stream's, the outer one the program's.
+/// The inner error is that of the stream. The outer error ends the command.
 async fn keep_alive_over_one_stream(
     session: &Session,
     id: i64,
-    answered: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
-) -> Result<Result<(), Failure>, Exit> {
+    on_response: &impl Fn(pb::LeaseKeepAliveResponse) -> Result<(), Exit>,
+) -> Result<Result<(), CallError>, Exit> {
     session.client.refresh_token().await;
     let (at, channel) = session.client.connected().await;
     let (requests, receiver) = mpsc::channel(1);
-    let ask = async || requests.send(pb::LeaseKeepAliveRequest { id }).await;
+    let send_keep_alive = async || requests.send(pb::LeaseKeepAliveRequest { id }).await;
     let broken = |status: tonic::Status| {
-        session.client.forget(at);
-        Ok(Err(Failure::from(status)))
+        session.client.drop_connection(at);
+        Ok(Err(CallError::from(status)))
     };
-    // The first request has to be there before the server answers at all.
-    ask().await.expect("the receiver is alive");
+    // The server sends no response headers before the first request.
+    send_keep_alive().await.expect("the receiver is alive");
     let request = session.client.request(ReceiverStream::new(receiver), None);
     let mut responses = match LeaseClient::new(channel).lease_keep_alive(request).await {
         Ok(responses) => responses.into_inner(),
@@ -197,10 +197,10 @@ async fn keep_alive_over_one_stream(
         if response.ttl <= 0 {
             return Ok(Ok(()));
         }
-        let pause = Duration::from_secs(response.ttl.unsigned_abs()) / 3;
-        answered(response)?;
-        tokio::time::sleep(pause).await;
-        if ask().await.is_err() {
+        let interval = Duration::from_secs(response.ttl.unsigned_abs()) / 3;
+        on_response(response)?;
+        tokio::time::sleep(interval).await;
+        if send_keep_alive().await.is_err() {
             return broken(tonic::Status::unavailable("transport is closing"));
         }
     }
@@ -210,9 +210,9 @@ fn no_connection(why: impl std::fmt::Display) -> Exit {
     Exit::new(Code::BadConnection, why)
 }
 
-fn lease_id(args: &[Vec<u8>], needs: &str) -> Result<i64, Exit> {
+fn lease_id(args: &[Vec<u8>], usage_error: &str) -> Result<i64, Exit> {
     let [id] = args else {
-        return Err(Exit::bad_args(needs));
+        return Err(Exit::bad_args(usage_error));
     };
     parse_int(id, 16).map_err(|why| Exit::bad_args(format!("bad lease ID arg ({why}), expecting ID in Hex")))
 }

@@ -1,10 +1,10 @@
-//! `lock`
+//! The `lock` command.
 
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
-use super::hold::{Claim, DEFAULT_TTL, hold};
+use super::mutex::{DEFAULT_TTL, LockRequest, hold};
 
 pub(super) static LOCK: Command = Command {
     usage: "lock <lockname> [exec-command arg1 arg2 ...]",
@@ -23,7 +23,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let ttl = invocation.flags.int("ttl");
     hold(
         &session,
-        &Claim {
+        &LockRequest {
             name: &invocation.args[0],
             value: b"",
             ttl: if ttl > 0 { ttl } else { DEFAULT_TTL },

@@ -1,9 +1,9 @@
-//! `make-mirror`: copies keys to another cluster, and every change to them, until it is stopped.
+//! The `make-mirror` command: copies keys and all later changes to another cluster, until it is stopped.
 //!
-//! First what was there at one revision, then the changes since, revision by revision. Everything is a put or a deletion that
-//! may be sent twice.
+//! It first copies the keys at one revision, then applies the changes revision by revision. All writes are puts and
+//! deletes that are safe to retry.
 
-use super::super::client::{Client, Failure, Repeat};
+use super::super::client::{CallError, Client, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::password;
@@ -11,8 +11,8 @@ use super::super::print::write_out;
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::settings::{GLOBAL, Settings};
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::hold::ask;
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::mutex::call_kv;
 use super::watch_stream::WatchStream;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
@@ -78,23 +78,22 @@ pub(super) static MAKE_MIRROR: Command = Command {
     ..Command::EMPTY
 };
 
-/// Keys in one answer.
-const PAGE: i64 = 1000;
-/// Bytes of operations in one transaction: below what a server takes unless told otherwise.
-const BATCH: usize = 3 << 19;
-/// For what surrounds the operations.
-const MARGIN: usize = 64 << 10;
-/// Between two lines that say how much was done.
-const PAUSE: Duration = Duration::from_secs(30);
+/// Keys per range response.
+const PAGE_KEYS: i64 = 1000;
+/// The maximum size of a txn, below the default request limit of a server.
+const MAX_TXN_BYTES: usize = 3 << 19;
+/// Space reserved for the encoding overhead of a txn.
+const TXN_OVERHEAD_BYTES: usize = 64 << 10;
+/// The interval between progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What goes where.
 struct Mirror<'a> {
     session: &'a Session,
     destination: Client,
     prefix: Vec<u8>,
-    /// Stands there in place of `prefix`.
+    /// Replaces `prefix` in the destination.
     destination_prefix: Vec<u8>,
-    operations: usize,
+    max_txn_ops: usize,
     copied: Cell<u64>,
 }
 
@@ -102,8 +101,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [endpoint] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("make-mirror takes one destination argument"));
     };
-    let manner = invocation.manner();
-    let settings = destination(&invocation.flags, endpoint, manner)?;
+    let mode = invocation.mode();
+    let settings = destination(&invocation.flags, endpoint, mode)?;
     let session = Session::open(&mut invocation)?;
     let destination = Client::new(settings)?;
     session.run(destination.authenticate(session.deadline()))?;
@@ -114,23 +113,23 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let message = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";
         return Err(Exit::bad_args(message));
     }
-    // The revision before the first change.
+    // The revision before the first change to mirror.
     let since = (flags.int("rev") - 1).max(0);
-    // With a revision, etcdctl forgets to keep the prefix.
-    let keeps = !has_none && (since == 0 || manner == Manner::Own);
+    // With `--rev`, etcdctl drops the prefix by mistake.
+    let keeps = !has_none && (since == 0 || mode == Mode::Native);
     let destination_prefix = if keeps && destination_prefix.is_empty() { prefix } else { destination_prefix };
     let mirror = Mirror {
         session: &session,
         destination,
         prefix: prefix.into(),
         destination_prefix: destination_prefix.into(),
-        operations: usize::try_from(flags.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
+        max_txn_ops: usize::try_from(flags.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
         copied: Cell::new(0),
     };
     session.run(async {
         let report = async {
             loop {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
                 write_out(format!("{}\n", mirror.copied.get()).as_bytes());
             }
         };
@@ -141,10 +140,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     })
 }
 
-/// The flags about the destination, as if they were those about the cluster.
-fn destination(flags: &Flags, endpoint: &[u8], manner: Manner) -> Result<Settings, Exit> {
-    let mut known = Flags::new(&GLOBAL);
-    let mut set = |name, value: &[u8]| known.set(name, value).map_err(Exit::bad_args);
+/// Builds the destination's settings by mapping the `--dest-*` flags to the global flags.
+fn destination(flags: &Flags, endpoint: &[u8], mode: Mode) -> Result<Settings, Exit> {
+    let mut global = Flags::new(&GLOBAL);
+    let mut set = |name, value: &[u8]| global.set(name, value).map_err(Exit::bad_args);
     set("endpoints", endpoint)?;
     for (name, own) in [
         ("cert", "dest-cert"),
@@ -164,11 +163,11 @@ fn destination(flags: &Flags, endpoint: &[u8], manner: Manner) -> Result<Setting
             set(name, value.as_bytes())?;
         }
     }
-    Settings::from_flags(&known, manner, || password::ask("Destination Password: ", manner))
+    Settings::from_flags(&global, mode, || password::prompt("Destination Password: ", mode))
 }
 
 impl Mirror<'_> {
-    /// Copies everything if `since` is 0, and then the changes after that revision. Ends when something fails.
+    /// Copies all keys if `since` is 0, then mirrors the changes after that revision. Returns only on failure.
     async fn follow(&self, mut since: i64) -> Result<(), String> {
         if since == 0 {
             since = self.copy().await.map_err(|failure| failure.to_string())?;
@@ -191,10 +190,9 @@ impl Mirror<'_> {
                 }
                 match report.end {
                     None => {}
-                    // etcdctl knows of this reason only.
+                    // etcdctl reports no reason other than compaction.
                     Some(_)
-                        if self.session.style.manner == Manner::Etcds
-                            && report.report.compact_revision == 0 =>
+                        if self.session.style.mode == Mode::Etcd && report.report.compact_revision == 0 =>
                     {
                         return Err("<nil>".to_owned());
                     }
@@ -204,26 +202,26 @@ impl Mirror<'_> {
         }
     }
 
-    /// Everything that is there at one revision, which is the result.
-    async fn copy(&self) -> Result<i64, Failure> {
-        // A user who may read the prefix may read this key.
+    /// Copies all keys at the current revision and returns that revision.
+    async fn copy(&self) -> Result<i64, CallError> {
+        // A user who may read the prefix may also read this key.
         let key = if self.prefix.is_empty() { &b"foo"[..] } else { &self.prefix[..] };
         let now = pb::RangeRequest { key: Bytes::copy_from_slice(key), ..Default::default() };
-        let now = ask(self.session, now, async |mut kv, request| kv.range(request).await).await?;
+        let now = call_kv(self.session, now, async |mut kv, request| kv.range(request).await).await?;
         let revision = now.header.unwrap_or_default().revision;
         let (mut key, range_end) = bounds(&self.prefix, Extent::Prefix);
         loop {
             let page = pb::RangeRequest {
                 key,
                 range_end: range_end.clone(),
-                limit: PAGE,
+                limit: PAGE_KEYS,
                 revision,
-                // They come in this order, and asking for it would cost the server a sort.
+                // Keys are in ascending order anyway. Requesting that order would make the server sort them.
                 sort_order: SortOrder::None.into(),
                 sort_target: SortTarget::Key.into(),
                 ..Default::default()
             };
-            let page = ask(self.session, page, async |mut kv, request| kv.range(request).await).await?;
+            let page = call_kv(self.session, page, async |mut kv, request| kv.range(request).await).await?;
             let last = page.kvs.last().map(|kv| kv.key.clone());
             self.store(page.kvs.into_iter().map(|kv| self.put(kv)).collect()).await?;
             match last {
@@ -238,7 +236,7 @@ impl Mirror<'_> {
         match event.r#type() {
             EventType::Put => self.put(kv),
             EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                key: self.moved(&kv.key),
+                key: self.destination_key(&kv.key),
                 ..Default::default()
             }),
         }
@@ -246,25 +244,26 @@ impl Mirror<'_> {
 
     fn put(&self, kv: KeyValue) -> Request {
         Request::RequestPut(pb::PutRequest {
-            key: self.moved(&kv.key),
+            key: self.destination_key(&kv.key),
             value: kv.value,
             ..Default::default()
         })
     }
 
-    fn moved(&self, key: &[u8]) -> Bytes {
+    fn destination_key(&self, key: &[u8]) -> Bytes {
         let rest = key.strip_prefix(&self.prefix[..]).unwrap_or(key);
         [&self.destination_prefix[..], rest].concat().into()
     }
 
-    /// In as few transactions as may be. One operation needs none, and then it is no larger than it was.
-    async fn store(&self, requests: Vec<Request>) -> Result<(), Failure> {
+    /// Writes in as few txns as possible. A single operation is sent without a txn, so that the request is no larger
+    /// than the original.
+    async fn store(&self, requests: Vec<Request>) -> Result<(), CallError> {
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {
-            let (mut batch, mut size) = (Vec::new(), MARGIN);
+            let (mut batch, mut size) = (Vec::new(), TXN_OVERHEAD_BYTES);
             while let Some(request) = requests.next_if(|request| {
                 size += request.encoded_len();
-                batch.is_empty() || batch.len() < self.operations && size <= BATCH
+                batch.is_empty() || batch.len() < self.max_txn_ops && size <= MAX_TXN_BYTES
             }) {
                 batch.push(request);
             }
@@ -295,10 +294,10 @@ impl Mirror<'_> {
             KvClient<tonic::transport::Channel>,
             tonic::Request<M>,
         ) -> Result<tonic::Response<T>, tonic::Status>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CallError> {
         let client = &self.destination;
         client.check_size(&message)?;
         let send = async |channel| send(KvClient::new(channel), client.request(message.clone(), None)).await;
-        client.call(Repeat::Yes, None, send).await
+        client.call(Retry::Yes, None, send).await
     }
 }

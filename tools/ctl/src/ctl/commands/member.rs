@@ -1,9 +1,9 @@
-//! `member`
+//! The `member` commands.
 
-use super::super::client::Repeat;
+use super::super::client::Retry;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
-use super::super::print::{Answer, ClusterChange};
+use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::get::is_serializable;
@@ -27,7 +27,7 @@ static LIST: Command = Command {
 The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learner.
 ",
     flags: &[Flag::new("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)")],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(list),
     ..Command::EMPTY
 };
@@ -71,10 +71,10 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let (client, deadline) = (&session.client, session.deadline());
     let request = pb::MemberListRequest { linearizable };
-    let response = session.call(Repeat::Yes, deadline, async |channel| {
+    let response = session.call(Retry::Yes, deadline, async |channel| {
         ClusterClient::new(channel).member_list(client.request(request, deadline)).await
     });
-    session.print(&Answer::MemberList(response.map_err(|failure| Exit::new(Code::Error, failure))?))
+    session.print(&Output::MemberList(response.map_err(|failure| Exit::new(Code::Error, failure))?))
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -99,8 +99,8 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     ]
     .map(|(variable, value)| format!("ETCD_{variable}={}", text::quote(value.as_bytes())));
     let what = if added.is_learner { "added as learner to" } else { "added to" };
-    let told = format!("{}\n\n{}", sentence(added.id, what, response.header), settings.join("\n"));
-    session.print(&Answer::Cluster { told, change: ClusterChange::Added(response) })
+    let message = format!("{}\n\n{}", sentence(added.id, what, response.header), settings.join("\n"));
+    session.print(&Output::Cluster { message, change: ClusterChange::Added(response) })
 }
 
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -128,9 +128,9 @@ fn promote(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     session.print(&changed(request.id, "promoted in", response.header, response.members))
 }
 
-fn changed(id: u64, what: &str, header: Option<pb::ResponseHeader>, members: Vec<pb::Member>) -> Answer {
+fn changed(id: u64, what: &str, header: Option<pb::ResponseHeader>, members: Vec<pb::Member>) -> Output {
     let change = ClusterChange::Members(pb::MemberListResponse { header, members });
-    Answer::Cluster { told: sentence(id, what, header), change }
+    Output::Cluster { message: sentence(id, what, header), change }
 }
 
 fn sentence(id: u64, what: &str, header: Option<pb::ResponseHeader>) -> String {

@@ -1,4 +1,4 @@
-//! The commands: one file for each, or for each group with subcommands.
+//! The commands of `gravenctl`, one file per command or command group.
 
 mod alarm;
 mod auth;
@@ -12,18 +12,18 @@ mod elect;
 mod endpoint;
 mod get;
 mod help;
-mod hold;
 mod input;
 mod lease;
 mod lock;
 mod make_mirror;
 mod member;
 mod move_leader;
+mod mutex;
 mod put;
 mod role;
-mod saved_file;
 mod script;
 mod snapshot;
+mod snapshot_file;
 mod txn;
 mod user;
 mod version;
@@ -41,7 +41,7 @@ use super::settings::GLOBAL;
 use super::tree::{Action, Command};
 use crate::cli::completion::COMPLETION;
 
-/// Sentences of etcdctl's help that are not true, and what is, in the order of the commands.
+/// Mistakes in etcdctl's help and their replacements, in the order of the commands.
 const CORRECTIONS: &[(&str, &str)] = &[
     (
         "
@@ -75,7 +75,7 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
     ("Prints the version of etcdctl", "Prints the versions of gravenctl and of the etcdctl it follows"),
 ];
 
-/// The program itself. Commands stand in etcdctl's order, which suggestions follow.
+/// Commands are in etcdctl's order, which determines the order of suggestions.
 pub(crate) static ROOT: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,

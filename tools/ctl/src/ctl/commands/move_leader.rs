@@ -1,11 +1,11 @@
-//! `move-leader`
+//! The `move-leader` command.
 
 use super::super::client::Client;
 use super::super::exit::{Code, Exit};
-use super::super::print::{Answer, ClusterChange};
+use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::endpoint::{ask, status_of};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::endpoint::{call_endpoint, status_of};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
@@ -24,32 +24,33 @@ fn move_leader(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let target_id = text::parse_uint(target, 16).map_err(Exit::bad_args)?;
     let session = Session::open_for_change(&mut invocation)?;
     let (endpoint, leader) = leader(&session)?;
-    let response = ask(&session, endpoint, async |client: &Client, channel, deadline| {
+    let response = call_endpoint(&session, endpoint, async |client: &Client, channel, deadline| {
         let request = client.request(pb::MoveLeaderRequest { target_id }, deadline);
         MaintenanceClient::new(channel).move_leader(request).await
     })?;
     let change = ClusterChange::LeaderMoved(response.map_err(|failure| Exit::new(Code::Error, failure))?);
-    session.print(&Answer::Cluster {
-        told: format!("Leadership transferred from {leader:x} to {target_id:x}"),
+    session.print(&Output::Cluster {
+        message: format!("Leadership transferred from {leader:x} to {target_id:x}"),
         change,
     })
 }
 
-/// Its endpoint and its id. etcdctl gives up at the first endpoint that is down, though the leader may be the next.
+/// Finds the leader's endpoint and id. etcdctl fails at the first endpoint that is down, even if the next one is the
+/// leader.
 fn leader(session: &Session) -> Result<(&str, u64), Exit> {
     let endpoints = session.client.endpoints();
-    let mut refusal = Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" ")));
+    let mut error = Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" ")));
     for endpoint in endpoints {
         match status_of(session, endpoint)? {
             Ok(status) if status.header.unwrap_or_default().member_id == status.leader => {
                 return Ok((endpoint, status.leader));
             }
             Ok(_) => {}
-            Err(failure) if session.style.manner == Manner::Etcds => {
+            Err(failure) if session.style.mode == Mode::Etcd => {
                 return Err(Exit::new(Code::Error, failure));
             }
-            Err(failure) => refusal = Exit::new(Code::Error, failure),
+            Err(failure) => error = Exit::new(Code::Error, failure),
         }
     }
-    Err(refusal)
+    Err(error)
 }

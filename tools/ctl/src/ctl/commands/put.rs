@@ -1,11 +1,11 @@
-//! `put`
+//! The `put` command.
 
-use super::super::client::Repeat;
+use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::Answer;
+use super::super::print::Output;
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::input;
 use api::etcdserverpb as pb;
 use text::parse_int;
@@ -44,41 +44,41 @@ will store the content of the file to <key>.
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let manner = invocation.manner();
+    let mode = invocation.mode();
     let from_stdin = || {
-        input::say_what_for(manner, "the value: end it with Ctrl-D on a line of its own");
+        input::prompt_at_terminal(mode, "the value: end it with Ctrl-D on a line of its own");
         input::rest().ok()
     };
-    let request = request(&invocation.flags, &invocation.args, manner, from_stdin)?;
+    let request = request(&invocation.flags, &invocation.args, mode, from_stdin)?;
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let response =
-        session.kv(Repeat::No, deadline, &request, async |mut kv, request| kv.put(request).await)?;
-    session.print(&Answer::Put(response))
+        session.kv(Retry::No, deadline, &request, async |mut kv, request| kv.put(request).await)?;
+    session.print(&Output::Put(response))
 }
 
-/// Also for the `put` of a txn. `elsewhere` gives the value that is not among the arguments.
+/// Builds the request, also for a `put` in a txn. `read_value` supplies the value if it is not an argument.
 pub(super) fn request(
     flags: &Flags,
     args: &[Vec<u8>],
-    manner: Manner,
-    elsewhere: impl FnOnce() -> Option<Vec<u8>>,
+    mode: Mode,
+    read_value: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Result<pb::PutRequest, Exit> {
-    let needs = || Exit::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
-    let key = args.first().ok_or_else(needs)?;
+    let usage_error = || Exit::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
+    let key = args.first().ok_or_else(usage_error)?;
     let ignore_value = flags.bool("ignore-value");
     if ignore_value && args.len() > 1 {
         return Err(Exit::bad_args("put command needs only 1 argument when 'ignore-value' is set"));
     }
-    // etcdctl stores the first word of a value whose quotes were forgotten.
-    if args.len() > 2 && manner == Manner::Own {
+    // etcdctl stores only the first word of an unquoted value.
+    if args.len() > 2 && mode == Mode::Native {
         let message = "put command needs a key and one value: put a value of several words in quotes";
         return Err(Exit::bad_args(message));
     }
     let value = match args.get(1) {
         _ if ignore_value => Vec::new(),
         Some(value) => value.clone(),
-        None => elsewhere().filter(|value| !value.is_empty()).ok_or_else(needs)?,
+        None => read_value().filter(|value| !value.is_empty()).ok_or_else(usage_error)?,
     };
     let lease = parse_int(flags.text("lease").as_bytes(), 16)
         .map_err(|why| Exit::bad_args(format!("bad lease ID ({why}), expecting ID in Hex")))?;

@@ -1,14 +1,14 @@
-//! `role`
+//! The `role` commands.
 
-use super::super::client::{Deadline, Repeat};
+use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Access, Answer};
+use super::super::print::{Access, Output};
 use super::super::range::{Extent, ZERO, bounds};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::auth::{ask, name, patience, refuse_arguments};
-use super::user::{changed, only};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::auth::{auth_deadline, call_auth, name, reject_arguments};
+use super::user::{print_changed, single_name};
 use api::authpb::{Permission, permission::Type};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
@@ -78,10 +78,10 @@ static REVOKE_PERMISSION: Command = Command {
 };
 
 fn run_add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = only(&invocation, "role add command requires role name as its argument")?;
+    let name = single_name(&invocation, "role add command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
-    let header = add(&session, patience(&session), &name)?;
-    changed(&session, format!("Role {name} created"), header)
+    let header = add(&session, auth_deadline(&session), &name)?;
+    print_changed(&session, format!("Role {name} created"), header)
 }
 
 pub(super) fn add(
@@ -90,107 +90,114 @@ pub(super) fn add(
     name: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    let response =
-        ask(session, Repeat::No, deadline, request, async |mut auth, request| auth.role_add(request).await)?;
+    let response = call_auth(session, Retry::No, deadline, request, async |mut auth, request| {
+        auth.role_add(request).await
+    })?;
     Ok(response.header)
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let role = only(&invocation, "role delete command requires role name as its argument")?;
+    let role = single_name(&invocation, "role delete command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.role_delete(request).await
-    })?;
-    changed(&session, format!("Role {role} deleted"), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.role_delete(request).await
+        })?;
+    print_changed(&session, format!("Role {role} deleted"), response.header)
 }
 
 fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let role = only(&invocation, "role get command requires role name as its argument")?;
+    let role = single_name(&invocation, "role get command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     show(&session, role)
 }
 
 pub(super) fn show(session: &Session, name: String) -> Result<(), Exit> {
     let request = pb::AuthRoleGetRequest { role: name.clone() };
-    let response = ask(session, Repeat::Yes, patience(session), request, async |mut auth, request| {
-        auth.role_get(request).await
-    })?;
-    session.print(&Answer::Access(Access::Role { name, response }))
+    let response =
+        call_auth(session, Retry::Yes, auth_deadline(session), request, async |mut auth, request| {
+            auth.role_get(request).await
+        })?;
+    session.print(&Output::Access(Access::Role { name, response }))
 }
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    refuse_arguments(&invocation, "role list command requires no arguments")?;
+    reject_arguments(&invocation, "role list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleListRequest {};
-    let response = ask(&session, Repeat::Yes, patience(&session), request, async |mut auth, request| {
-        auth.role_list(request).await
-    })?;
-    session.print(&Answer::Access(Access::Roles(response)))
+    let response =
+        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
+            auth.role_list(request).await
+        })?;
+    session.print(&Output::Access(Access::Roles(response)))
 }
 
 fn grant_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    const NEEDS: &str =
+    const USAGE_ERROR: &str =
         "role grant command requires role name, permission type, and key [endkey] as its argument";
-    let manner = invocation.manner();
+    let mode = invocation.mode();
     let [role, kind, keys @ ..] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args(NEEDS));
+        return Err(Exit::bad_args(USAGE_ERROR));
     };
     if keys.is_empty() {
-        return Err(Exit::bad_args(NEEDS));
+        return Err(Exit::bad_args(USAGE_ERROR));
     }
     let kind = String::from_utf8_lossy(kind);
     let perm_type = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Exit::bad_args(format!("invalid permission type: {kind}")))?;
-    let (key, range_end) = range(keys, &invocation.flags, manner, NEEDS)?;
-    let name = name(role, manner)?;
+    let (key, range_end) = range(keys, &invocation.flags, mode, USAGE_ERROR)?;
+    let name = name(role, mode)?;
     let session = Session::open(&mut invocation)?;
     let permission = Permission { perm_type: perm_type.into(), key, range_end };
     let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(permission) };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.role_grant_permission(request).await
-    })?;
-    changed(&session, format!("Role {name} updated"), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.role_grant_permission(request).await
+        })?;
+    print_changed(&session, format!("Role {name} updated"), response.header)
 }
 
 fn revoke_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    const NEEDS: &str = "role revoke-permission command requires role name and key [endkey] as its argument";
-    let manner = invocation.manner();
+    const USAGE_ERROR: &str =
+        "role revoke-permission command requires role name and key [endkey] as its argument";
+    let mode = invocation.mode();
     let [role, keys @ ..] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args(NEEDS));
+        return Err(Exit::bad_args(USAGE_ERROR));
     };
     let [typed, ..] = keys else {
-        return Err(Exit::bad_args(NEEDS));
+        return Err(Exit::bad_args(USAGE_ERROR));
     };
-    let (key, range_end) = range(keys, &invocation.flags, manner, NEEDS)?;
-    let (typed, role) = (typed.clone(), name(role, manner)?);
+    let (key, range_end) = range(keys, &invocation.flags, mode, USAGE_ERROR)?;
+    let (typed, role) = (typed.clone(), name(role, mode)?);
     let session = Session::open(&mut invocation)?;
     let request =
         pb::AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.role_revoke_permission(request).await
-    })?;
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.role_revoke_permission(request).await
+        })?;
     let keys = match &range_end[..] {
         b"" => [b"key ", &typed[..]].concat(),
         b"\0" => [b"range [", &typed[..], b", <open ended>"].concat(),
         end => [b"range [", &typed[..], b", ", end, b")"].concat(),
     };
-    let told = [b"Permission of ", &keys[..], b" is revoked from role ", role.as_bytes()].concat();
-    session.print(&Answer::Access(Access::Changed { told, header: response.header }))
+    let message = [b"Permission of ", &keys[..], b" is revoked from role ", role.as_bytes()].concat();
+    session.print(&Output::Access(Access::Changed { message, header: response.header }))
 }
 
-/// `key` and `range_end` of a permission. `keys` are the words for it, at least one.
+/// The `key` and `range_end` of a permission. `keys` must not be empty.
 ///
-/// The first of all keys is a zero byte there, not an empty one. etcdctl grants just that one for an empty key, whatever end
-/// is given; and it passes over words too many.
-fn range(keys: &[Vec<u8>], flags: &Flags, manner: Manner, needs: &str) -> Result<(Bytes, Bytes), Exit> {
+/// In a permission, the lowest key is a zero byte, not the empty key. For an empty key etcdctl grants only that one
+/// key, whatever the range end. It also ignores extra arguments.
+fn range(keys: &[Vec<u8>], flags: &Flags, mode: Mode, usage_error: &str) -> Result<(Bytes, Bytes), Exit> {
     let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
     let is_open = prefix || from_key;
     let (key, end) = match keys {
-        [_, _, _, ..] if manner == Manner::Own => return Err(Exit::bad_args(needs)),
-        [key, end, ..] if !key.is_empty() || manner == Manner::Own => (key, Some(end)),
+        [_, _, _, ..] if mode == Mode::Native => return Err(Exit::bad_args(usage_error)),
+        [key, end, ..] if !key.is_empty() || mode == Mode::Native => (key, Some(end)),
         [key, ..] => (key, None),
-        [] => return Err(Exit::bad_args(needs)),
+        [] => return Err(Exit::bad_args(usage_error)),
     };
     let extent = match end {
         Some(_) if prefix => return Err(Exit::bad_args("unexpected endkey argument with --prefix flag")),
@@ -204,10 +211,10 @@ fn range(keys: &[Vec<u8>], flags: &Flags, manner: Manner, needs: &str) -> Result
         None => Extent::One,
     };
     if key.is_empty() && !is_open {
-        return match (extent, manner) {
-            (Extent::Until(end), Manner::Own) => Ok((ZERO, Bytes::copy_from_slice(end))),
-            (_, Manner::Own) => Err(Exit::bad_args("the key is empty; for all keys there is --prefix")),
-            (_, Manner::Etcds) => Ok((ZERO, Bytes::new())),
+        return match (extent, mode) {
+            (Extent::Until(end), Mode::Native) => Ok((ZERO, Bytes::copy_from_slice(end))),
+            (_, Mode::Native) => Err(Exit::bad_args("the key is empty; use --prefix for all keys")),
+            (_, Mode::Etcd) => Ok((ZERO, Bytes::new())),
         };
     }
     Ok(bounds(key, extent))
@@ -217,26 +224,26 @@ fn range(keys: &[Vec<u8>], flags: &Flags, manner: Manner, needs: &str) -> Result
 mod tests {
     use super::*;
 
-    fn found(line: &str, manner: Manner) -> Result<(String, String), String> {
+    fn found(line: &str, mode: Mode) -> Result<(String, String), String> {
         let mut flags = Flags::new(GRANT_PERMISSION.flags);
         let words: Vec<_> = line.split(' ').map(|word| word.replace('_', "").into_bytes()).collect();
         let keys = flags.parse(&words).unwrap();
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-        range(&keys, &flags, manner, "needs")
+        range(&keys, &flags, mode, "needs")
             .map(|(key, end)| (text(key), text(end)))
             .map_err(|exit| exit.text.trim_start_matches("Error: ").trim_end().to_owned())
     }
 
     #[test]
-    fn ranges_of_permissions() {
+    fn parses_permission_ranges() {
         let range = |key: &str, end: &str| Ok((key.to_owned(), end.to_owned()));
-        for manner in [Manner::Own, Manner::Etcds] {
+        for mode in [Mode::Native, Mode::Etcd] {
             for (line, expected) in [
                 ("a", range("a", "")),
                 ("a c", range("a", "c")),
                 ("a --prefix", range("a", "b")),
                 ("a --from-key", range("a", "\0")),
-                // An underline stands for nothing.
+                // `_` stands for the empty key.
                 ("_ --prefix", range("\0", "\0")),
                 ("_ --from-key", range("\0", "\0")),
                 ("a b --prefix", Err("unexpected endkey argument with --prefix flag".into())),
@@ -244,16 +251,16 @@ mod tests {
                 ("a --prefix --from-key", Err("--from-key and --prefix flags are mutually exclusive".into())),
                 ("_ --prefix --from-key", Err("--from-key and --prefix flags are mutually exclusive".into())),
             ] {
-                assert_eq!(found(line, manner), expected, "{line}");
+                assert_eq!(found(line, mode), expected, "{line}");
             }
         }
-        for (line, etcds, own) in [
-            ("_", range("\0", ""), Err("the key is empty; for all keys there is --prefix".into())),
+        for (line, etcd_variant, own) in [
+            ("_", range("\0", ""), Err("the key is empty; use --prefix for all keys".into())),
             ("_ b", range("\0", ""), range("\0", "b")),
             ("a b c", range("a", "b"), Err("needs".into())),
         ] {
-            assert_eq!(found(line, Manner::Etcds), etcds, "{line}");
-            assert_eq!(found(line, Manner::Own), own, "{line}");
+            assert_eq!(found(line, Mode::Etcd), etcd_variant, "{line}");
+            assert_eq!(found(line, Mode::Native), own, "{line}");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! `snapshot save`: a member's state as a file, whole or not at all.
+//! The `snapshot save` command: atomically saves a member's state to a file.
 
-use super::super::client::Failure;
+use super::super::client::CallError;
 use super::super::exit::{Code, Exit};
 use super::super::print::{write_err, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::saved_file::SavedFile;
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::snapshot_file::SnapshotFile;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::ffi::OsString;
@@ -35,7 +35,7 @@ static SAVE: Command = Command {
     ..Command::EMPTY
 };
 
-/// The lines between them have two spaces, as etcdctl's.
+/// As in etcdctl, the lines between the examples contain two spaces.
 const EXAMPLES: &str = "  # Save snapshot to a given file
   {ctl} snapshot save /backup/etcd-snapshot.db
 \x20\x20
@@ -54,20 +54,18 @@ const EXAMPLES: &str = "  # Save snapshot to a given file
   # Save snapshot with desirable time format
   {ctl} snapshot save /mnt/backup/etcd/backup_$(date +%Y%m%d_%H%M%S).db";
 
-/// How long it may take to reach the endpoint, unless `--dial-timeout` is longer. The snapshot itself has no limit but
-/// `--command-timeout`, if that is given.
-const CONNECTING: Duration = Duration::from_secs(5);
-/// Between two looks of the progress bar.
-const REDRAWN: Duration = Duration::from_millis(200);
-/// Characters of the bar.
-const BAR: u64 = 30;
+/// Applies unless `--dial-timeout` is longer. The transfer itself is limited only by an explicit `--command-timeout`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// In characters.
+const BAR_WIDTH: u64 = 30;
 
 fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [path] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("snapshot save expects one argument <filename>"));
     };
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    if invocation.manner() == Manner::Own && path.is_dir() {
+    if invocation.mode() == Mode::Native && path.is_dir() {
         return Err(Exit::bad_args(format!("{} is a directory: name a file in it", path.display())));
     }
     let session = Session::unauthenticated(&mut invocation)?;
@@ -79,18 +77,20 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             endpoints.join(" ")
         )));
     }
-    let by = session.deadline().max(Instant::now().checked_add(session.dial_timeout));
-    session.run(session.client.authenticate(by)).map_err(|exit| Exit { code: Code::Interrupted, ..exit })?;
+    let login_deadline = session.deadline().max(Instant::now().checked_add(session.dial_timeout));
+    session
+        .run(session.client.authenticate(login_deadline))
+        .map_err(|exit| Exit { code: Code::Interrupted, ..exit })?;
     let limit = invocation.flags.is_changed("command-timeout").then(|| session.deadline()).flatten();
-    let connecting = match invocation.manner() {
-        Manner::Own => CONNECTING.max(session.dial_timeout),
-        // etcdctl waits for ever.
-        Manner::Etcds => Duration::MAX,
+    let connect_timeout = match invocation.mode() {
+        Mode::Native => CONNECT_TIMEOUT.max(session.dial_timeout),
+        // etcdctl waits forever.
+        Mode::Etcd => Duration::MAX,
     };
     let saved = session.run(async {
         let work = async {
             tokio::select! {
-                saved = receive(&session, &path, connecting) => saved,
+                saved = receive(&session, &path, connect_timeout) => saved,
                 name = stopped() => Err(format!("stopped by {name}")),
             }
         };
@@ -109,7 +109,7 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Ctrl-C and its like must not leave half a file behind.
+/// Catches SIGINT and SIGTERM, so that the partial file gets removed.
 async fn stopped() -> &'static str {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
@@ -122,13 +122,15 @@ async fn stopped() -> &'static str {
     }
 }
 
-/// Returns the version of the server's storage.
-async fn receive(session: &Session, path: &Path, connecting: Duration) -> Result<String, String> {
-    let mut file = SavedFile::create(path)?;
-    let mut snapshot = open(session, connecting).await?;
+/// Returns the server's storage version.
+async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
+    let mut file = SnapshotFile::create(path)?;
+    let mut snapshot = open(session, connect_timeout).await?;
     let mut progress = Progress::begin();
     let mut version = String::new();
-    while let Some(message) = snapshot.message().await.map_err(|status| Failure::from(status).to_string())? {
+    while let Some(message) =
+        snapshot.message().await.map_err(|status| CallError::from(status).to_string())?
+    {
         file.take(&message.blob, message.remaining_bytes)?;
         progress.show(file.received(), file.total());
         version = message.version;
@@ -138,31 +140,34 @@ async fn receive(session: &Session, path: &Path, connecting: Duration) -> Result
     Ok(version)
 }
 
-async fn open(session: &Session, connecting: Duration) -> Result<Streaming<pb::SnapshotResponse>, String> {
-    let connected = tokio::time::timeout(connecting, session.client.connected()).await;
-    let (_, channel) = connected.map_err(|_| format!("no connection within {connecting:?}"))?;
+async fn open(
+    session: &Session,
+    connect_timeout: Duration,
+) -> Result<Streaming<pb::SnapshotResponse>, String> {
+    let connected = tokio::time::timeout(connect_timeout, session.client.connected()).await;
+    let (_, channel) = connected.map_err(|_| format!("no connection within {connect_timeout:?}"))?;
     let mut client = MaintenanceClient::new(channel).max_decoding_message_size(session.client.limits().1);
     let response = client.snapshot(session.client.request(pb::SnapshotRequest {}, None)).await;
-    response.map(tonic::Response::into_inner).map_err(|status| Failure::from(status).to_string())
+    response.map(tonic::Response::into_inner).map_err(|status| CallError::from(status).to_string())
 }
 
-/// A line of the terminal that shows how far it is; nothing where stderr is something else.
+/// A progress bar, shown only if stderr is a terminal.
 struct Progress {
-    begun: Instant,
+    started: Instant,
     drawn: Option<Instant>,
     is_shown: bool,
 }
 
 impl Progress {
     fn begin() -> Progress {
-        Progress { begun: Instant::now(), drawn: None, is_shown: std::io::stderr().is_terminal() }
+        Progress { started: Instant::now(), drawn: None, is_shown: std::io::stderr().is_terminal() }
     }
 
     fn show(&mut self, received: u64, total: u64) {
         let now = Instant::now();
-        if self.is_shown && self.drawn.is_none_or(|drawn| now - drawn >= REDRAWN) {
+        if self.is_shown && self.drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL) {
             self.drawn = Some(now);
-            write_err(&line(received, total, now - self.begun));
+            write_err(&line(received, total, now - self.started));
         }
     }
 
@@ -174,8 +179,8 @@ impl Progress {
 }
 
 fn line(received: u64, total: u64, took: Duration) -> String {
-    let full = (received * BAR).checked_div(total).unwrap_or(BAR).min(BAR);
-    let bar = "#".repeat(full as usize) + &"-".repeat((BAR - full) as usize);
+    let full = (received * BAR_WIDTH).checked_div(total).unwrap_or(BAR_WIDTH).min(BAR_WIDTH);
+    let bar = "#".repeat(full as usize) + &"-".repeat((BAR_WIDTH - full) as usize);
     let rate = received as f64 / took.as_secs_f64().max(0.001);
     format!("\r[{bar}] {} of {}, {}/s\x1b[K", byte_size(received), byte_size(total), byte_size(rate as u64))
 }

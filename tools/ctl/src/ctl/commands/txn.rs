@@ -1,5 +1,5 @@
-//! `txn`: comparisons, then requests for when they hold and for when they do not, a line each. An empty line ends
-//! each of the three parts (`script.rs`).
+//! The `txn` command. It reads comparisons, success requests and failure requests, one per line. An empty line ends
+//! each part (see `script.rs`).
 //!
 //! ```text
 //! mod("k") > "0"
@@ -10,13 +10,13 @@
 //!
 //! ```
 
-use super::super::client::Repeat;
+use super::super::client::Retry;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, FlagError, Kind};
 use super::super::help::usage;
-use super::super::print::{Answer, write_err, write_out};
+use super::super::print::{Output, write_err, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner, Path, Program};
+use super::super::tree::{Action, Command, Group, Invocation, Mode, Path, Program};
 use super::super::words::split;
 use super::input::{self, Lines};
 use super::script::{Part, Script, invalid};
@@ -65,7 +65,7 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
     ..Command::EMPTY
 };
 
-/// What a line of requests may say.
+/// The commands allowed in a request line.
 static REQUESTS: Command =
     Command { subcommands: &[&put::PUT, &get::GET, &del::DEL], action: Action::Overview, ..Command::EMPTY };
 
@@ -74,7 +74,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(Exit::bad_args("txn command does not accept argument"));
     }
     let interactive = invocation.flags.bool("interactive");
-    let manner = invocation.manner();
+    let mode = invocation.mode();
     let session = Session::open(&mut invocation)?;
     let prompt = |text: &str| {
         if interactive {
@@ -82,14 +82,14 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
     };
     if !interactive {
-        input::say_what_for(
-            manner,
-            "the transaction: comparisons, requests for when they hold, requests for when they do not; an empty line ends each part",
+        input::prompt_at_terminal(
+            mode,
+            "the transaction: comparisons, success requests, failure requests; an empty line ends each part",
         );
     }
-    let is_typed = interactive || std::io::stdin().is_terminal();
-    let mut script = Script::new(Lines::open(manner)?, manner, is_typed);
-    let request_of = |line: &[u8]| parse_request(line, manner);
+    let is_interactive = interactive || std::io::stdin().is_terminal();
+    let mut script = Script::new(Lines::open(mode)?, mode, is_interactive);
+    let request_of = |line: &[u8]| parse_request(line, mode);
     prompt("compares:\n");
     let compare = script.part(Part::Comparisons, parse_compare)?;
     prompt("success requests (get, put, del):\n");
@@ -99,22 +99,22 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request = pb::TxnRequest { compare, success, failure };
     let reads = |op: &pb::RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     let only_reads = request.success.iter().chain(&request.failure).all(reads);
-    let repeat = if only_reads { Repeat::Yes } else { Repeat::No };
-    let response = session.kv(repeat, None, &request, async |mut kv, request| kv.txn(request).await)?;
-    session.print(&Answer::Txn(response))
+    let retry = if only_reads { Retry::Yes } else { Retry::No };
+    let response = session.kv(retry, None, &request, async |mut kv, request| kv.txn(request).await)?;
+    session.print(&Output::Txn(response))
 }
 
-/// Reads a script and does nothing with it. Left out are lines with flags, for a wrong one has the usage printed, and
-/// deletions, which give people time to think again.
+/// Parses a script without executing it. Skips lines with flags, which may print the usage, and deletions, which may
+/// sleep.
 #[cfg(feature = "testing")]
 pub(super) fn read(text: &[u8]) {
-    for manner in [Manner::Own, Manner::Etcds] {
-        let lines = Lines::of(std::io::Cursor::new(text.to_vec()), manner);
-        let mut script = Script::new(lines, manner, false);
+    for mode in [Mode::Native, Mode::Etcd] {
+        let lines = Lines::of(std::io::Cursor::new(text.to_vec()), mode);
+        let mut script = Script::new(lines, mode, false);
         let deletes =
             |line: &[u8]| split(line).is_some_and(|words| words.first().is_some_and(|word| word == b"del"));
-        let request = |line: &[u8]| match manner == Manner::Own && !line.contains(&b'-') && !deletes(line) {
-            true => parse_request(line, manner).map(drop),
+        let request = |line: &[u8]| match mode == Mode::Native && !line.contains(&b'-') && !deletes(line) {
+            true => parse_request(line, mode).map(drop),
             false => Ok(()),
         };
         let parts = script.part(Part::Comparisons, parse_compare).map(drop);
@@ -123,40 +123,41 @@ pub(super) fn read(text: &[u8]) {
     }
 }
 
-/// One line: a `put`, `get` or `del` as on the command line.
-fn parse_request(line: &[u8], manner: Manner) -> Result<pb::RequestOp, Exit> {
+/// Parses a `put`, `get` or `del` with the syntax of the command line.
+fn parse_request(line: &[u8], mode: Mode) -> Result<pb::RequestOp, Exit> {
     let shown = String::from_utf8_lossy(line);
     let words = split(line).ok_or_else(|| invalid("invalid syntax"))?;
     if words.len() < 2 {
         return Err(invalid(format!("invalid txn compare request: {shown}")));
     }
-    let (path, rest) = Path::find(Program { name: "", manner }, &REQUESTS, &words);
-    let refused = || invalid(format!("invalid txn request: {shown}"));
+    let (path, rest) = Path::find(Program { name: "", mode }, &REQUESTS, &words);
+    let invalid_request = || invalid(format!("invalid txn request: {shown}"));
     if path.commands.len() == 1 {
-        return Err(refused());
+        return Err(invalid_request());
     }
     let mut flags = path.flags();
     let args = match flags.parse(&rest) {
         Ok(args) => args,
-        Err(FlagError::Help) => return Err(refused()),
+        Err(FlagError::Help) => return Err(invalid_request()),
         Err(FlagError::Bad(_)) => {
             write_err(&(usage(&path) + "\n"));
-            return Err(refused());
+            return Err(invalid_request());
         }
     };
     let request = match path.command().name() {
-        // Standard input is the script itself. etcdctl looks there all the same, and finds what it has not read yet.
-        "put" => Request::RequestPut(put::request(&flags, &args, manner, || match manner {
-            Manner::Own => None,
-            Manner::Etcds => input::rest().ok(),
+        // Stdin is the script itself. etcdctl still reads the value from it, and gets the input that it has not
+        // buffered yet.
+        "put" => Request::RequestPut(put::request(&flags, &args, mode, || match mode {
+            Mode::Native => None,
+            Mode::Etcd => input::rest().ok(),
         })?),
-        "get" => Request::RequestRange(get::request(&flags, &args, manner)?),
+        "get" => Request::RequestRange(get::request(&flags, &args, mode)?),
         _ => Request::RequestDeleteRange(del::request(&flags, &args)?),
     };
     Ok(pb::RequestOp { request: Some(request) })
 }
 
-/// One line: `target("key") operator "value"`.
+/// Parses `target("key") operator "value"`.
 fn parse_compare(line: &[u8]) -> Result<pb::Compare, Exit> {
     let shown = String::from_utf8_lossy(line);
     let malformed = |more: String| invalid(format!("malformed comparison: {shown}{more}"));
@@ -174,7 +175,7 @@ fn parse_compare(line: &[u8]) -> Result<pb::Compare, Exit> {
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number(10)?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number(10)?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.into())),
-        // etcdctl 3.7.1 crashes here; its successor takes the id in hex, like everything else that takes one.
+        // etcdctl 3.7.1 crashes here. Its successor expects the lease id in hex, as all other commands do.
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(number(16)?)),
         _ => return Err(malformed(format!(" (unknown target {target})"))),
     };
@@ -183,7 +184,7 @@ fn parse_compare(line: &[u8]) -> Result<pb::Compare, Exit> {
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        // etcdctl panics, which exits so.
+        // etcdctl panics here, which gives this exit code.
         _ => return Err(Exit::new(Code::BadConnection, format!("unknown operator in comparison: {shown}"))),
     };
     Ok(pb::Compare {
@@ -195,7 +196,7 @@ fn parse_compare(line: &[u8]) -> Result<pb::Compare, Exit> {
     })
 }
 
-/// Key, operator and value as far as they are there, and whether they all are.
+/// Returns as much of key, operator and value as it can parse, and whether all three are present.
 fn scan_compare(text: &[u8]) -> (Vec<u8>, String, Vec<u8>, bool) {
     let Some((key, rest)) = unquote(text.trim_ascii_start()) else {
         return (Vec::new(), String::new(), Vec::new(), false);
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn requests() {
-        let parse = |line: &str| parse_request(line.as_bytes(), Manner::Own);
+        let parse = |line: &str| parse_request(line.as_bytes(), Mode::Native);
         let op = parse(r#"put --prev-kv "a b" 'c d'"#).unwrap();
         let put = pb::PutRequest {
             key: bytes::Bytes::from_static(b"a b"),

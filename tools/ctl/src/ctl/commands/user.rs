@@ -1,13 +1,13 @@
-//! `user`
+//! The `user` commands.
 
-use super::super::client::{Deadline, Repeat};
+use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::password;
-use super::super::print::{Access, Answer, Format, write_out};
+use super::super::print::{Access, Format, Output, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
-use super::auth::{ask, name, patience, refuse_arguments};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::auth::{auth_deadline, call_auth, name, reject_arguments};
 use super::role;
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
@@ -83,13 +83,13 @@ static REVOKE_ROLE: Command = Command {
 };
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let user = only(&invocation, "user add command requires user name as its argument")?;
-    let (manner, flags) = (invocation.manner(), &invocation.flags);
+    let user = single_name(&invocation, "user add command requires user name as its argument")?;
+    let (mode, flags) = (invocation.mode(), &invocation.flags);
     let no_password = flags.bool("no-password");
     let (user, password) = match (flags.text("new-user-password"), user.split_once(':')) {
         _ if no_password => (user, String::new()),
         ("", Some(("", _))) => return Err(Exit::bad_args("empty user name is not allowed")),
-        ("", Some((user, password))) => (user.to_owned(), password::not_empty(password.to_owned(), manner)?),
+        ("", Some((user, password))) => (user.to_owned(), password::not_empty(password.to_owned(), mode)?),
         ("", None) => {
             let password = new_password(&invocation, &user)?;
             (user, password)
@@ -103,34 +103,37 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.user_add(request).await
-    })?;
-    changed(&session, format!("User {user} created"), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_add(request).await
+        })?;
+    print_changed(&session, format!("User {user} created"), response.header)
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = only(&invocation, "user delete command requires user name as its argument")?;
+    let name = single_name(&invocation, "user delete command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.user_delete(request).await
-    })?;
-    changed(&session, format!("User {name} deleted"), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_delete(request).await
+        })?;
+    print_changed(&session, format!("User {name} deleted"), response.header)
 }
 
 fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = only(&invocation, "user get command requires user name as its argument")?;
+    let name = single_name(&invocation, "user get command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
-    let response = ask(&session, Repeat::Yes, patience(&session), request, async |mut auth, request| {
-        auth.user_get(request).await
-    })?;
+    let response =
+        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_get(request).await
+        })?;
     if !invocation.flags.bool("detail") {
-        return session.print(&Answer::Access(Access::User { name, response }));
+        return session.print(&Output::Access(Access::User { name, response }));
     }
-    // Lines for people, which etcdctl also puts between JSON and what else programs read.
-    let is_text = session.style.format == Format::Simple || session.style.manner == Manner::Etcds;
+    // etcdctl also mixes these text lines into JSON and other machine-readable output.
+    let is_text = session.style.format == Format::Simple || session.style.mode == Mode::Etcd;
     if is_text {
         write_out(format!("User: {name}\n").as_bytes());
     }
@@ -144,32 +147,34 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    refuse_arguments(&invocation, "user list command requires no arguments")?;
+    reject_arguments(&invocation, "user list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserListRequest {};
-    let response = ask(&session, Repeat::Yes, patience(&session), request, async |mut auth, request| {
-        auth.user_list(request).await
-    })?;
-    session.print(&Answer::Access(Access::Users(response)))
+    let response =
+        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_list(request).await
+        })?;
+    session.print(&Output::Access(Access::Users(response)))
 }
 
 fn passwd(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = only(&invocation, "user passwd command requires user name as its argument")?;
+    let name = single_name(&invocation, "user passwd command requires user name as its argument")?;
     let password = new_password(&invocation, &name)?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.user_change_password(request).await
-    })?;
-    changed(&session, "Password updated".to_owned(), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_change_password(request).await
+        })?;
+    print_changed(&session, "Password updated".to_owned(), response.header)
 }
 
 fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [user, role] =
-        both(&invocation, "user grant command requires user name and role name as its argument")?;
+        two_names(&invocation, "user grant command requires user name and role name as its argument")?;
     let session = Session::open(&mut invocation)?;
-    let header = grant_role(&session, patience(&session), &user, &role)?;
-    changed(&session, format!("Role {role} is granted to user {user}"), header)
+    let header = grant_role(&session, auth_deadline(&session), &user, &role)?;
+    print_changed(&session, format!("Role {role} is granted to user {user}"), header)
 }
 
 pub(super) fn grant_role(
@@ -179,7 +184,7 @@ pub(super) fn grant_role(
     role: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    let response = ask(session, Repeat::No, deadline, request, async |mut auth, request| {
+    let response = call_auth(session, Retry::No, deadline, request, async |mut auth, request| {
         auth.user_grant_role(request).await
     })?;
     Ok(response.header)
@@ -187,51 +192,52 @@ pub(super) fn grant_role(
 
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [name, role] =
-        both(&invocation, "user revoke-role requires user name and role name as its argument")?;
+        two_names(&invocation, "user revoke-role requires user name and role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
-    let response = ask(&session, Repeat::No, patience(&session), request, async |mut auth, request| {
-        auth.user_revoke_role(request).await
-    })?;
-    changed(&session, format!("Role {role} is revoked from user {name}"), response.header)
+    let response =
+        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
+            auth.user_revoke_role(request).await
+        })?;
+    print_changed(&session, format!("Role {role} is revoked from user {name}"), response.header)
 }
 
-/// Typed twice, or read from stdin.
+/// Prompts twice, or reads the password from stdin.
 fn new_password(invocation: &Invocation<'_>, user: &str) -> Result<String, Exit> {
-    let manner = invocation.manner();
+    let mode = invocation.mode();
     if !invocation.flags.bool("interactive") {
-        return password::from_stdin(manner);
+        return password::from_stdin(mode);
     }
-    let first = password::ask(&format!("Password of {user}: "), manner)?;
+    let first = password::prompt(&format!("Password of {user}: "), mode)?;
     if first.is_empty() {
         return Err(Exit::bad_args("empty password"));
     }
     let again = format!("Type password of {user} again for confirmation: ");
-    if password::ask(&again, manner)? != first {
+    if password::prompt(&again, mode)? != first {
         return Err(Exit::bad_args("given passwords are different"));
     }
     Ok(first)
 }
 
-pub(super) fn changed(
+pub(super) fn print_changed(
     session: &Session,
-    told: String,
+    message: String,
     header: Option<pb::ResponseHeader>,
 ) -> Result<(), Exit> {
-    session.print(&Answer::Access(Access::Changed { told: told.into_bytes(), header }))
+    session.print(&Output::Access(Access::Changed { message: message.into_bytes(), header }))
 }
 
-/// The only argument, a name.
-pub(super) fn only(invocation: &Invocation<'_>, needs: &str) -> Result<String, Exit> {
+/// Requires exactly one argument, a user or role name.
+pub(super) fn single_name(invocation: &Invocation<'_>, usage_error: &str) -> Result<String, Exit> {
     match invocation.args.as_slice() {
-        [one] => name(one, invocation.manner()),
-        _ => Err(Exit::bad_args(needs)),
+        [one] => name(one, invocation.mode()),
+        _ => Err(Exit::bad_args(usage_error)),
     }
 }
 
-fn both(invocation: &Invocation<'_>, needs: &str) -> Result<[String; 2], Exit> {
+fn two_names(invocation: &Invocation<'_>, usage_error: &str) -> Result<[String; 2], Exit> {
     match invocation.args.as_slice() {
-        [user, role] => Ok([name(user, invocation.manner())?, name(role, invocation.manner())?]),
-        _ => Err(Exit::bad_args(needs)),
+        [user, role] => Ok([name(user, invocation.mode())?, name(role, invocation.mode())?]),
+        _ => Err(Exit::bad_args(usage_error)),
     }
 }

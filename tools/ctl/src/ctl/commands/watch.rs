@@ -1,17 +1,17 @@
-//! `watch`: prints events until it is stopped; may run a command for each. With `-i` it reads lines, each of which
-//! adds a watcher.
+//! The `watch` command: prints events until it is stopped, and optionally runs a command for each. With `-i`, each
+//! input line adds a watcher.
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
-use super::super::print::{Answer, Style, WatchReport, write_err, write_out};
+use super::super::print::{Output, Style, WatchReport, write_err, write_out};
 use super::super::range::{Extent, bounds};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Manner};
+use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::super::words::split;
 use super::child;
 use super::input::{self, Lines};
-use super::watch_args::{EnvironmentKeys, Words, from_command_line, from_interactive_line};
-use super::watch_stream::{Report, WatchStream};
+use super::watch_args::{EnvironmentKeys, WatchArgs, from_command_line, from_interactive_line};
+use super::watch_stream::{WatchStream, WatchUpdate};
 use api::etcdserverpb as pb;
 use api::mvccpb::{Event, event::EventType};
 use std::os::unix::ffi::OsStringExt;
@@ -50,18 +50,18 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         )));
     }
     if invocation.flags.bool("interactive") {
-        let manner = invocation.manner();
+        let mode = invocation.mode();
         let session = Session::open(&mut invocation)?;
-        input::say_what_for(
-            manner,
-            "lines: `watch KEY` adds a watch, `progress` asks for the revision, Ctrl-D ends",
+        input::prompt_at_terminal(
+            mode,
+            "lines: `watch KEY` adds a watch, `progress` requests the revision, Ctrl-D exits",
         );
-        return session.run(interactive(&session, &environment, manner));
+        return session.run(interactive(&session, &environment, mode));
     }
     let words = from_command_line(invocation.raw, &invocation.args, &environment)?;
-    let manner = invocation.manner();
+    let mode = invocation.mode();
     let session = Session::open(&mut invocation)?;
-    let request = create_request(&invocation.flags, &words.keys, manner).map_err(Exit::bad_args)?;
+    let request = create_request(&invocation.flags, &words.keys, mode).map_err(Exit::bad_args)?;
     let mut stream = WatchStream::new(&session.client);
     stream.watch(request);
     loop {
@@ -74,11 +74,11 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
 }
 
-/// Until stdin ends, which ends the program.
-async fn interactive(session: &Session, environment: &EnvironmentKeys, manner: Manner) -> Result<(), Exit> {
+/// Runs until the end of stdin.
+async fn interactive(session: &Session, environment: &EnvironmentKeys, mode: Mode) -> Result<(), Exit> {
     let mut stream = WatchStream::new(&session.client);
     let mut commands: Vec<Vec<Vec<u8>>> = Vec::new();
-    let mut lines = read_lines(manner)?;
+    let mut lines = read_lines(mode)?;
     loop {
         tokio::select! {
             biased;
@@ -95,28 +95,28 @@ async fn interactive(session: &Session, environment: &EnvironmentKeys, manner: M
                         return Err(Exit::new(Code::InvalidInput, message));
                     }
                 };
-                match understand(&line, environment, manner)? {
-                    Order::Watch(request, command) => {
+                match parse_line(&line, environment, mode)? {
+                    InputCommand::Watch(request, command) => {
                         let id = stream.watch(request);
                         commands.push(command);
-                        while !stream.is_settled(id) {
+                        while !stream.is_acknowledged(id) {
                             for report in stream.next().await {
                                 show(session.style, &report, &commands[report.watcher])?;
                             }
                         }
                     }
-                    Order::Progress => stream.request_progress(),
-                    Order::None => {}
+                    InputCommand::Progress => stream.request_progress(),
+                    InputCommand::None => {}
                 }
             }
         }
     }
 }
 
-/// Reads on a thread of its own, because stdin cannot be waited for otherwise.
-fn read_lines(manner: Manner) -> Result<mpsc::Receiver<Result<Vec<u8>, String>>, Exit> {
+/// Reads on a separate thread, because stdin cannot be polled.
+fn read_lines(mode: Mode) -> Result<mpsc::Receiver<Result<Vec<u8>, String>>, Exit> {
     let (sender, receiver) = mpsc::channel(1);
-    let mut lines = Lines::open(manner)?;
+    let mut lines = Lines::open(mode)?;
     std::thread::spawn(move || {
         loop {
             let line = lines.next().map_err(|error| error.to_string());
@@ -130,56 +130,56 @@ fn read_lines(manner: Manner) -> Result<mpsc::Receiver<Result<Vec<u8>, String>>,
     Ok(receiver)
 }
 
-enum Order {
+enum InputCommand {
     Watch(pb::WatchCreateRequest, Vec<Vec<u8>>),
     Progress,
-    /// The line made no sense; that has been said.
+    /// The line was invalid, and the error has been printed.
     None,
 }
 
-fn understand(line: &[u8], environment: &EnvironmentKeys, manner: Manner) -> Result<Order, Exit> {
+fn parse_line(line: &[u8], environment: &EnvironmentKeys, mode: Mode) -> Result<InputCommand, Exit> {
     let shown = String::from_utf8_lossy(line);
     let words = split(line).ok_or_else(|| Exit::new(Code::InvalidInput, "invalid syntax"))?;
-    let complaint = match words.first().map(Vec::as_slice) {
+    let error = match words.first().map(Vec::as_slice) {
         None => format!("Invalid command: {shown} (watch and progress supported)\n"),
         Some(b"watch") if words.len() < 2 && environment.key.is_empty() => {
             format!("Invalid command {shown} (command type or key is not provided)\n")
         }
         Some(b"watch") => {
             let mut flags = Flags::new(WATCH.flags);
-            let Words { keys, command } = from_interactive_line(&words, environment, &mut flags)?;
-            match create_request(&flags, &keys, manner) {
-                Ok(request) => return Ok(Order::Watch(request, command)),
+            let WatchArgs { keys, command } = from_interactive_line(&words, environment, &mut flags)?;
+            match create_request(&flags, &keys, mode) {
+                Ok(request) => return Ok(InputCommand::Watch(request, command)),
                 Err(why) => format!("Invalid command {shown} ({why})\n"),
             }
         }
-        Some(b"progress") => return Ok(Order::Progress),
+        Some(b"progress") => return Ok(InputCommand::Progress),
         Some(_) => format!("Invalid command {shown} (only support watch)\n"),
     };
-    write_err(&complaint);
-    Ok(Order::None)
+    write_err(&error);
+    Ok(InputCommand::None)
 }
 
-/// Reads a line and does nothing with it.
+/// Parses a line without executing it.
 #[cfg(feature = "testing")]
 pub(super) fn read(line: &[u8]) {
     let mut flags = Flags::new(WATCH.flags);
     let Some(words) = split(line).filter(|words| words.len() > 1) else { return };
     if let Ok(words) = from_interactive_line(&words, &EnvironmentKeys::default(), &mut flags) {
-        let _ = create_request(&flags, &words.keys, Manner::Own);
+        let _ = create_request(&flags, &words.keys, Mode::Native);
     }
 }
 
-/// For etcdctl keys after the second do not count.
+/// etcdctl ignores keys after the second.
 fn create_request(
     flags: &Flags,
     keys: &[Vec<u8>],
-    manner: Manner,
+    mode: Mode,
 ) -> Result<pb::WatchCreateRequest, &'static str> {
     let prefix = flags.bool("prefix");
     let (key, extent) = match keys {
         [] => return Err("bad number of arguments"),
-        [_, _, _, ..] if manner == Manner::Own => return Err("bad number of arguments"),
+        [_, _, _, ..] if mode == Mode::Native => return Err("bad number of arguments"),
         [_, _] if prefix => return Err("`range_end` and `--prefix` are mutually exclusive"),
         [key, end] => (key, Extent::Until(end)),
         [key, ..] if prefix => (key, Extent::Prefix),
@@ -196,7 +196,7 @@ fn create_request(
     })
 }
 
-fn show(style: Style, report: &Report, command: &[Vec<u8>]) -> Result<(), Exit> {
+fn show(style: Style, report: &WatchUpdate, command: &[Vec<u8>]) -> Result<(), Exit> {
     if let Some(why) = &report.end {
         write_err(&format!("watch was canceled ({why})\n"));
     }
@@ -206,7 +206,7 @@ fn show(style: Style, report: &Report, command: &[Vec<u8>]) -> Result<(), Exit> 
     if events.is_empty() && !report.canceled && report.compact_revision == 0 && revision != 0 {
         write_out(format!("progress notify: {revision}\n").as_bytes());
     }
-    style.print(&Answer::Watch(WatchReport::clone(report)))?;
+    style.print(&Output::Watch(WatchReport::clone(report)))?;
     if !command.is_empty() {
         events.iter().try_for_each(|event| execute(command, event, revision))?;
     }
@@ -232,7 +232,7 @@ fn execute(command: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), Exit
             Some(why) => why,
             None => return Ok(()),
         },
-        Err(error) => child::not_started(&command[0], &error),
+        Err(error) => child::spawn_error(&command[0], &error),
     };
     let words: Vec<_> = command.iter().map(|word| quote(word)).collect();
     write_err(&format!("command [{}] error ({why})\n", words.join(" ")));

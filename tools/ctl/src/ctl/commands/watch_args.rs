@@ -1,7 +1,7 @@
-//! Which words of a `watch` line are keys and which are the command to run: etcdctl's rules, letter for letter.
+//! Splits the arguments of `watch` into keys and the command to run, exactly as etcdctl does.
 //!
-//! On the command line the flag parser has taken `--` away, so the place of the command is found again in what was
-//! typed; an interactive line still has its `--`.
+//! On the command line, the flag parser has removed `--`, so the command is located in the raw arguments. An
+//! interactive line still contains its `--`.
 
 use super::super::exit::Exit;
 use super::super::flags::{FlagError, Flags};
@@ -10,7 +10,7 @@ const BAD_NUMBER: &str = "bad number of arguments";
 const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
 const NO_COMMAND: &str = "bad number of arguments (found separator --, but no commands)";
 
-/// Keys from `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`; empty: not set.
+/// `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`. Empty means unset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EnvironmentKeys {
     pub(super) key: Vec<u8>,
@@ -24,20 +24,19 @@ impl EnvironmentKeys {
     }
 }
 
-/// What a line asks for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Words {
+pub(super) struct WatchArgs {
     pub(super) keys: Vec<Vec<u8>>,
-    /// Empty: nothing is run.
+    /// Empty if there is no command to run.
     pub(super) command: Vec<Vec<u8>>,
 }
 
-/// From the command line. `typed` is everything after the program's name, `args` what is no flag.
+/// `typed` is the raw command line without the name of the binary; `args` are the positional arguments.
 pub(super) fn from_command_line(
     typed: &[Vec<u8>],
     args: &[Vec<u8>],
     environment: &EnvironmentKeys,
-) -> Result<Words, Exit> {
+) -> Result<WatchArgs, Exit> {
     let typed = match typed.iter().position(|word| word == b"watch") {
         Some(at) => &typed[at + 1..],
         None => typed,
@@ -50,7 +49,7 @@ pub(super) fn from_command_line(
         return Err(Exit::bad_args(BAD_NUMBER));
     }
     if !environment.key.is_empty() {
-        // Keys from both places: arguments that are not words of the command.
+        // Any argument that is not part of the command is a key, which conflicts with the environment.
         let command_words = separator.map_or(0, |at| typed.len() - at - 1);
         if args.len() > command_words {
             return Err(Exit::bad_args(CONFLICT));
@@ -59,12 +58,12 @@ pub(super) fn from_command_line(
     Ok(split_off_command(environment.prepend_to(args.to_vec()), separator.map(|at| &typed[at + 1..])))
 }
 
-/// From a line typed at an interactive watch; its first word is `watch`. Sets `flags`.
+/// Parses an interactive line whose first word is `watch`, and sets `flags`.
 pub(super) fn from_interactive_line(
     words: &[Vec<u8>],
     environment: &EnvironmentKeys,
     flags: &mut Flags,
-) -> Result<Words, Exit> {
+) -> Result<WatchArgs, Exit> {
     let words = &words[1..];
     let separator = words.iter().position(|word| word == b"--");
     if separator.is_some_and(|at| at == words.len() - 1) {
@@ -84,14 +83,14 @@ pub(super) fn from_interactive_line(
     Ok(split_off_command(environment.prepend_to(args), separator.map(|at| &words[at + 1..])))
 }
 
-/// The last word that equals the command's first ends the keys.
-fn split_off_command(mut keys: Vec<Vec<u8>>, command: Option<&[Vec<u8>]>) -> Words {
+/// The keys end at the last word that equals the first word of the command.
+fn split_off_command(mut keys: Vec<Vec<u8>>, command: Option<&[Vec<u8>]>) -> WatchArgs {
     let Some(command) = command else {
-        return Words { keys, command: Vec::new() };
+        return WatchArgs { keys, command: Vec::new() };
     };
     let end = keys.iter().rposition(|word| *word == command[0]).unwrap_or(0);
     keys.truncate(end);
-    Words { keys, command: command.to_vec() }
+    WatchArgs { keys, command: command.to_vec() }
 }
 
 #[cfg(test)]
@@ -127,13 +126,13 @@ mod tests {
             let (path, rest) = Path::find(CTL, &ROOT, &typed);
             let args = path.flags().parse(&rest).unwrap();
             let found = from_command_line(&typed, &args, &environment(from_environment)).unwrap();
-            let expected = Words { keys: words(keys), command: words(command) };
+            let expected = WatchArgs { keys: words(keys), command: words(command) };
             assert_eq!(found, expected, "{line}");
         }
     }
 
     #[test]
-    fn refused_command_lines() {
+    fn rejects_invalid_command_lines() {
         for (line, from_environment, why) in [
             ("watch", "", BAD_NUMBER),
             ("watch foo --", "", NO_COMMAND),
@@ -144,8 +143,8 @@ mod tests {
             let typed = words(line);
             let (path, rest) = Path::find(CTL, &ROOT, &typed);
             let args = path.flags().parse(&rest).unwrap();
-            let refused = from_command_line(&typed, &args, &environment(from_environment));
-            assert_eq!(refused, Err(Exit::bad_args(why)), "{line}");
+            let result = from_command_line(&typed, &args, &environment(from_environment));
+            assert_eq!(result, Err(Exit::bad_args(why)), "{line}");
         }
     }
 
@@ -163,7 +162,7 @@ mod tests {
             ("watch", "foo bar", "foo bar", "", 0),
             ("watch --rev 2 -- echo x", "foo", "foo", "echo x", 2),
         ] {
-            let expected = (Words { keys: words(keys), command: words(command) }, revision);
+            let expected = (WatchArgs { keys: words(keys), command: words(command) }, revision);
             assert_eq!(parse(line, from_environment), Ok(expected), "{line}");
         }
         for (line, from_environment, why) in [

@@ -1,6 +1,7 @@
-//! Watchers over one stream. When the stream breaks, each goes on after the last revision it has seen.
+//! Multiplexes watchers over one stream. If the stream breaks, each watcher resumes after the last revision that it has
+//! seen.
 
-use super::super::client::{Client, Failure};
+use super::super::client::{CallError, Client};
 use super::super::print::WatchReport;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_client::WatchClient;
@@ -12,17 +13,17 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 
-/// The server's word for "no watcher", and its word for "every watcher".
+/// The server uses this watch id both for a failed creation and for a response to all watchers.
 const NO_WATCHER: i64 = -1;
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 
-/// A watcher of this program; numbers are never used again.
+/// A local id, never reused.
 pub(super) type WatcherId = usize;
 
 struct Watcher {
     request: pb::WatchCreateRequest,
-    /// The server's number, once it has one.
-    remote: Option<i64>,
+    /// The watch id, once the server has assigned one.
+    watch_id: Option<i64>,
     finished: bool,
 }
 
@@ -36,16 +37,16 @@ struct Connection {
 pub(super) struct WatchStream<'c> {
     client: &'c Client,
     watchers: Vec<Watcher>,
-    /// Asked for on this connection and not answered yet, in order.
+    /// Watchers whose create request on this connection awaits its response, in order.
     pending: VecDeque<WatcherId>,
     connection: Option<Connection>,
 }
 
-/// What a watcher has to say.
-pub(super) struct Report {
+/// A response for one watcher.
+pub(super) struct WatchUpdate {
     pub(super) watcher: WatcherId,
     pub(super) report: WatchReport,
-    /// Why there will be no more; the report says `canceled` then.
+    /// Why the watcher has ended. If set, `report.canceled` is true.
     pub(super) end: Option<String>,
 }
 
@@ -56,17 +57,17 @@ impl<'c> WatchStream<'c> {
 
     pub(super) fn watch(&mut self, request: pb::WatchCreateRequest) -> WatcherId {
         let id = self.watchers.len();
-        self.watchers.push(Watcher { request, remote: None, finished: false });
+        self.watchers.push(Watcher { request, watch_id: None, finished: false });
         self.create(id);
         id
     }
 
-    /// Not before a watcher is there would the server answer.
+    /// The server responds only if a watcher exists.
     pub(super) fn request_progress(&mut self) {
         self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     }
 
-    /// Nothing is lost without a connection: all watchers are created again on the next one.
+    /// Drops the request if there is no connection. All watchers are recreated on the next connection.
     fn send(&mut self, request: RequestUnion) {
         if let Some(connection) = &self.connection {
             let _ = connection.requests.send(pb::WatchRequest { request_union: Some(request) });
@@ -80,20 +81,20 @@ impl<'c> WatchStream<'c> {
         }
     }
 
-    fn is_waiting(&self) -> bool {
+    fn has_active_watcher(&self) -> bool {
         self.watchers.iter().any(|watcher| !watcher.finished)
     }
 
-    /// The server has answered the request for this watcher, one way or the other.
-    pub(super) fn is_settled(&self, id: WatcherId) -> bool {
-        self.watchers[id].finished || self.watchers[id].remote.is_some()
+    /// Whether the server has accepted or rejected the watcher's create request.
+    pub(super) fn is_acknowledged(&self, id: WatcherId) -> bool {
+        self.watchers[id].finished || self.watchers[id].watch_id.is_some()
     }
 
-    /// What the next answer of the server means to the watchers: it may concern several, or none. Waits for as
-    /// long as it takes, and for ever when there is no watcher. May be dropped while it waits.
-    pub(super) async fn next(&mut self) -> Vec<Report> {
+    /// Waits for the next response and returns an update for each watcher that it concerns, possibly none. Never
+    /// returns if there is no watcher. Cancel safe.
+    pub(super) async fn next(&mut self) -> Vec<WatchUpdate> {
         loop {
-            if !self.is_waiting() {
+            if !self.has_active_watcher() {
                 std::future::pending::<()>().await;
             }
             let result = match &mut self.connection {
@@ -108,15 +109,15 @@ impl<'c> WatchStream<'c> {
                 },
             };
             match result {
-                Ok(response) => return self.sort_out(response),
+                Ok(response) => return self.dispatch(response),
                 Err(status) => {
                     self.disconnect();
                     let is_internal = status.code() == Code::Internal;
-                    let failure = Failure::from(status);
+                    let failure = CallError::from(status);
                     if !failure.is_unavailable() && !is_internal {
                         return self.end_all(&failure.to_string());
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(BACKOFF).await;
                 }
             }
         }
@@ -127,7 +128,7 @@ impl<'c> WatchStream<'c> {
         let (endpoint, channel) = self.client.connected().await;
         let (requests, receiver) = mpsc::unbounded_channel();
         let first = self.watchers.iter().position(|watcher| !watcher.finished);
-        // The server may keep its headers back until it is asked something.
+        // The server may delay its response headers until the first request.
         for watcher in self.watchers.iter().filter(|watcher| !watcher.finished) {
             let create = RequestUnion::CreateRequest(watcher.request.clone());
             let _ = requests.send(pb::WatchRequest { request_union: Some(create) });
@@ -136,7 +137,7 @@ impl<'c> WatchStream<'c> {
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let mut watch = WatchClient::new(channel).max_decoding_message_size(self.client.limits().1);
         let responses =
-            watch.watch(request).await.inspect_err(|_| self.client.forget(endpoint))?.into_inner();
+            watch.watch(request).await.inspect_err(|_| self.client.drop_connection(endpoint))?.into_inner();
         let live = (first.unwrap_or(0)..self.watchers.len()).filter(|&id| !self.watchers[id].finished);
         self.pending = live.collect();
         self.connection = Some(Connection { endpoint, requests, responses });
@@ -145,25 +146,25 @@ impl<'c> WatchStream<'c> {
 
     fn disconnect(&mut self) {
         if let Some(connection) = self.connection.take() {
-            self.client.forget(connection.endpoint);
+            self.client.drop_connection(connection.endpoint);
         }
         self.pending.clear();
-        self.watchers.iter_mut().for_each(|watcher| watcher.remote = None);
+        self.watchers.iter_mut().for_each(|watcher| watcher.watch_id = None);
     }
 
-    fn end_all(&mut self, why: &str) -> Vec<Report> {
+    fn end_all(&mut self, why: &str) -> Vec<WatchUpdate> {
         let live: Vec<_> = (0..self.watchers.len()).filter(|&id| !self.watchers[id].finished).collect();
         live.into_iter().map(|id| self.end(id, why.to_owned())).collect()
     }
 
-    /// The watcher never was, or is no more, and the server has said no more than why.
-    fn end(&mut self, watcher: WatcherId, why: String) -> Report {
+    /// Ends a watcher for which the server gave only a reason.
+    fn end(&mut self, watcher: WatcherId, why: String) -> WatchUpdate {
         self.watchers[watcher].finished = true;
         let report = WatchReport { canceled: true, ..WatchReport::default() };
-        Report { watcher, report, end: Some(why) }
+        WatchUpdate { watcher, report, end: Some(why) }
     }
 
-    fn sort_out(&mut self, response: pb::WatchResponse) -> Vec<Report> {
+    fn dispatch(&mut self, response: pb::WatchResponse) -> Vec<WatchUpdate> {
         if response.created {
             let Some(id) = self.pending.pop_front() else {
                 return Vec::new();
@@ -172,9 +173,9 @@ impl<'c> WatchStream<'c> {
                 return vec![self.end(id, response.cancel_reason)];
             }
             let watcher = &mut self.watchers[id];
-            watcher.remote = Some(response.watch_id);
+            watcher.watch_id = Some(response.watch_id);
             if watcher.request.start_revision == 0 {
-                // After a break, what happened meanwhile must not be missed.
+                // After a reconnect, the watcher resumes here and misses no event.
                 let now = response.header.unwrap_or_default().revision;
                 watcher.request.start_revision = now + 1;
             }
@@ -184,13 +185,13 @@ impl<'c> WatchStream<'c> {
         let concerned: Vec<WatcherId> = (0..self.watchers.len())
             .filter(|&id| !self.watchers[id].finished)
             .filter(|&id| {
-                self.watchers[id].remote.is_some_and(|remote| to_all || remote == response.watch_id)
+                self.watchers[id].watch_id.is_some_and(|watch_id| to_all || watch_id == response.watch_id)
             })
             .collect();
         concerned.into_iter().map(|id| self.report(id, &response)).collect()
     }
 
-    fn report(&mut self, id: WatcherId, response: &pb::WatchResponse) -> Report {
+    fn report(&mut self, id: WatcherId, response: &pb::WatchResponse) -> WatchUpdate {
         let watcher = &mut self.watchers[id];
         let header = response.header.unwrap_or_default();
         let next = match response.events.last().and_then(|event| event.kv.as_ref()) {
@@ -203,7 +204,7 @@ impl<'c> WatchStream<'c> {
             response.canceled.then(|| match (response.compact_revision, response.cancel_reason.as_str()) {
                 (1.., _) => "etcdserver: mvcc: required revision has been compacted".to_owned(),
                 (_, "") => "etcdserver: mvcc: required revision is a future revision".to_owned(),
-                (_, reason) => Failure::from(Status::failed_precondition(reason)).to_string(),
+                (_, reason) => CallError::from(Status::failed_precondition(reason)).to_string(),
             });
         let report = WatchReport {
             header: Some(header),
@@ -212,6 +213,6 @@ impl<'c> WatchStream<'c> {
             canceled: response.canceled,
             cancel_reason: response.cancel_reason.clone(),
         };
-        Report { watcher: id, report, end }
+        WatchUpdate { watcher: id, report, end }
     }
 }

@@ -1,8 +1,8 @@
-//! What `auth`, `user` and `role` print, in each format.
+//! The output of `auth`, `user` and `role` in each format.
 
 use super::super::exit::Exit;
 use super::super::range::{ZERO, prefix_end};
-use super::super::tree::Manner;
+use super::super::tree::Mode;
 use super::fields::Fields;
 use super::json::Object;
 use super::{Format, Style, pb};
@@ -10,12 +10,12 @@ use api::authpb::Permission;
 use api::authpb::permission::Type;
 use prost::Message;
 
-/// Answers about users, roles and permissions.
+/// Responses about users, roles and permissions.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
-    /// Something was changed, and the server says no more than that. `told` is the line for people.
+    /// A response that has only a header. `message` is the line for the simple format.
     Changed {
-        told: Vec<u8>,
+        message: Vec<u8>,
         header: Option<pb::ResponseHeader>,
     },
     Status(pb::AuthStatusResponse),
@@ -31,13 +31,13 @@ pub(crate) enum Access {
     Roles(pb::AuthRoleListResponse),
 }
 
-/// Of the role with this name nobody can take anything away.
+/// This role always has all permissions.
 const ROOT: &str = "root";
 
-pub(super) fn simple(style: Style, answer: &Access) -> Vec<u8> {
+pub(super) fn simple(style: Style, output: &Access) -> Vec<u8> {
     let lines = |names: &[String]| names.iter().fold(String::new(), |out, name| out + name + "\n");
-    let text = match answer {
-        Access::Changed { told, .. } => return [told, &b"\n"[..]].concat(),
+    let text = match output {
+        Access::Changed { message, .. } => return [message, &b"\n"[..]].concat(),
         Access::Status(response) => {
             let (enabled, revision) = (response.enabled, response.auth_revision);
             format!("Authentication Status: {enabled}\nAuthRevision: {revision}\n")
@@ -70,11 +70,11 @@ fn role(style: Style, name: &str, permissions: &[Permission]) -> Vec<u8> {
     out
 }
 
-/// One key, or a range of them.
+/// Formats a key or a key range.
 fn keys(style: Style, permission: &Permission) -> Vec<u8> {
     let (key, end) = (&permission.key, &permission.range_end);
-    // The first of all keys is a zero byte, which a terminal doesn't show.
-    let from = if style.manner == Manner::Own && *key == ZERO { &b""[..] } else { key };
+    // The lowest key is a zero byte, which a terminal does not show.
+    let from = if style.mode == Mode::Native && *key == ZERO { &b""[..] } else { key };
     if end.is_empty() {
         return key.to_vec();
     }
@@ -89,13 +89,13 @@ fn keys(style: Style, permission: &Permission) -> Vec<u8> {
     text
 }
 
-pub(super) fn fields(fields: &mut Fields, answer: &Access) -> Result<(), Exit> {
-    match answer {
+pub(super) fn fields(fields: &mut Fields, output: &Access) -> Result<(), Exit> {
+    match output {
         Access::Changed { header, .. } => fields.header(*header),
         Access::Role { response, .. } => {
             fields.header(response.header);
             for permission in &response.perm {
-                // Two spaces are etcdctl's.
+                // etcdctl prints two spaces here.
                 fields.field("PermType", format_args!(" {}", kind(permission)));
                 fields.text("Key", &permission.key);
                 fields.text("RangeEnd", &permission.range_end);
@@ -113,14 +113,14 @@ pub(super) fn fields(fields: &mut Fields, answer: &Access) -> Result<(), Exit> {
     Ok(())
 }
 
-/// By its number if this version has no name for it.
+/// The name of the permission type, or its number if it is unknown.
 fn kind(permission: &Permission) -> String {
     Type::try_from(permission.perm_type)
         .map_or_else(|_| permission.perm_type.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
-pub(super) fn json(o: &mut Object<'_>, answer: &Access) {
-    match answer {
+pub(super) fn json(o: &mut Object<'_>, output: &Access) {
+    match output {
         Access::Changed { header, .. } => o.header(header),
         Access::Status(response) => {
             o.header(&response.header);
@@ -152,9 +152,9 @@ pub(super) fn json(o: &mut Object<'_>, answer: &Access) {
     }
 }
 
-pub(super) fn protobuf(answer: &Access) -> Vec<u8> {
-    match answer {
-        // All of these messages have the header in the same place, and nothing else.
+pub(super) fn protobuf(output: &Access) -> Vec<u8> {
+    match output {
+        // All these messages have only a header, with the same field number.
         Access::Changed { header, .. } => pb::AuthUserAddResponse { header: *header }.encode_to_vec(),
         Access::Status(response) => response.encode_to_vec(),
         Access::User { response, .. } => response.encode_to_vec(),
@@ -166,7 +166,7 @@ pub(super) fn protobuf(answer: &Access) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Answer;
+    use super::super::Output;
     use super::*;
     use bytes::Bytes;
 
@@ -184,15 +184,15 @@ mod tests {
         Access::Role { name: name.to_owned(), response }
     }
 
-    fn render(format: Format, answer: &Access) -> Result<String, Exit> {
-        let bytes = Style::of(format).render(&Answer::Access(answer.clone()))?;
+    fn render(format: Format, output: &Access) -> Result<String, Exit> {
+        let bytes = Style::of(format).render(&Output::Access(output.clone()))?;
         Ok(String::from_utf8(bytes).unwrap())
     }
 
     const JSON: &str = r#"{"header":{"cluster_id":7,"member_id":8,"revision":1,"raft_term":2}"#;
     const FIELDS: &str = "\"ClusterID\" : 7\n\"MemberID\" : 8\n\"Revision\" : 1\n\"RaftTerm\" : 2\n";
 
-    /// Each format of each answer, as etcdctl 3.7.1 printed it.
+    /// The expected texts are the output of etcdctl 3.7.1.
     #[test]
     fn formats() {
         let names = || vec!["a".to_owned(), "b c".to_owned()];
@@ -201,9 +201,9 @@ mod tests {
         let roles = pb::AuthRoleListResponse { header: header(), roles: names() };
         let user = pb::AuthUserGetResponse { header: header(), roles: names() };
         let granted = vec![permission(Type::Read, "k", ""), permission(Type::Write, "p", "q")];
-        for (answer, simple, json, fields) in [
+        for (output, simple, json, fields) in [
             (
-                Access::Changed { told: b"User a created".to_vec(), header: header() },
+                Access::Changed { message: b"User a created".to_vec(), header: header() },
                 "User a created\n",
                 "}\n",
                 Some(""),
@@ -237,17 +237,17 @@ mod tests {
                 ),
             ),
         ] {
-            assert_eq!(render(Format::Simple, &answer).unwrap(), simple);
-            assert_eq!(render(Format::Json, &answer).unwrap(), format!("{JSON}{json}"));
+            assert_eq!(render(Format::Simple, &output).unwrap(), simple);
+            assert_eq!(render(Format::Json, &output).unwrap(), format!("{JSON}{json}"));
             let expected = fields.map(|fields| format!("{FIELDS}{fields}"));
-            assert_eq!(render(Format::Fields, &answer), expected.ok_or_else(|| Format::Fields.unsupported()));
-            assert_eq!(render(Format::Table, &answer), Err(Format::Table.unsupported()));
+            assert_eq!(render(Format::Fields, &output), expected.ok_or_else(|| Format::Fields.unsupported()));
+            assert_eq!(render(Format::Table, &output), Err(Format::Table.unsupported()));
         }
     }
 
     #[test]
-    fn ranges_of_roles() {
-        let lines = |answer: &Access| render(Format::Simple, answer).unwrap();
+    fn prints_the_key_ranges_of_a_role() {
+        let lines = |output: &Access| render(Format::Simple, output).unwrap();
         let all = "\t[, <open ended>\n";
         assert_eq!(lines(&role("root", Vec::new())), format!("Role root\nKV Read:\n{all}KV Write:\n{all}"));
         assert_eq!(lines(&role("other", Vec::new())), "Role other\nKV Read:\nKV Write:\n");

@@ -1,14 +1,13 @@
-//! What the commands print that change a cluster.
+//! The output of commands that change the cluster.
 
 use super::json::Object;
 use super::pb;
 use prost::Message;
 
-/// The server's answer to one.
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterChange {
     Added(pb::MemberAddResponse),
-    /// Removal, update and promotion are answered with a list, field for field.
+    /// The responses to remove, update and promote have the same fields as a member list.
     Members(pb::MemberListResponse),
     LeaderMoved(pb::MoveLeaderResponse),
     Downgrade(pb::DowngradeResponse),

@@ -1,45 +1,45 @@
-//! `-w fields`: one `"Name" : value` a line.
+//! `-w fields`: one `"Name" : value` per line.
 
 use super::super::exit::Exit;
-use super::{Answer, Style, WatchReport, access, alarm_name};
+use super::{Output, Style, WatchReport, access, alarm_name};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{KeyValue, event::EventType};
 use std::fmt::Display;
 use text::quote;
 
-pub(super) fn render(style: Style, answer: &Answer) -> Result<Vec<u8>, Exit> {
+pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
     let mut fields = Fields { style, out: String::new() };
-    match answer {
-        Answer::Get(response) => fields.get(response),
-        Answer::Put(response) => fields.put(response),
-        Answer::Del(response) => fields.del(response),
-        Answer::Txn(response) => fields.txn(response),
-        Answer::Watch(report) => fields.watch(report),
-        Answer::Grant(response) => {
+    match output {
+        Output::Get(response) => fields.get(response),
+        Output::Put(response) => fields.put(response),
+        Output::Del(response) => fields.del(response),
+        Output::Txn(response) => fields.txn(response),
+        Output::Watch(report) => fields.watch(report),
+        Output::Grant(response) => {
             fields.header(response.header);
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
         }
-        Answer::Revoke { response, .. } => fields.header(response.header),
-        Answer::KeepAlive(response) => {
+        Output::Revoke { response, .. } => fields.header(response.header),
+        Output::KeepAlive(response) => {
             fields.header(response.header);
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
         }
-        Answer::TimeToLive { response, .. } => {
+        Output::TimeToLive { response, .. } => {
             fields.header(response.header);
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
             fields.field("GrantedTTL", response.granted_ttl);
             response.keys.iter().for_each(|key| fields.text("Key", key));
         }
-        Answer::Leases(response) => {
+        Output::Leases(response) => {
             fields.header(response.header);
             response.leases.iter().for_each(|lease| fields.lease("ID", lease.id));
         }
-        Answer::MemberList(response) => fields.members(response),
-        Answer::Health(all) => {
+        Output::MemberList(response) => fields.members(response),
+        Output::Health(all) => {
             for health in all {
                 fields.text("Endpoint", health.endpoint.as_bytes());
                 fields.field("Health", health.healthy);
@@ -48,8 +48,8 @@ pub(super) fn render(style: Style, answer: &Answer) -> Result<Vec<u8>, Exit> {
                 fields.out.push('\n');
             }
         }
-        Answer::Status(all) => all.iter().for_each(|(endpoint, response)| fields.status(endpoint, response)),
-        Answer::Alarms(response) => {
+        Output::Status(all) => all.iter().for_each(|(endpoint, response)| fields.status(endpoint, response)),
+        Output::Alarms(response) => {
             fields.header(response.header);
             for alarm in &response.alarms {
                 fields.id("MemberID", alarm.member_id);
@@ -57,7 +57,7 @@ pub(super) fn render(style: Style, answer: &Answer) -> Result<Vec<u8>, Exit> {
                 fields.out.push('\n');
             }
         }
-        Answer::HashKv(all) => {
+        Output::HashKv(all) => {
             for (endpoint, response) in all {
                 fields.header(response.header);
                 fields.text("Endpoint", endpoint.as_bytes());
@@ -66,8 +66,8 @@ pub(super) fn render(style: Style, answer: &Answer) -> Result<Vec<u8>, Exit> {
                 fields.out.push('\n');
             }
         }
-        Answer::Cluster { .. } => return Err(style.format.unsupported()),
-        Answer::Access(answer) => access::fields(&mut fields, answer)?,
+        Output::Cluster { .. } => return Err(style.format.unsupported()),
+        Output::Access(output) => access::fields(&mut fields, output)?,
     }
     Ok(fields.out.into_bytes())
 }

@@ -1,7 +1,7 @@
-//! `-w json`: one line, as Go's encoding/json writes etcd's structures. Names are those of the `.proto` files,
-//! zero values are left out, bytes are base64, enums and 64-bit integers are numbers.
+//! `-w json`: one line, as Go's encoding/json writes etcd's structs. Field names come from the `.proto` files, zero
+//! values are omitted, bytes are base64, and enums and 64-bit integers are numbers.
 
-use super::{Answer, Style, WatchReport, access, cluster};
+use super::{Output, Style, WatchReport, access, cluster};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
@@ -9,11 +9,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Display;
 
-/// Text under construction.
+/// A JSON writer.
 #[derive(Debug, Default)]
 pub(crate) struct Json {
     out: String,
-    /// Ids are hexadecimal text, not numbers.
+    /// Write ids as hexadecimal strings instead of numbers.
     text_ids: bool,
 }
 
@@ -39,7 +39,7 @@ impl Json {
         self.out.push(']');
     }
 
-    /// What could end a script in a web page is escaped, like control characters.
+    /// As in Go, escapes HTML characters as well as control characters.
     fn text(&mut self, text: &str) {
         self.out.push('"');
         for c in text.chars() {
@@ -65,7 +65,7 @@ impl Json {
     }
 }
 
-/// An object under construction. The plain methods always write the field, the others leave out what is zero.
+/// Writes the fields of an object. The `unless` methods omit zero values.
 pub(crate) struct Object<'j> {
     json: &'j mut Json,
     is_empty: bool,
@@ -91,7 +91,7 @@ impl Object<'_> {
         }
     }
 
-    /// A number or a truth value.
+    /// Writes a number or a boolean.
     fn plain(&mut self, name: &str, value: impl Display) {
         let value = value.to_string();
         self.name(name).out.push_str(&value);
@@ -103,7 +103,7 @@ impl Object<'_> {
         }
     }
 
-    /// Of a cluster or a member.
+    /// Writes a cluster or member id.
     fn id_unless_zero(&mut self, name: &str, id: u64) {
         match self.json.text_ids {
             true if id != 0 => self.text(name, &format!("{id:x}")),
@@ -215,7 +215,7 @@ impl Object<'_> {
         self.text("CancelReason", &report.cancel_reason);
     }
 
-    /// With `--hex` these ids are text in etcdctl too.
+    /// With `--hex`, etcdctl also prints these ids as strings.
     pub(super) fn members(
         &mut self,
         hex: bool,
@@ -288,7 +288,7 @@ impl Json {
         });
     }
 
-    /// Objects, one for each; none at all is `null`.
+    /// Writes an array of objects, or `null` if there are no items.
     fn list<T>(&mut self, items: &[T], mut fill: impl FnMut(&mut Object<'_>, &T)) {
         if items.is_empty() {
             self.out.push_str("null");
@@ -298,45 +298,45 @@ impl Json {
     }
 }
 
-/// With its newline.
-pub(super) fn render(style: Style, answer: &Answer) -> Vec<u8> {
+/// Includes the newline.
+pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
     let mut json = Json { text_ids: style.has_text_ids(), ..Json::default() };
-    match answer {
-        Answer::Health(all) => json.list(all, |o, health| {
+    match output {
+        Output::Health(all) => json.list(all, |o, health| {
             o.text("endpoint", &health.endpoint);
             o.plain("health", health.healthy);
             o.text("took", &health.took);
             o.text_unless_empty("error", &health.error);
         }),
-        Answer::Status(all) => json.list(all, |o, (endpoint, status)| {
+        Output::Status(all) => json.list(all, |o, (endpoint, status)| {
             o.text("Endpoint", endpoint);
             o.object("Status", |o| o.status(status));
         }),
-        Answer::HashKv(all) => json.list(all, |o, (endpoint, response)| {
+        Output::HashKv(all) => json.list(all, |o, (endpoint, response)| {
             o.text("Endpoint", endpoint);
             o.object("HashKV", |o| o.hash_kv(response));
         }),
-        _ => json.object(|o| fields(o, style.hex, answer)),
+        _ => json.object(|o| fields(o, style.hex, output)),
     }
     json.out.push('\n');
     json.out.into_bytes()
 }
 
-fn fields(o: &mut Object<'_>, hex: bool, answer: &Answer) {
+fn fields(o: &mut Object<'_>, hex: bool, output: &Output) {
     let head = |o: &mut Object<'_>, header: &Option<pb::ResponseHeader>| {
         o.header_fields(&header.unwrap_or_default())
     };
-    match answer {
-        Answer::Get(response) => o.range(response),
-        Answer::Put(response) => o.put(response),
-        Answer::Del(response) => o.del(response),
-        Answer::Txn(response) => o.txn(response),
-        Answer::Watch(report) => o.watch(report),
-        Answer::MemberList(list) => o.members(hex, &list.header, None, &list.members),
-        Answer::Cluster { change, .. } => cluster::json(o, hex, change),
-        Answer::Revoke { response, .. } => o.header(&response.header),
-        Answer::Access(answer) => access::json(o, answer),
-        Answer::Alarms(response) => {
+    match output {
+        Output::Get(response) => o.range(response),
+        Output::Put(response) => o.put(response),
+        Output::Del(response) => o.del(response),
+        Output::Txn(response) => o.txn(response),
+        Output::Watch(report) => o.watch(report),
+        Output::MemberList(list) => o.members(hex, &list.header, None, &list.members),
+        Output::Cluster { change, .. } => cluster::json(o, hex, change),
+        Output::Revoke { response, .. } => o.header(&response.header),
+        Output::Access(output) => access::json(o, output),
+        Output::Alarms(response) => {
             o.header(&response.header);
             o.array_unless_empty("alarms", &response.alarms, |json, alarm| {
                 json.object(|o| {
@@ -345,18 +345,18 @@ fn fields(o: &mut Object<'_>, hex: bool, answer: &Answer) {
                 });
             });
         }
-        Answer::Grant(response) => {
+        Output::Grant(response) => {
             head(o, &response.header);
             o.lease("ID", response.id);
             o.plain("TTL", response.ttl);
             o.text("Error", &response.error);
         }
-        Answer::KeepAlive(response) => {
+        Output::KeepAlive(response) => {
             head(o, &response.header);
             o.lease("ID", response.id);
             o.plain("TTL", response.ttl);
         }
-        Answer::TimeToLive { response, .. } => {
+        Output::TimeToLive { response, .. } => {
             head(o, &response.header);
             o.lease("id", response.id);
             o.plain("ttl", response.ttl);
@@ -367,10 +367,10 @@ fn fields(o: &mut Object<'_>, hex: bool, answer: &Answer) {
                 o.array("keys", &response.keys, |json, key| json.bytes(key));
             }
         }
-        Answer::Leases(response) => {
+        Output::Leases(response) => {
             head(o, &response.header);
             o.array("leases", &response.leases, |json, lease| json.object(|o| o.lease("id", lease.id)));
         }
-        Answer::Health(_) | Answer::Status(_) | Answer::HashKv(_) => unreachable!("lists are not objects"),
+        Output::Health(_) | Output::Status(_) | Output::HashKv(_) => unreachable!("lists are not objects"),
     }
 }

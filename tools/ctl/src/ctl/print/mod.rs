@@ -1,4 +1,4 @@
-//! Answers as text: one file a format.
+//! Prints responses, with one file per output format.
 
 mod access;
 mod cluster;
@@ -9,7 +9,7 @@ mod simple;
 mod table;
 
 use super::exit::{Code, Exit};
-use super::tree::Manner;
+use super::tree::Mode;
 pub(crate) use crate::cli::output::{write_err, write_out};
 pub(crate) use access::Access;
 use api::etcdserverpb as pb;
@@ -17,7 +17,7 @@ use api::mvccpb;
 pub(crate) use cluster::ClusterChange;
 pub(crate) use json::Json;
 
-/// What the user asked for with `--write-out`.
+/// The value of `--write-out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Simple,
@@ -51,50 +51,48 @@ impl Format {
     }
 }
 
-/// What of keys and values the simple format prints.
+/// The parts of a key-value pair that the simple format prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// A line each.
+    /// Key and value, one line each.
     KeysAndValues,
-    /// A line each.
+    /// One line per value.
     Values,
-    /// A value's bytes, and no line's end.
+    /// The exact bytes of the value, without a newline.
     Bytes,
 }
 
-/// How to print.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
     pub(crate) format: Format,
     pub(crate) hex: bool,
     pub(crate) shown: Shown,
-    pub(crate) manner: Manner,
+    pub(crate) mode: Mode,
 }
 
-/// What a watch has to report: an answer of the server, or that there will be no more.
+/// A watch response, or the end of a watch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatchReport {
     pub(crate) header: Option<pb::ResponseHeader>,
-    /// `None`: not even an empty list.
+    /// `None` prints as `null` in JSON.
     pub(crate) events: Option<Vec<mvccpb::Event>>,
     pub(crate) compact_revision: i64,
     pub(crate) canceled: bool,
     pub(crate) cancel_reason: String,
 }
 
-/// One endpoint's health.
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
     pub(crate) healthy: bool,
     pub(crate) took: String,
-    /// Empty: none.
+    /// Empty if the endpoint is healthy.
     pub(crate) error: String,
 }
 
 /// Everything a command may print.
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Output {
     Get(pb::RangeResponse),
     Put(pb::PutResponse),
     Del(pb::DeleteRangeResponse),
@@ -111,45 +109,45 @@ pub(crate) enum Answer {
     HashKv(Vec<(String, pb::HashKvResponse)>),
     Alarms(pb::AlarmResponse),
     Access(Access),
-    Cluster { told: String, change: ClusterChange },
+    Cluster { message: String, change: ClusterChange },
 }
 
 impl Style {
-    /// As etcdctl prints without further flags.
+    /// etcdctl's default style for a format.
     pub(crate) fn of(format: Format) -> Style {
-        Style { format, hex: false, shown: Shown::KeysAndValues, manner: Manner::Etcds }
+        Style { format, hex: false, shown: Shown::KeysAndValues, mode: Mode::Etcd }
     }
 
-    /// Whether ids are text, which JSON's readers leave alone: numbers above 2^53 they round. etcdctl has text for `member list`
-    /// alone.
+    /// Whether to print ids as strings, because JSON readers round numbers above 2^53. etcdctl does so only for `member
+    /// list`.
     fn has_text_ids(self) -> bool {
-        self.hex && self.manner == Manner::Own
+        self.hex && self.mode == Mode::Native
     }
 
-    /// To stdout, at once. What is wrong with an endpoint may go to stderr.
-    pub(crate) fn print(self, answer: &Answer) -> Result<(), Exit> {
-        let bytes = self.render(answer)?;
+    /// Writes to stdout and flushes. Unhealthy endpoints may go to stderr.
+    pub(crate) fn print(self, output: &Output) -> Result<(), Exit> {
+        let bytes = self.render(output)?;
         write_out(&bytes);
         Ok(())
     }
 
-    pub(crate) fn render(self, answer: &Answer) -> Result<Vec<u8>, Exit> {
+    pub(crate) fn render(self, output: &Output) -> Result<Vec<u8>, Exit> {
         match self.format {
-            Format::Simple => Ok(simple::render(self, answer)),
-            Format::Fields => fields::render(self, answer),
-            Format::Json => Ok(json::render(self, answer)),
-            Format::Protobuf => protobuf::render(answer),
-            Format::Table => table::render(answer),
+            Format::Simple => Ok(simple::render(self, output)),
+            Format::Fields => fields::render(self, output),
+            Format::Json => Ok(json::render(self, output)),
+            Format::Protobuf => protobuf::render(output),
+            Format::Table => table::render(output),
         }
     }
 }
 
-/// A kind of alarm by its name; by its number if this version knows none.
+/// The name of an alarm type, or its number if it is unknown.
 fn alarm_name(kind: i32) -> String {
     pb::AlarmType::try_from(kind).map_or_else(|_| kind.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
-/// The cells of one row for each endpoint or member, as simple and table show them.
+/// The row for one endpoint or member, shared by the simple and table formats.
 mod cells {
     use super::{Health, pb};
     use text::byte_size;

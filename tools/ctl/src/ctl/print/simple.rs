@@ -1,45 +1,45 @@
-//! `-w simple`: lines for people and shell scripts.
+//! `-w simple`: plain lines for people and shell scripts.
 
-use super::{Answer, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
+use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{KeyValue, event::EventType};
 
 /// Unhealthy endpoints go to stderr.
-pub(super) fn render(style: Style, answer: &Answer) -> Vec<u8> {
+pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
     let mut lines = Lines { style, out: Vec::new() };
-    match answer {
-        Answer::Get(response) => lines.get(response),
-        Answer::Put(response) => lines.put(response),
-        Answer::Del(response) => lines.del(response),
-        Answer::Txn(response) => lines.txn(response),
-        Answer::Watch(report) => lines.watch(report),
-        Answer::Grant(response) => {
+    match output {
+        Output::Get(response) => lines.get(response),
+        Output::Put(response) => lines.put(response),
+        Output::Del(response) => lines.del(response),
+        Output::Txn(response) => lines.txn(response),
+        Output::Watch(report) => lines.watch(report),
+        Output::Grant(response) => {
             lines.line(&format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl));
         }
-        Answer::Revoke { id, .. } => lines.line(&format!("lease {id:016x} revoked")),
-        Answer::KeepAlive(response) => {
+        Output::Revoke { id, .. } => lines.line(&format!("lease {id:016x} revoked")),
+        Output::KeepAlive(response) => {
             lines.line(&format!("lease {:016x} keepalived with TTL({})", response.id, response.ttl));
         }
-        Answer::TimeToLive { response, keys } => lines.time_to_live(response, *keys),
-        Answer::Leases(response) => {
+        Output::TimeToLive { response, keys } => lines.time_to_live(response, *keys),
+        Output::Leases(response) => {
             lines.line(&format!("found {} leases", response.leases.len()));
             response.leases.iter().for_each(|lease| lines.line(&format!("{:016x}", lease.id)));
         }
-        Answer::Cluster { told, .. } => lines.line(told),
-        Answer::Access(answer) => lines.out = access::simple(style, answer),
-        Answer::MemberList(response) => response.members.iter().for_each(|m| lines.row(&cells::member(m))),
-        Answer::Status(all) => all.iter().for_each(|(endpoint, s)| lines.row(&cells::status(endpoint, s))),
-        Answer::HashKv(all) => all.iter().for_each(|(endpoint, h)| lines.row(&cells::hash_kv(endpoint, h))),
-        // Go's text of a message has one or two spaces there, by the build of etcdctl.
-        Answer::Alarms(response) => response.alarms.iter().for_each(|alarm| {
+        Output::Cluster { message, .. } => lines.line(message),
+        Output::Access(output) => lines.out = access::simple(style, output),
+        Output::MemberList(response) => response.members.iter().for_each(|m| lines.row(&cells::member(m))),
+        Output::Status(all) => all.iter().for_each(|(endpoint, s)| lines.row(&cells::status(endpoint, s))),
+        Output::HashKv(all) => all.iter().for_each(|(endpoint, h)| lines.row(&cells::hash_kv(endpoint, h))),
+        // etcdctl prints one or two spaces between the fields, depending on its build.
+        Output::Alarms(response) => response.alarms.iter().for_each(|alarm| {
             let member = match alarm.member_id {
                 0 => String::new(),
                 id => format!("memberID:{id} "),
             };
             lines.line(&format!("{member}alarm:{}", alarm_name(alarm.alarm)));
         }),
-        Answer::Health(all) => {
+        Output::Health(all) => {
             for health in all {
                 let endpoint = &health.endpoint;
                 if health.error.is_empty() {
@@ -78,7 +78,6 @@ impl Lines {
         self.line(&cells.join(", "));
     }
 
-    /// Key and value, a line each.
     fn kv(&mut self, kv: &KeyValue) {
         let parts: &[&[u8]] = match self.style.shown {
             Shown::KeysAndValues => &[&kv.key, &kv.value],

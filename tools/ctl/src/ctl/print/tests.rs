@@ -1,4 +1,4 @@
-//! Each format of each answer, as etcdctl 3.7.1 printed it.
+//! Every response in every format. The expected texts are the output of etcdctl 3.7.1.
 
 use super::*;
 use api::etcdserverpb::ResponseHeader;
@@ -27,12 +27,12 @@ fn kv() -> KeyValue {
     }
 }
 
-fn render(format: Format, answer: &Answer) -> String {
-    style(format, false, answer)
+fn render(format: Format, output: &Output) -> String {
+    style(format, false, output)
 }
 
-fn style(format: Format, hex: bool, answer: &Answer) -> String {
-    let bytes = Style { hex, ..Style::of(format) }.render(answer).expect("a supported format");
+fn style(format: Format, hex: bool, output: &Output) -> String {
+    let bytes = Style { hex, ..Style::of(format) }.render(output).expect("a supported format");
     bytes.iter().map(|&byte| if byte == 0xff { '?' } else { char::from(byte) }).collect()
 }
 
@@ -41,38 +41,38 @@ const FIELDS_HEAD: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 33
 
 #[test]
 fn get() {
-    let answer = Answer::Get(pb::RangeResponse { header: header(3), kvs: vec![kv()], more: true, count: 4 });
-    assert_eq!(render(Format::Simple, &answer), "a\"\n?\n\n");
-    assert_eq!(style(Format::Simple, true, &answer), "\\x61\\x22\n\\xff\\x0a\n");
+    let output = Output::Get(pb::RangeResponse { header: header(3), kvs: vec![kv()], more: true, count: 4 });
+    assert_eq!(render(Format::Simple, &output), "a\"\n?\n\n");
+    assert_eq!(style(Format::Simple, true, &output), "\\x61\\x22\n\\xff\\x0a\n");
     let values = Style { shown: Shown::Values, ..Style::of(Format::Simple) };
-    assert_eq!(values.render(&answer), Ok(b"\xff\n\n".to_vec()));
+    assert_eq!(values.render(&output), Ok(b"\xff\n\n".to_vec()));
     let bytes = Style { shown: Shown::Bytes, ..values };
-    assert_eq!(bytes.render(&answer), Ok(b"\xff\n".to_vec()));
-    assert_eq!(Style { hex: true, ..bytes }.render(&answer), Ok(b"\\xff\\x0a\n".to_vec()));
+    assert_eq!(bytes.render(&output), Ok(b"\xff\n".to_vec()));
+    assert_eq!(Style { hex: true, ..bytes }.render(&output), Ok(b"\\xff\\x0a\n".to_vec()));
     let kv = r#"{"key":"YSI=","create_revision":2,"mod_revision":3,"version":2,"value":"/wo=","lease":31}"#;
     assert_eq!(
-        render(Format::Json, &answer),
+        render(Format::Json, &output),
         format!(
             "{{\"header\":{{{HEAD},\"revision\":3,\"raft_term\":2}},\"kvs\":[{kv}],\"more\":true,\"count\":4}}\n"
         )
     );
     let record = "\"Key\" : \"a\\\"\"\n\"CreateRevision\" : 2\n\"ModRevision\" : 3\n\"Version\" : 2\n\"Value\" : \"\\xff\\n\"\n";
     assert_eq!(
-        render(Format::Fields, &answer),
+        render(Format::Fields, &output),
         format!(
             "{FIELDS_HEAD}\"Revision\" : 3\n\"RaftTerm\" : 2\n{record}\"Lease\" : 31\n\"More\" : true\n\"Count\" : 4\n"
         )
     );
     assert_eq!(
-        style(Format::Fields, true, &answer),
+        style(Format::Fields, true, &output),
         format!(
             "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\"Revision\" : 3\n\"RaftTerm\" : 2\n\
              {record}\"Lease\" : 000000000000001f\n\"More\" : true\n\"Count\" : 4\n"
         )
     );
-    let Answer::Get(response) = &answer else { unreachable!() };
+    let Output::Get(response) = &output else { unreachable!() };
     let protobuf = Style::of(Format::Protobuf);
-    assert_eq!(protobuf.render(&answer), Ok(response.encode_to_vec()));
+    assert_eq!(protobuf.render(&output), Ok(response.encode_to_vec()));
 }
 
 #[test]
@@ -88,14 +88,14 @@ fn txn() {
         }),
     ];
     let responses = responses.map(|response| pb::ResponseOp { response: Some(response) }).to_vec();
-    let answer = Answer::Txn(pb::TxnResponse { header: header(4), succeeded: true, responses });
-    assert_eq!(render(Format::Simple, &answer), "SUCCESS\n\nOK\na\"\n?\n\n\n\n1\n");
-    let json = render(Format::Json, &answer);
+    let output = Output::Txn(pb::TxnResponse { header: header(4), succeeded: true, responses });
+    assert_eq!(render(Format::Simple, &output), "SUCCESS\n\nOK\na\"\n?\n\n\n\n1\n");
+    let json = render(Format::Json, &output);
     let tail = "{\"Response\":{\"response_range\":{\"header\":{\"revision\":4}}}},\
                 {\"Response\":{\"response_delete_range\":{\"header\":{\"revision\":4},\"deleted\":1}}}]}\n";
     assert!(json.contains("\"succeeded\":true,\"responses\":[{\"Response\":{\"response_put\":{"), "{json}");
     assert!(json.ends_with(tail), "{json}");
-    let failed = Answer::Txn(pb::TxnResponse { header: header(4), ..Default::default() });
+    let failed = Output::Txn(pb::TxnResponse { header: header(4), ..Default::default() });
     assert_eq!(render(Format::Simple, &failed), "FAILURE\n");
     assert_eq!(
         render(Format::Fields, &failed),
@@ -113,9 +113,9 @@ fn watch() {
     let deleted = KeyValue { key: Bytes::from_static(b"b"), mod_revision: 5, ..Default::default() };
     let delete = Event { r#type: 1, kv: Some(deleted), prev_kv: None };
     let report = WatchReport { header: header(5), events: Some(vec![put, delete]), ..Default::default() };
-    let answer = Answer::Watch(report);
-    assert_eq!(render(Format::Simple, &answer), "PUT\na\"\nold\na\"\n?\n\nDELETE\nb\n\n");
-    let json = render(Format::Json, &answer);
+    let output = Output::Watch(report);
+    assert_eq!(render(Format::Simple, &output), "PUT\na\"\nold\na\"\n?\n\nDELETE\nb\n\n");
+    let json = render(Format::Json, &output);
     assert!(
         json.starts_with(&format!(
             "{{\"Header\":{{{HEAD},\"revision\":5,\"raft_term\":2}},\"Events\":[{{\"kv\":"
@@ -125,7 +125,7 @@ fn watch() {
     assert!(json.contains("{\"type\":1,\"kv\":{\"key\":\"Yg==\",\"mod_revision\":5}}]"), "{json}");
     let end = WatchReport { canceled: true, ..Default::default() };
     assert_eq!(
-        render(Format::Json, &Answer::Watch(end)),
+        render(Format::Json, &Output::Watch(end)),
         "{\"Header\":{},\"Events\":null,\"CompactRevision\":0,\"Canceled\":true,\"Created\":false,\"CancelReason\":\"\"}\n"
     );
 }
@@ -133,7 +133,7 @@ fn watch() {
 #[test]
 fn leases() {
     let grant =
-        Answer::Grant(pb::LeaseGrantResponse { header: header(3), id: 31, ttl: 100, error: String::new() });
+        Output::Grant(pb::LeaseGrantResponse { header: header(3), id: 31, ttl: 100, error: String::new() });
     assert_eq!(render(Format::Simple, &grant), "lease 000000000000001f granted with TTL(100s)\n");
     assert_eq!(
         render(Format::Json, &grant),
@@ -143,7 +143,7 @@ fn leases() {
     assert_eq!(protobuf.render(&grant), Ok(header(3).expect("one").encode_to_vec()));
     let keys = vec![Bytes::from_static(b"a"), Bytes::from_static(b"b c")];
     let response = pb::LeaseTimeToLiveResponse { header: header(3), id: 31, ttl: 9, granted_ttl: 10, keys };
-    let ttl = |keys| Answer::TimeToLive { response: response.clone(), keys };
+    let ttl = |keys| Output::TimeToLive { response: response.clone(), keys };
     assert_eq!(
         render(Format::Simple, &ttl(true)),
         "lease 000000000000001f granted with TTL(10s), remaining(9s), attached keys([a b c])\n"
@@ -157,14 +157,14 @@ fn leases() {
             .ends_with("\"id\":31,\"ttl\":9,\"granted-ttl\":10,\"keys\":[\"YQ==\",\"YiBj\"]}\n")
     );
     let gone = pb::LeaseTimeToLiveResponse { id: 31, ttl: -1, ..Default::default() };
-    let gone = Answer::TimeToLive { response: gone, keys: true };
+    let gone = Output::TimeToLive { response: gone, keys: true };
     assert_eq!(render(Format::Simple, &gone), "lease 000000000000001f already expired\n");
     assert!(render(Format::Json, &gone).ends_with("\"ttl\":-1,\"granted-ttl\":0,\"keys\":null}\n"));
     let all = pb::LeaseLeasesResponse { header: header(3), leases: vec![pb::LeaseStatus { id: 31 }] };
-    assert_eq!(render(Format::Simple, &Answer::Leases(all)), "found 1 leases\n000000000000001f\n");
-    let none = Answer::Leases(pb::LeaseLeasesResponse { header: header(3), leases: Vec::new() });
+    assert_eq!(render(Format::Simple, &Output::Leases(all)), "found 1 leases\n000000000000001f\n");
+    let none = Output::Leases(pb::LeaseLeasesResponse { header: header(3), leases: Vec::new() });
     assert!(render(Format::Json, &none).ends_with("\"leases\":[]}\n"));
-    let revoked = Answer::Revoke { id: 31, response: pb::LeaseRevokeResponse { header: header(3) } };
+    let revoked = Output::Revoke { id: 31, response: pb::LeaseRevokeResponse { header: header(3) } };
     assert_eq!(protobuf.render(&revoked).map_err(|exit| exit.code), Err(Code::BadFeature));
 }
 
@@ -178,20 +178,20 @@ fn members() {
         is_learner: false,
     };
     let fresh = pb::Member { id: 10, is_learner: true, ..Default::default() };
-    let answer =
-        Answer::MemberList(pb::MemberListResponse { header: header(0), members: vec![member, fresh] });
+    let output =
+        Output::MemberList(pb::MemberListResponse { header: header(0), members: vec![member, fresh] });
     assert_eq!(
-        render(Format::Simple, &answer),
+        render(Format::Simple, &output),
         "2e1259d415f2a040, started, default, http://127.0.0.1:23800, http://127.0.0.1:23790, false\n\
          a, unstarted, , , , true\n"
     );
-    let json = render(Format::Json, &answer);
+    let json = render(Format::Json, &output);
     assert!(json.ends_with("{\"ID\":10,\"isLearner\":true}]}\n"), "{json}");
-    let json = style(Format::Json, true, &answer);
+    let json = style(Format::Json, true, &output);
     assert!(json.starts_with("{\"header\":{\"cluster_id\":\"48276a8f75b6a87\",\"member_id\":\"2e1259d415f2a040\",\"raft_term\":2}"), "{json}");
-    let fields = render(Format::Fields, &answer);
+    let fields = render(Format::Fields, &output);
     assert!(fields.ends_with("\"ID\" : 10\n\"Name\" : \"\"\n\"IsLearner\" : true\n\n"), "{fields}");
-    let table = Style::of(Format::Table).render(&answer).expect("a table");
+    let table = Style::of(Format::Table).render(&output).expect("a table");
     let table = String::from_utf8(table).expect("text");
     assert_eq!(
         table.lines().nth(1),
@@ -210,22 +210,22 @@ fn members() {
 fn alarms() {
     let alarm = |member_id, alarm| pb::AlarmMember { member_id, alarm };
     let alarms = vec![alarm(10_276_657_743_932_975_437, 1), alarm(0, 2), alarm(17, 7)];
-    let answer = Answer::Alarms(pb::AlarmResponse { header: header(3), alarms });
+    let output = Output::Alarms(pb::AlarmResponse { header: header(3), alarms });
     assert_eq!(
-        render(Format::Simple, &answer),
+        render(Format::Simple, &output),
         "memberID:10276657743932975437 alarm:NOSPACE\nalarm:CORRUPT\nmemberID:17 alarm:7\n"
     );
-    let json = render(Format::Json, &answer);
+    let json = render(Format::Json, &output);
     let (_, alarms) = json.split_once(",\"alarms\":").unwrap();
     assert_eq!(
         alarms,
         "[{\"memberID\":10276657743932975437,\"alarm\":1},{\"alarm\":2},{\"memberID\":17,\"alarm\":7}]}\n"
     );
-    let fields = style(Format::Fields, true, &answer);
+    let fields = style(Format::Fields, true, &output);
     assert!(
         fields.ends_with("\"MemberID\" : 8e9e05c52164694d\n\"AlarmType\" : NOSPACE\n\n\"MemberID\" : 0\n\"AlarmType\" : CORRUPT\n\n\"MemberID\" : 11\n\"AlarmType\" : 7\n\n")
     );
-    assert_eq!(render(Format::Json, &Answer::Alarms(pb::AlarmResponse::default())), "{}\n");
+    assert_eq!(render(Format::Json, &Output::Alarms(pb::AlarmResponse::default())), "{}\n");
 }
 
 #[test]
@@ -244,26 +244,26 @@ fn endpoints() {
         downgrade_info: Some(pb::DowngradeInfo::default()),
         ..Default::default()
     };
-    let answer = Answer::Status(vec![("127.0.0.1:23790".into(), status.clone())]);
+    let output = Output::Status(vec![("127.0.0.1:23790".into(), status.clone())]);
     assert_eq!(
-        render(Format::Simple, &answer),
+        render(Format::Simple, &output),
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 8, 8, , , false\n"
     );
-    assert!(render(Format::Json, &answer).ends_with("\"dbSizeQuota\":2147483648,\"downgradeInfo\":{}}}]\n"));
+    assert!(render(Format::Json, &output).ends_with("\"dbSizeQuota\":2147483648,\"downgradeInfo\":{}}}]\n"));
     let errors = vec!["one".to_owned(), "two".to_owned()];
-    let troubled = Answer::Status(vec![("e".into(), pb::StatusResponse { errors, db_size: 0, ..status })]);
-    assert!(render(Format::Fields, &troubled).contains("\"Errors\" : [one two]\n"));
-    assert!(render(Format::Simple, &troubled).ends_with(", one, two, , false\n"));
+    let with_errors = Output::Status(vec![("e".into(), pb::StatusResponse { errors, db_size: 0, ..status })]);
+    assert!(render(Format::Fields, &with_errors).contains("\"Errors\" : [one two]\n"));
+    assert!(render(Format::Simple, &with_errors).ends_with(", one, two, , false\n"));
     let unhealthy = Health { endpoint: "e".into(), healthy: false, took: "1ms".into(), error: "why".into() };
     assert_eq!(
-        render(Format::Json, &Answer::Health(vec![unhealthy])),
+        render(Format::Json, &Output::Health(vec![unhealthy])),
         "[{\"endpoint\":\"e\",\"health\":false,\"took\":\"1ms\",\"error\":\"why\"}]\n"
     );
-    assert_eq!(render(Format::Json, &Answer::Status(Vec::new())), "null\n");
+    assert_eq!(render(Format::Json, &Output::Status(Vec::new())), "null\n");
     for format in [Format::Protobuf, Format::Table] {
-        let exit = Style::of(format).render(&Answer::Put(pb::PutResponse::default()));
+        let exit = Style::of(format).render(&Output::Put(pb::PutResponse::default()));
         assert_eq!(exit.is_err(), format == Format::Table);
-        let exit = Style::of(format).render(&answer);
+        let exit = Style::of(format).render(&output);
         assert_eq!(exit.is_err(), format == Format::Protobuf);
     }
 }
@@ -275,42 +275,42 @@ fn text_in_json_is_escaped_as_go_does() {
     assert_eq!(json.finish(), "{\"k\":\"\\u003c\\u0026\\u003e\\\"\\\\\\n\\t\\u0001\\u2028\u{e9}\"}");
 }
 
-/// jq and JavaScript round numbers above 2^53. Other numbers of the answers are small.
+/// jq and JavaScript round numbers above 2^53. Only ids are that large.
 #[test]
-fn with_hex_no_id_is_a_number_that_readers_round() {
+fn hex_json_has_no_number_above_2_to_the_53() {
     let (id, lease) = (3_319_814_642_761_637_952, 7_587_891_234_567_890_123);
     let kv = KeyValue { lease, ..kv() };
     let put = pb::PutResponse { header: header(3), prev_kv: Some(kv.clone()) };
     let op = pb::ResponseOp { response: Some(Response::ResponsePut(put.clone())) };
     let member = pb::Member { id, ..Default::default() };
-    for answer in [
-        Answer::Get(pb::RangeResponse { header: header(3), kvs: vec![kv], ..Default::default() }),
-        Answer::Put(put),
-        Answer::Txn(pb::TxnResponse { header: header(3), succeeded: true, responses: vec![op] }),
-        Answer::Watch(WatchReport { header: header(3), ..Default::default() }),
-        Answer::Grant(pb::LeaseGrantResponse { header: header(3), id: lease, ttl: 1, error: String::new() }),
-        Answer::KeepAlive(pb::LeaseKeepAliveResponse { header: header(3), id: lease, ttl: 1 }),
-        Answer::TimeToLive {
+    for output in [
+        Output::Get(pb::RangeResponse { header: header(3), kvs: vec![kv], ..Default::default() }),
+        Output::Put(put),
+        Output::Txn(pb::TxnResponse { header: header(3), succeeded: true, responses: vec![op] }),
+        Output::Watch(WatchReport { header: header(3), ..Default::default() }),
+        Output::Grant(pb::LeaseGrantResponse { header: header(3), id: lease, ttl: 1, error: String::new() }),
+        Output::KeepAlive(pb::LeaseKeepAliveResponse { header: header(3), id: lease, ttl: 1 }),
+        Output::TimeToLive {
             response: pb::LeaseTimeToLiveResponse { header: header(3), id: lease, ..Default::default() },
             keys: false,
         },
-        Answer::Leases(pb::LeaseLeasesResponse {
+        Output::Leases(pb::LeaseLeasesResponse {
             header: header(3),
             leases: vec![pb::LeaseStatus { id: lease }],
         }),
-        Answer::MemberList(pb::MemberListResponse { header: header(3), members: vec![member] }),
-        Answer::Alarms(pb::AlarmResponse {
+        Output::MemberList(pb::MemberListResponse { header: header(3), members: vec![member] }),
+        Output::Alarms(pb::AlarmResponse {
             header: header(3),
             alarms: vec![pb::AlarmMember { member_id: id, alarm: 1 }],
         }),
-        Answer::Status(vec![(
+        Output::Status(vec![(
             "e".into(),
             pb::StatusResponse { header: header(3), leader: id, ..Default::default() },
         )]),
-        Answer::HashKv(vec![("e".into(), pb::HashKvResponse { header: header(3), ..Default::default() })]),
+        Output::HashKv(vec![("e".into(), pb::HashKvResponse { header: header(3), ..Default::default() })]),
     ] {
-        let style = Style { hex: true, manner: Manner::Own, ..Style::of(Format::Json) };
-        let text = String::from_utf8(style.render(&answer).unwrap()).unwrap();
+        let style = Style { hex: true, mode: Mode::Native, ..Style::of(Format::Json) };
+        let text = String::from_utf8(style.render(&output).unwrap()).unwrap();
         let mut pending = vec![serde_json::from_str::<serde_json::Value>(&text).unwrap()];
         while let Some(value) = pending.pop() {
             match value {

@@ -1,6 +1,6 @@
-//! `check`
+//! The `check` command.
 
-use super::{FLAGS, end, look};
+use super::{FLAGS, examine_argument, exit_status};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
 use crate::cli::tree::{Action, Command, Invocation};
@@ -8,19 +8,19 @@ use crate::utl::print;
 
 pub(super) static CHECK: Command = Command {
     usage: "check <data directory | db | segment>",
-    short: "Proves that a stopped member's files are whole and belong together",
-    long: "Reads every page of the database and every frame of the log, compares heads, records, leases and counts with each
-other and the state with the log, and says what is wrong, where, and what can be done. Changes nothing.
+    short: "Checks that a stopped member's files are intact and consistent",
+    long: "Reads every page of the database and every frame of the log, cross-checks heads, records, leases and counts,
+compares the database with the log, and reports each problem with its location and remedy. Changes nothing.
 
-Exit code 0: sound. 1: damaged, or a member would refuse it. 2: could not tell.",
+Exit code 0: sound. 1: damaged, or a member would not start on it. 2: could not tell.",
     flags: &FLAGS,
     action: Action::Run(run),
-    misused: Code::Undecided,
+    usage_error: Code::Undecided,
     ..Command::EMPTY
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let (report, format) = look(&invocation)?;
+    let (report, format) = examine_argument(&invocation)?;
     write_out(print::check(&report, format).as_bytes());
-    end(&report)
+    exit_status(&report)
 }

@@ -1,4 +1,4 @@
-//! `defrag`
+//! The `defrag` command.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use super::required;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{OwnDataDir, said};
-use crate::utl::lock::Patience;
+use crate::utl::data_dir::{ExclusiveDataDir, path_error};
+use crate::utl::lock::LockTimeout;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
@@ -24,22 +24,22 @@ pub(super) static DEFRAG: Command = Command {
     ..Command::EMPTY
 };
 
-/// Pages between two looks at how many changes wait in memory.
+/// Pages to process before checking whether a checkpoint is needed.
 const SLICE_PAGES: usize = 4096;
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
-    defragment(Path::new(data_dir), Patience::of(&invocation)).map_err(|error| {
+    defragment(Path::new(data_dir), LockTimeout::of(&invocation)).map_err(|error| {
         Exit::new(Code::Error, format!("Failed to defragment etcd data[{data_dir}] ({error})"))
     })
 }
 
-/// Every state that is written on the way is a whole one: the program may be ended at any time.
-fn defragment(data_dir: &Path, patience: Patience) -> Result<(), String> {
-    let dir = OwnDataDir::open(data_dir, patience)?;
-    let file = OsFile::open(&dir.database).map_err(|error| said(&dir.database, &error))?;
-    let shorter = || {
+/// Every intermediate checkpoint is consistent, so the process may be killed at any time.
+fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
+    let dir = ExclusiveDataDir::open(data_dir, timeout)?;
+    let file = OsFile::open(&dir.database).map_err(|error| path_error(&dir.database, &error))?;
+    let shrink = || {
         let mut store = Store::open(Arc::new(file), Options::default())?;
         store.defragment_begin()?;
         loop {
@@ -50,5 +50,5 @@ fn defragment(data_dir: &Path, patience: Patience) -> Result<(), String> {
             }
         }
     };
-    shorter().map_err(|error: engine::Error| error.to_string())
+    shrink().map_err(|error: engine::Error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! `hashkv`
+//! The `hashkv` command.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -16,12 +16,12 @@ use serde::Serialize;
 
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::misused;
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
-use crate::cli::tree::{Action, Command, Invocation, Manner};
-use crate::utl::data_dir::{OwnDataDir, opened, said};
-use crate::utl::lock::{Patience, SHARED};
+use crate::cli::tree::{Action, Command, Invocation, Mode};
+use crate::cli::usage_error;
+use crate::utl::data_dir::{ExclusiveDataDir, opened, path_error};
+use crate::utl::lock::{LockTimeout, SHARED};
 
 pub(super) static HASHKV: Command = Command {
     usage: "hashkv <filename>",
@@ -33,7 +33,7 @@ pub(super) static HASHKV: Command = Command {
 
 const HEAD: [&str; 3] = ["hash", "hash revision", "compact revision"];
 
-/// What a running member answers to `endpoint hashkv` at the same revision.
+/// Matches the response of a running member to `endpoint hashkv` at the same revision.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct HashKv {
     hash: u32,
@@ -46,22 +46,22 @@ struct HashKv {
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let [path] = invocation.args.as_slice() else {
         let count = invocation.args.len();
-        return Err(misused(invocation.path, &format!("accepts 1 arg(s), received {count}")));
+        return Err(usage_error(invocation.path, &format!("accepts 1 arg(s), received {count}")));
     };
     let print = printer(invocation.flags.text("write-out"))?;
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    let (at, patience) = (invocation.flags.int("rev"), Patience::of(&invocation));
+    let (at, timeout) = (invocation.flags.int("rev"), LockTimeout::of(&invocation));
     let hash = match path
         .ancestors()
         .nth(2)
         .filter(|dir| files::database(dir) == path && dir.join(files::MARKER).exists())
     {
-        Some(data_dir) => hash_of_member(data_dir, at, patience),
-        None => hash(&path, at, patience),
+        Some(data_dir) => hash_of_member(data_dir, at, timeout),
+        None => hash(&path, at, timeout),
     };
     let mut hash = hash.map_err(|error| Exit::new(Code::Error, error))?;
-    if at < 0 && invocation.manner() == Manner::Etcds {
-        // etcdutl hashes what there is up to such a revision: nothing.
+    if at < 0 && invocation.mode() == Mode::Etcd {
+        // For a negative revision, etcdutl hashes no records.
         (hash.hash, hash.hash_revision) = (crc32c::crc32c(b"key"), at);
     }
     write_out(print(&hash).as_bytes());
@@ -71,7 +71,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 fn printer(format: &str) -> Result<fn(&HashKv) -> String, Exit> {
     Ok(match format {
         "simple" => |hash| cells(hash).join(", ") + "\n",
-        "json" => |hash| serde_json::to_string(hash).expect("plain values have a text") + "\n",
+        "json" => |hash| serde_json::to_string(hash).expect("plain data always serializes") + "\n",
         "table" => |hash| draw(&HEAD, &[cells(hash)]),
         "fields" => |hash| {
             let HashKv { hash, hash_revision, compact_revision } = hash;
@@ -88,19 +88,19 @@ fn cells(hash: &HashKv) -> Vec<String> {
     vec![hash.hash.to_string(), hash.hash_revision.to_string(), hash.compact_revision.to_string()]
 }
 
-/// Of the last checkpoint in a database of Graven's.
-fn hash_of_member(data_dir: &Path, at: i64, patience: Patience) -> Result<HashKv, String> {
-    let dir = OwnDataDir::open(data_dir, patience)?;
-    let file = OsFile::open_read_only(&dir.database).map_err(|error| said(&dir.database, &error))?;
+/// Hashes the last checkpoint of a Graven database.
+fn hash_of_member(data_dir: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
+    let dir = ExclusiveDataDir::open(data_dir, timeout)?;
+    let file = OsFile::open_read_only(&dir.database).map_err(|error| path_error(&dir.database, &error))?;
     let store = Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())?;
     let compact_revision = store.compact_revision();
-    let hash_revision = readable(at, compact_revision, store.revision())?;
+    let hash_revision = resolve_revision(at, compact_revision, store.revision())?;
     let hash = store.reader().view().hash_kv(hash_revision).map_err(|error| error.to_string())?.hash;
     Ok(HashKv { hash, hash_revision, compact_revision })
 }
 
-/// The revision that `--rev` means.
-fn readable(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
+/// Resolves `--rev` against the available revisions.
+fn resolve_revision(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
     match at {
         ..=0 => Ok(newest),
         _ if at > newest => Err("mvcc: required revision is a future revision".to_owned()),
@@ -109,26 +109,26 @@ fn readable(at: i64, oldest: i64, newest: i64) -> Result<i64, String> {
     }
 }
 
-/// Of the history up to a revision; 0: all of it. What compaction is going to drop does not count, whether or not it is
-/// still there: for that a first walk finds out which records are their keys' newest.
-fn hash(path: &Path, at: i64, patience: Patience) -> Result<HashKv, String> {
+/// Hashes the history up to revision `at`, or all of it if `at` is 0. Records that compaction will drop are excluded
+/// even if they are still present. To identify them, a first pass finds the newest record of each key.
+fn hash(path: &Path, at: i64, timeout: LockTimeout) -> Result<HashKv, String> {
     let file = opened("stat", path)?;
-    patience.lock(path, &file, path, SHARED)?;
+    timeout.lock(path, &file, path, SHARED)?;
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
     let reader = Reader::open(file).map_err(|error| failed(&error))?;
     let compact_revision = compacted(&reader).map_err(|error| failed(&error))?;
     let mut newest = Newest { revision: compact_revision.max(1), ..Newest::default() };
-    each_record(&reader, |revision, value| newest.note(revision, value, at))
+    each_record(&reader, |revision, value| newest.observe(revision, value, at))
         .map_err(|error| failed(&error))?;
-    let hash_revision = readable(at, compact_revision, newest.revision)?;
-    let any_alive = newest.of_keys.values().any(|newest| !newest.is_tombstone);
+    let hash_revision = resolve_revision(at, compact_revision, newest.revision)?;
+    let any_alive = newest.by_key.values().any(|newest| !newest.is_tombstone);
     let mut hash = crc32c::crc32c(b"key");
-    let add = |revision: Stored<'_>, value: &[u8]| {
+    let add = |revision: RevisionKey<'_>, value: &[u8]| {
         let counts = match revision.main {
             main if main > hash_revision => false,
             main if main > compact_revision => true,
             main if main == compact_revision && revision.is_tombstone => false,
-            // As etcd: with no key left, whatever compaction has left is hashed.
+            // As in etcd, if no key is live, all records that compaction has left are hashed.
             _ => !any_alive || newest.is(revision, value)?,
         };
         if counts {
@@ -140,59 +140,59 @@ fn hash(path: &Path, at: i64, patience: Patience) -> Result<HashKv, String> {
     Ok(HashKv { hash, hash_revision, compact_revision })
 }
 
-/// The key of a record.
+/// The key of a record in etcd's `key` bucket.
 #[derive(Clone, Copy)]
-struct Stored<'k> {
+struct RevisionKey<'k> {
     bytes: &'k [u8],
     main: i64,
     is_tombstone: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct RecordPosition {
     main: i64,
     sub: [u8; 8],
     is_tombstone: bool,
 }
 
-/// The newest records of all keys, by two hashes of each key: of many long keys that takes less memory than they do.
+/// The newest record of each key. Keys are identified by two hashes, which saves memory if they are long.
 #[derive(Default)]
 struct Newest {
     revision: i64,
-    of_keys: HashMap<(u64, u64), Place>,
+    by_key: HashMap<(u64, u64), RecordPosition>,
     hashers: (RandomState, RandomState),
 }
 
 impl Newest {
-    fn note(&mut self, revision: Stored<'_>, value: &[u8], at: i64) -> Result<(), String> {
+    fn observe(&mut self, revision: RevisionKey<'_>, value: &[u8], at: i64) -> Result<(), String> {
         self.revision = self.revision.max(revision.main);
         if at <= 0 || revision.main <= at {
-            self.of_keys.insert(self.key(value)?, Place::of(revision));
+            self.by_key.insert(self.key(value)?, RecordPosition::of(revision));
         }
         Ok(())
     }
 
-    fn is(&self, revision: Stored<'_>, value: &[u8]) -> Result<bool, String> {
-        let newest = self.of_keys.get(&self.key(value)?);
-        Ok(!revision.is_tombstone && newest == Some(&Place::of(revision)))
+    fn is(&self, revision: RevisionKey<'_>, value: &[u8]) -> Result<bool, String> {
+        let newest = self.by_key.get(&self.key(value)?);
+        Ok(!revision.is_tombstone && newest == Some(&RecordPosition::of(revision)))
     }
 
     fn key(&self, value: &[u8]) -> Result<(u64, u64), String> {
-        let record = KeyValue::decode(value).map_err(|error| format!("a record is garbled: {error}"))?;
+        let record = KeyValue::decode(value).map_err(|error| format!("a record is corrupt: {error}"))?;
         Ok((self.hashers.0.hash_one(&record.key), self.hashers.1.hash_one(&record.key)))
     }
 }
 
-impl Place {
-    fn of(revision: Stored<'_>) -> Place {
-        let sub = revision.bytes[9..17].try_into().expect("eight bytes were asked for");
-        Place { main: revision.main, sub, is_tombstone: revision.is_tombstone }
+impl RecordPosition {
+    fn of(revision: RevisionKey<'_>) -> RecordPosition {
+        let sub = revision.bytes[9..17].try_into().expect("the slice has eight bytes");
+        RecordPosition { main: revision.main, sub, is_tombstone: revision.is_tombstone }
     }
 }
 
 fn each_record(
     reader: &Reader<File>,
-    mut each: impl FnMut(Stored<'_>, &[u8]) -> Result<(), String>,
+    mut each: impl FnMut(RevisionKey<'_>, &[u8]) -> Result<(), String>,
 ) -> Result<(), String> {
     let text = |error: bolt::Error| error.to_string();
     let keys = reader.bucket(b"key").map_err(text)?.ok_or("it has no bucket \"key\"")?;
@@ -201,12 +201,15 @@ fn each_record(
         let Entry::Record { key, value } = entry else { continue };
         let main = key.first_chunk().filter(|_| matches!(key.len(), 17 | 18));
         let main = main.ok_or_else(|| format!("cannot parse revision key: {}", text::quote(key)))?;
-        each(Stored { bytes: key, main: i64::from_be_bytes(*main), is_tombstone: key.len() == 18 }, value)?;
+        each(
+            RevisionKey { bytes: key, main: i64::from_be_bytes(*main), is_tombstone: key.len() == 18 },
+            value,
+        )?;
     }
     Ok(())
 }
 
-/// Up to where history was compacted, or is going to be; -1 for nowhere.
+/// The finished or scheduled compact revision, or -1 if there is none.
 fn compacted(reader: &Reader<File>) -> Result<i64, String> {
     let text = |error: bolt::Error| error.to_string();
     let mut compacted = -1;

@@ -1,4 +1,4 @@
-//! `migrate`
+//! The `migrate` command.
 
 use std::path::Path;
 
@@ -7,17 +7,17 @@ use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::OwnDataDir;
-use crate::utl::lock::Patience;
+use crate::utl::data_dir::ExclusiveDataDir;
+use crate::utl::lock::LockTimeout;
 
-pub(super) const ETCDS_SHORT: &str =
+pub(super) const ETCD_SHORT: &str =
     "Migrates schema of etcd data dir files to make them compatible with different etcd version";
-pub(super) const ETCDS_FORCE: &str =
+pub(super) const ETCD_FORCE: &str =
     "Ignore migration failure and forcefully override storage version. Not recommended.";
 
 pub(super) static MIGRATE: Command = Command {
     usage: "migrate",
-    short: ETCDS_SHORT,
+    short: ETCD_SHORT,
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "Path to the etcd data dir"),
         Flag::new(
@@ -25,30 +25,30 @@ pub(super) static MIGRATE: Command = Command {
             Kind::Text(""),
             "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \"X.Y\" for example 3.6.",
         ),
-        Flag::new("force", Kind::Bool(false), ETCDS_FORCE),
+        Flag::new("force", Kind::Bool(false), ETCD_FORCE),
     ],
     action: Action::Run(run),
     ..Command::EMPTY
 };
 
-/// The version of etcd's storage that Graven's corresponds to.
-const OWN: (u64, u64) = (3, 7);
-const OLDEST: (u64, u64) = (3, 5);
+/// The etcd storage version that Graven's format corresponds to.
+const STORAGE_VERSION: (u64, u64) = (3, 7);
+const MIN_VERSION: (u64, u64) = (3, 5);
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir", "target-version"])?;
     let target = invocation.flags.text("target-version");
     let version = parse(target).map_err(Exit::bad_args)?;
     let failed = |error: String| Exit::new(Code::Error, error);
-    if version < OLDEST {
+    if version < MIN_VERSION {
         return Err(Exit::bad_args(format!("target version \"{target}\" not supported. Minimal \"3.5\"")));
     }
-    OwnDataDir::open(Path::new(invocation.flags.text("data-dir")), Patience::of(&invocation))
+    ExclusiveDataDir::open(Path::new(invocation.flags.text("data-dir")), LockTimeout::of(&invocation))
         .map_err(failed)?;
-    if version != OWN {
+    if version != STORAGE_VERSION {
         return Err(failed(format!(
-            "a data directory of Graven's has one form, that of 3.7; for an etcd {target}, `gravenutl export` \
-             makes another"
+            "Graven's storage version is always 3.7; `gravenutl export` creates a data directory for \
+             etcd {target}"
         )));
     }
     write_err("storage version up-to-date\n");

@@ -1,4 +1,4 @@
-//! The commands, one file each.
+//! The commands of `gravenutl`, one file each.
 
 mod check;
 mod defrag;
@@ -18,13 +18,12 @@ use super::finding::Verdict;
 use super::import::IMPORT;
 use super::print::Format;
 use super::report::Report;
-use super::snapshot::{ETCDS_MAP_SIZE, SNAPSHOT};
+use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::cli::{completion, help, misused};
+use crate::cli::{completion, help, usage_error};
 
-/// The program itself.
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
     inherited: &GLOBAL,
@@ -43,14 +42,14 @@ pub(super) static ROOT: Command = Command {
         &version::VERSION,
     ],
     action: Action::Overview,
-    etcds: Some(&ETCDUTL),
+    etcd_variant: Some(&ETCDUTL),
     corrections: &[
         ("(fields, json, protobuf, simple, table)", "(json, simple; of a snapshot also fields, table)"),
         ("the storage of the etcd", "the storage of a stopped member"),
-        ("not in use by etcd.", "that no member runs on."),
-        (migrate::ETCDS_SHORT, "Tells whether a data directory is of use to a member of another version"),
-        (migrate::ETCDS_FORCE, "Accepted without effect"),
-        (ETCDS_MAP_SIZE, "Accepted without effect"),
+        ("not in use by etcd.", "not in use by a member."),
+        (migrate::ETCD_SHORT, "Checks whether a member of another version can use a data directory"),
+        (migrate::ETCD_FORCE, "Accepted without effect"),
+        (ETCD_MAP_SIZE, "Accepted without effect"),
         ("the etcd data dir", "the data directory"),
         ("etcd node snapshots", "snapshots of etcd's and Graven's members"),
         (
@@ -62,7 +61,7 @@ pub(super) static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// Without the commands of our own, so that the same prefixes are enough.
+/// Omits Graven's own commands, so that the same prefixes are unique as in etcdutl.
 static ETCDUTL: Command = Command {
     short: "An administrative command line tool for etcd3.",
     inherited: &GLOBAL,
@@ -93,18 +92,15 @@ static GLOBAL: [Flag; 2] = [
     ),
 ];
 
-/// All commands are shown in one list.
+/// The help of `gravenutl` has no command groups.
 static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
 static HELP: Command = Command { group: None, ..help::HELP };
 
-/// What `check` and `inspect` take.
-static FLAGS: [Flag; 1] = [Flag::new(
-    "wal-dir",
-    Kind::Text(""),
-    "directory of the log, where the member was started with --wal-dir",
-)];
+/// The flags of `check` and `inspect`.
+static FLAGS: [Flag; 1] =
+    [Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir")];
 
-/// cobra's words for flags that have to be given.
+/// Fails with cobra's error text if a required flag is missing.
 fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
     let missing: Vec<String> = names
         .iter()
@@ -114,11 +110,11 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
     if missing.is_empty() {
         return Ok(());
     }
-    Err(misused(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
+    Err(usage_error(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
 }
 
-/// Looks at the one path that was given.
-fn look(invocation: &Invocation<'_>) -> Result<(Report, Format), Exit> {
+/// Examines the path that is the only argument.
+fn examine_argument(invocation: &Invocation<'_>) -> Result<(Report, Format), Exit> {
     let undecided = |text: String| Exit::new(Code::Undecided, text);
     let format = Format::parse(invocation.flags.text("write-out"))
         .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
@@ -131,8 +127,8 @@ fn look(invocation: &Invocation<'_>) -> Result<(Report, Format), Exit> {
     Ok((examine(&path, wal_dir.as_deref()).map_err(undecided)?, format))
 }
 
-/// How the program ends.
-fn end(report: &Report) -> Result<(), Exit> {
+/// Maps the verdict to the exit code.
+fn exit_status(report: &Report) -> Result<(), Exit> {
     match report.verdict {
         Verdict::Sound => Ok(()),
         Verdict::Damaged => Err(Exit::silent(Code::Error)),

@@ -1,4 +1,4 @@
-//! `restore`: a moment of a continuous backup becomes a member's data directory.
+//! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
 use backup::{Archive, Key, Mark, Restored, Stretch, Target};
 use serde_json::json;
@@ -13,14 +13,14 @@ use crate::utl::snapshot::destination::{self, Destination};
 
 pub(super) static RESTORE: Command = Command {
     usage: "restore --backup-url {url} --data-dir {new directory} [--to-revision {n} | --to-time {time}] [options]",
-    short: "Restores any moment of a continuous backup into the data directory of a new member",
-    long: "Restores from what members with --backup-url have written: the newest state, or the one at a revision or a time.
---list shows which there are. The backup is only read. For a file of `snapshot save`, see `snapshot restore`.",
+    short: "Restores any point in time from a continuous backup into the data directory of a new member",
+    long: "Restores from the backup that members write with --backup-url: the newest state, or the one at a revision or a time.
+--list shows the available ranges. The backup is only read. For a file of `snapshot save`, see `snapshot restore`.",
     flags: &[
-        Flag::new("backup-url", Kind::Text(""), "Folder or URL of the backup, as the members were given it"),
+        Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members"),
         Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup"),
-        Flag::new("list", Kind::Bool(false), "Show which moments can be restored, and restore nothing"),
-        Flag::new("history", Kind::Text(""), "Which history to restore from, where --list shows several"),
+        Flag::new("list", Kind::Bool(false), "List the restorable ranges instead of restoring"),
+        Flag::new("history", Kind::Text(""), "The history to restore from, if --list shows several"),
         Flag::new("to-revision", Kind::Int(0), "Restore the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
         destination::DATA_DIR,
@@ -32,7 +32,7 @@ pub(super) static RESTORE: Command = Command {
         destination::BUMP,
         destination::MARK_COMPACTED,
     ],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -76,7 +76,7 @@ fn target(invocation: &Invocation<'_>) -> Result<Target, Exit> {
             revision @ 1.. => Ok(Target::Revision(revision)),
             _ => Err(Exit::bad_args("--to-revision must be at least 1")),
         },
-        (false, true, false) => flags.text("to-time").parse().map(Target::Time).map_err(refused("to-time")),
+        (false, true, false) => flags.text("to-time").parse().map(Target::Time).map_err(bad_flag("to-time")),
         _ => Err(Exit::bad_args("give only one of --to-revision, --to-time and --list")),
     }
 }
@@ -84,9 +84,9 @@ fn target(invocation: &Invocation<'_>) -> Result<Target, Exit> {
 fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
     let given = |name| Some(invocation.flags.text(name)).filter(|text| !text.is_empty());
     let url = given("backup-url").ok_or_else(|| Exit::bad_args("restore needs --backup-url"))?;
-    let location = url.parse().map_err(refused("backup-url"))?;
+    let location = url.parse().map_err(bad_flag("backup-url"))?;
     let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
-    Archive::open(location, key.map_err(refused("backup-key-file"))?, given("history")).map_err(failed)
+    Archive::open(location, key.map_err(bad_flag("backup-key-file"))?, given("history")).map_err(failed)
 }
 
 fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
@@ -120,7 +120,7 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-fn refused(flag: &str) -> impl Fn(backup::Error) -> Exit {
+fn bad_flag(flag: &str) -> impl Fn(backup::Error) -> Exit {
     move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
 }
 

@@ -1,23 +1,23 @@
-//! The engine's file.
+//! Examines the database file.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use engine::{Error, OsFile};
 
-use crate::utl::data_dir::regular;
+use crate::utl::data_dir::open_regular;
 use crate::utl::finding::{Finding, Severity, remedy};
 use crate::utl::report::{Bucket, Database, MetaPage, Tree};
 
-/// A database that could be looked into, open for more questions.
-pub(super) struct Opened {
+/// A readable database, kept open for further checks.
+pub(super) struct OpenDatabase {
     pub(super) file: Arc<OsFile>,
     pub(super) applied: engine::Applied,
 }
 
-/// Walks over every page, every record and every head.
-pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Database>, Option<Opened>) {
-    let file = match regular(path).and_then(|_| OsFile::open_read_only(path)) {
+/// Checks every page, every record and every key's head.
+pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Database>, Option<OpenDatabase>) {
+    let file = match open_regular(path).and_then(|_| OsFile::open_read_only(path)) {
         Ok(file) => Arc::new(file),
         Err(error) => {
             findings.push(Finding::unreadable(path, "open it", &error));
@@ -27,7 +27,7 @@ pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Datab
     let found = match engine::inspect(&*file) {
         Ok(found) => found,
         Err(error) => {
-            findings.push(of_error(path, &error));
+            findings.push(error_finding(path, &error));
             return (None, None);
         }
     };
@@ -45,14 +45,14 @@ pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Datab
             Some(tree(report, &found))
         }
         Err(error) => {
-            findings.push(of_error(path, error));
+            findings.push(error_finding(path, error));
             None
         }
     };
-    // A file in which nothing was ever stored has nothing applied.
+    // A file without a checkpoint has applied no entry.
     let applied = newest.map_or_else(engine::Applied::default, |meta| meta.applied);
-    let opened = tree.is_some().then_some(Opened { file, applied });
-    let metas = found.metas.map(|meta| meta.ok().map(of_meta));
+    let opened = tree.is_some().then_some(OpenDatabase { file, applied });
+    let metas = found.metas.map(|meta| meta.ok().map(meta_page));
     (Some(Database { file: path.to_path_buf(), file_bytes: found.file_bytes, metas, tree }), opened)
 }
 
@@ -61,11 +61,11 @@ fn audit(path: &Path, file: &Arc<OsFile>, findings: &mut Vec<Finding>) {
         Ok(contradictions) => findings.extend(
             contradictions.iter().map(|reason| Finding::new(Severity::Damage, path, reason, remedy::REPLACE)),
         ),
-        Err(error) => findings.push(of_error(path, &error)),
+        Err(error) => findings.push(error_finding(path, &error)),
     }
 }
 
-/// What a member starts on all the same.
+/// Reports harmless conditions, with which a member still starts.
 fn notes(path: &Path, found: &engine::Inspection, report: &engine::Report, findings: &mut Vec<Finding>) {
     if report.generation == 0 {
         let reason = "nothing was ever stored in it; a member begins with an empty store and applies its log";
@@ -80,8 +80,8 @@ fn notes(path: &Path, found: &engine::Inspection, report: &engine::Report, findi
     }
 }
 
-/// What the engine says, with its place.
-pub(super) fn of_error(path: &Path, error: &Error) -> Finding {
+/// Converts an engine error to a finding with its location.
+pub(super) fn error_finding(path: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged { page, reason, .. } => {
             Finding::new(Severity::Damage, path, reason, remedy::REPAIR).at_page(*page)
@@ -121,7 +121,7 @@ fn tree(report: &engine::Report, found: &engine::Inspection) -> Tree {
     }
 }
 
-fn of_meta(meta: engine::MetaPage) -> MetaPage {
+fn meta_page(meta: engine::MetaPage) -> MetaPage {
     MetaPage {
         generation: meta.generation,
         pages: meta.pages,

@@ -1,4 +1,4 @@
-//! The log: every segment, every frame, every entry, and what opening would recover.
+//! Examines the log: every segment, frame and entry, and the state that recovery would produce.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use wal::{Error, SegmentContent, SegmentReport, Summary};
 use crate::utl::finding::{Finding, Severity, remedy};
 use crate::utl::report::{HardState, Log, Segment, SegmentState};
 
-/// Walks over the log in a directory. The summary is there when a member would open it.
+/// Scans the log in `dir`. Returns a summary only if a member could open the log.
 pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> (Log, Option<Summary>) {
     let mut log = Log { dir: dir.to_path_buf(), ..Log::default() };
     let mut entries = Vec::new();
@@ -19,7 +19,7 @@ pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> (Log, Option<S
     let walk = match walked {
         Ok(walk) => walk,
         Err(error) => {
-            findings.push(of_error(dir, &error));
+            findings.push(error_finding(dir, &error));
             return (log, None);
         }
     };
@@ -38,17 +38,17 @@ pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> (Log, Option<S
             (log, Some(summary))
         }
         Err(error) => {
-            findings.push(of_error(dir, &error));
+            findings.push(error_finding(dir, &error));
             (log, None)
         }
     }
 }
 
-/// One segment by itself, as if it were the newest.
+/// Examines a single segment as if it were the newest.
 pub(super) fn examine_segment(path: &Path, findings: &mut Vec<Finding>) -> Option<Segment> {
     let (segment, verdict) = wal::inspect_segment(path, Arc::new(wal::OsIo::new()))?;
     if let Err(error) = verdict {
-        findings.push(of_error(path, &error));
+        findings.push(error_finding(path, &error));
     }
     unusable_entries(&segment, findings);
     Some(line(&segment))
@@ -65,7 +65,7 @@ fn torn_tail(summary: &Summary, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Entries whose frames hold and that nobody could apply.
+/// Reports entries that have a valid frame but cannot be applied.
 fn unusable_entries(segment: &SegmentReport, findings: &mut Vec<Finding>) {
     let SegmentContent::Frames { frames, .. } = &segment.content else { return };
     for frame in frames {
@@ -118,8 +118,8 @@ fn line(segment: &SegmentReport) -> Segment {
     }
 }
 
-/// What the log says, with its place.
-fn of_error(dir: &Path, error: &Error) -> Finding {
+/// Converts a log error to a finding with its location.
+fn error_finding(dir: &Path, error: &Error) -> Finding {
     match error {
         Error::Damaged(damage) => {
             let reason =

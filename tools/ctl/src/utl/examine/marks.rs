@@ -1,4 +1,4 @@
-//! The empty files beside the log's segments, which change what a start makes of log and database.
+//! Examines the marks: empty files in the log directory that change how a member recovers at startup.
 
 use std::path::Path;
 
@@ -7,9 +7,9 @@ use wal::Io as _;
 
 use crate::utl::finding::{Finding, Severity, remedy};
 
-/// The marks in a log's directory, each with a finding.
+/// Returns the marks in `dir` and adds a finding for each.
 pub(super) fn examine(dir: &Path, findings: &mut Vec<Finding>) -> Vec<Mark> {
-    // The walk over the log reports a directory that can't be listed.
+    // The log scan already reports a directory that cannot be listed.
     let mut names = wal::OsIo::new().list(dir).unwrap_or_default();
     names.sort();
     let marks: Vec<_> = names.iter().filter_map(|name| Mark::of(name)).collect();

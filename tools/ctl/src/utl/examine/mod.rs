@@ -1,4 +1,4 @@
-//! Looks at a member's files and collects what is in them and what is wrong with them.
+//! Examines a member's files and collects their contents and problems in a report.
 
 mod database;
 mod log;
@@ -12,14 +12,14 @@ use engine::SystemBucket;
 use replication::{LogRange, Mark};
 use wal::Summary;
 
-use super::data_dir::{DataDir, said};
+use super::data_dir::{DataDir, path_error};
 use super::finding::{Finding, Severity, Verdict, remedy};
 use super::report::{Database, Log, Report};
-use database::Opened;
+use database::OpenDatabase;
 
-/// Looks at `path`: a data directory, a database or a segment. The error says why there is nothing to look at.
+/// Examines a data directory, a database or a segment. Returns an error if `path` cannot be examined at all.
 pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, String> {
-    let kind = fs::metadata(path).map_err(|error| said(path, &error))?;
+    let kind = fs::metadata(path).map_err(|error| path_error(path, &error))?;
     let mut report = Report {
         path: path.to_path_buf(),
         verdict: Verdict::Sound,
@@ -38,15 +38,15 @@ pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, Str
         report.log = Some(Log { dir, segments: vec![segment], ..Log::default() });
     } else {
         report.database = database::examine(path, &mut report.findings).0;
-        holds_something(path, &mut report);
+        reject_empty_database(path, &mut report);
     }
     report.verdict = Verdict::of(&report.findings);
     Ok(report)
 }
 
-/// A member makes a database when it has none, and begins with an empty file. By itself such a file is no database: most likely the
+/// An empty database is normal inside a new member's directory. As a standalone file it is an error: most likely the
 /// disk was full when it was copied.
-fn holds_something(path: &Path, report: &mut Report) {
+fn reject_empty_database(path: &Path, report: &mut Report) {
     if let Some(Database { file_bytes, tree: Some(tree), .. }) = &report.database
         && tree.generation == 0
     {
@@ -80,27 +80,30 @@ fn member(path: &Path, wal_dir: Option<&Path>, report: &mut Report) -> Result<()
     let (mut log, summary) = log::examine(&dir.wal, findings);
     let marks = marks::examine(&dir.wal, findings);
     if let Some(summary) = &summary {
-        belongs_together(&dir, &mut log, summary, &marks, has_database, opened.as_ref(), findings);
-        let log_is_sound = findings[before..].iter().all(|finding| finding.severity == Severity::Note);
-        if log_is_sound && summary.start.index == 0 && matches!(files::restored(&dir.wal), Ok(None)) {
-            let of_database = |finding: &&mut Finding| {
+        check_consistency(&dir, &mut log, summary, &marks, has_database, opened.as_ref(), findings);
+        let log_is_intact = findings[before..].iter().all(|finding| finding.severity == Severity::Note);
+        if log_is_intact && summary.start.index == 0 && matches!(files::restored(&dir.wal), Ok(None)) {
+            let is_database_finding = |finding: &&mut Finding| {
                 finding.file == dir.database && [remedy::REPAIR, remedy::REPLACE].contains(&finding.remedy)
             };
-            findings.iter_mut().filter(of_database).for_each(|finding| finding.remedy = remedy::REBUILD);
+            findings
+                .iter_mut()
+                .filter(is_database_finding)
+                .for_each(|finding| finding.remedy = remedy::REBUILD);
         }
     }
     report.log = Some(log);
     Ok(())
 }
 
-/// Whether the log covers what the state has applied, and both are of one member.
-fn belongs_together(
+/// Checks that the log covers the applied index of the database, and that both belong to the same member.
+fn check_consistency(
     dir: &DataDir,
     log: &mut Log,
     summary: &Summary,
     marks: &[Mark],
     has_database: bool,
-    opened: Option<&Opened>,
+    opened: Option<&OpenDatabase>,
     findings: &mut Vec<Finding>,
 ) {
     let identity = match replication::identity_of(&summary.metadata.0) {
@@ -123,11 +126,11 @@ fn belongs_together(
         commit: summary.hard_state.map_or(0, |state| state.commit),
     };
     let at = replication::Position { index: applied.index, term: applied.term };
-    // A start begins the log anew behind a snapshot that was installed.
-    let begins_anew = marks.contains(&Mark::Installing(at)) && summary.term_at(at.index) != Some(at.term);
-    if !begins_anew && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
-        findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::TOGETHER));
-    } else if let Some(reason) = lacks_what_was_restored(dir, opened) {
+    // If a snapshot was installed, the next start resets the log to begin after it.
+    let resets_log = marks.contains(&Mark::Installing(at)) && summary.term_at(at.index) != Some(at.term);
+    if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
+        findings.push(Finding::new(Severity::Damage, &dir.database, error, remedy::REUNITE));
+    } else if let Some(reason) = missing_restored_revisions(dir, opened) {
         findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::COPY));
     } else if !has_database {
         let reason =
@@ -139,12 +142,12 @@ fn belongs_together(
         && !marks.contains(&Mark::Recovering)
         && !dir.is_joining
     {
-        knows_member(dir, opened, identity.member_id, findings);
+        check_membership(dir, opened, identity.member_id, findings);
     }
 }
 
-/// A log does not have what a snapshot or an import has brought.
-fn lacks_what_was_restored(dir: &DataDir, opened: Option<&Opened>) -> Option<String> {
+/// Restored or imported revisions are not in the log, so the database must contain them.
+fn missing_restored_revisions(dir: &DataDir, opened: Option<&OpenDatabase>) -> Option<String> {
     let restored = match files::restored(&dir.wal) {
         Ok(restored) => restored?,
         Err(error) => return Some(format!("{}: {error}", dir.wal.join(files::RESTORED).display())),
@@ -158,8 +161,8 @@ fn lacks_what_was_restored(dir: &DataDir, opened: Option<&Opened>) -> Option<Str
     (revision < restored).then_some(reason)
 }
 
-/// After the first applied entry the state knows whose it is, or was.
-fn knows_member(dir: &DataDir, opened: &Opened, member_id: u64, findings: &mut Vec<Finding>) {
+/// Once the first entry is applied, the database lists the member as current or removed.
+fn check_membership(dir: &DataDir, opened: &OpenDatabase, member_id: u64, findings: &mut Vec<Finding>) {
     let file = Arc::clone(&opened.file) as Arc<dyn engine::File>;
     let known = engine::Store::open(file, engine::Options::default()).and_then(|store| {
         let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
@@ -172,9 +175,9 @@ fn knows_member(dir: &DataDir, opened: &Opened, member_id: u64, findings: &mut V
                 "it does not know member {member_id:x}, whose log is in {}: they do not belong together",
                 dir.wal.display()
             );
-            findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::TOGETHER));
+            findings.push(Finding::new(Severity::Damage, &dir.database, reason, remedy::REUNITE));
         }
-        // The walk has said so already.
+        // The database check has already reported this error.
         Err(_) => {}
     }
 }

@@ -1,4 +1,4 @@
-//! What a member's log has after its database.
+//! Reads the log entries that a member's database has not applied yet.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use etcd::{Cluster, Member, NewLog, Position};
 use replication::{EntryKind, Identity, Mark};
 use wal::{Entry, SegmentContent, Walk};
 
-/// A sound log, of which the entries stay where they are.
+/// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {
     dir: PathBuf,
     pub(super) identity: Identity,
-    /// Its changes of the members that the database does not have.
+    /// The membership changes that the database has not applied.
     changes: Vec<(Applied, Bytes)>,
 }
 
@@ -22,19 +22,19 @@ const PROPOSAL: u8 = EntryKind::Proposal as u8;
 const MEMBERSHIP: u8 = EntryKind::Membership as u8;
 
 impl Log {
-    /// Reads all of it, and compares it with the place of the database.
+    /// Reads the whole log and checks it against the applied index of the database.
     pub(super) fn read(dir: &Path, applied: Applied) -> Result<Log, String> {
-        refuse_marked(dir)?;
+        reject_marked(dir)?;
         let mut changes: Vec<(Applied, Bytes)> = Vec::new();
-        let mut strange = None;
+        let mut unsupported = None;
         let walk = walk(dir, &mut |entry| {
-            // A later leader's entry takes the place of all from there on.
+            // An entry from a later leader replaces all entries from its index on.
             changes.truncate(changes.partition_point(|(at, _)| at.index < entry.index));
             match entry.kind {
                 _ if entry.index <= applied.index => {}
                 PROPOSAL => {}
                 MEMBERSHIP => changes.push((Applied { index: entry.index, term: entry.term }, entry.data)),
-                _ => _ = strange.get_or_insert(entry.index),
+                _ => _ = unsupported.get_or_insert(entry.index),
             }
         })?;
         let summary = walk.verdict.map_err(|error| error.to_string())?;
@@ -42,11 +42,11 @@ impl Log {
         let before = replication::Position { index: summary.start.index, term: summary.start.term };
         let range = replication::LogRange { before, last: summary.last_index, commit: hard_state.commit };
         let applied = replication::Position { index: applied.index, term: applied.term };
-        let term_at = |index| summary.term_at(index).expect("only what the log covers is asked for");
+        let term_at = |index| summary.term_at(index).expect("check_state queries only indexes in the log");
         range.check_state(applied, term_at).map_err(|error| format!("{}: {error}", dir.display()))?;
-        if let Some(index) = strange {
+        if let Some(index) = unsupported {
             return Err(format!(
-                "{}: entry {index} has a form that etcd does not know. Let the member run until the entry is in its database, some \
+                "{}: entry {index} has a format that etcd does not support. Run the member until the entry is in its database, a few \
                  minutes, and stop it again",
                 dir.display()
             ));
@@ -55,7 +55,7 @@ impl Log {
         Ok(Log { dir: dir.to_owned(), identity, changes })
     }
 
-    /// The member whose log it is, given those that the database knows.
+    /// The member that owns this log, given the members `stored` in the database.
     pub(super) fn sole_member(
         &self,
         stored: &[MemberRecord],
@@ -64,10 +64,10 @@ impl Log {
         let changes = self.changes.iter().map(|(_, change)| change);
         let id = self.identity.member_id;
         let member = etcd::sole_member(id, stored.iter().map(member_of), changes, cluster, &self.dir);
-        member.map(|member| record_of(&member)).map_err(crate::utl::import::advised)
+        member.map(|member| record_of(&member)).map_err(crate::utl::import::with_advice)
     }
 
-    /// The place of the first entry of all.
+    /// The position of the entry with index 1.
     pub(super) fn first_entry(&self) -> Result<Applied, String> {
         let first = self.changes.first().map(|(at, _)| *at).filter(|at| at.index == 1);
         first.ok_or_else(|| {
@@ -75,7 +75,8 @@ impl Log {
         })
     }
 
-    /// Gives etcd's log what comes after an entry. Who the members are is settled by then.
+    /// Copies the entries after index `after` to etcd's log. Membership changes become empty entries, because the
+    /// exported database already has the final membership.
     pub(super) fn copy(&self, after: u64, new: &mut NewLog) -> Result<(), String> {
         let mut copied = Ok(());
         walk(&self.dir, &mut |entry| {
@@ -90,8 +91,8 @@ impl Log {
     }
 }
 
-/// Such a member may lack what it has acknowledged, and etcd would not know.
-fn refuse_marked(dir: &Path) -> Result<(), String> {
+/// A marked member may lack entries that it has acknowledged, and etcd would not know that.
+fn reject_marked(dir: &Path) -> Result<(), String> {
     match [Mark::Recovering, Mark::Wiped].map(|mark| dir.join(mark.name())).iter().find(|file| file.exists())
     {
         Some(file) => Err(format!("{}: this member has lost data; export another one", file.display())),

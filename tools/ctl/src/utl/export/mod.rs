@@ -1,7 +1,7 @@
-//! `export`: a member's data directory becomes one on which an etcd goes on.
+//! The `export` command: converts a member's data directory into one that etcd can start on.
 //!
-//! The way back of `import`, and made alike: the database has what the member stored last, and what its log has after that
-//! etcd carries out when it starts.
+//! It is the reverse of `import`. The database holds the member's last checkpoint, and etcd applies the later log
+//! entries when it starts.
 
 pub(super) mod log;
 mod target;
@@ -15,34 +15,33 @@ use snapshot::{Claims, LeaseTimes, Saving};
 
 use self::log::Log;
 use self::target::Target;
-use super::data_dir::{DataDir, said};
+use super::data_dir::{DataDir, path_error};
 use super::finding::Severity;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
 
-/// Whose data directories are known.
+/// The supported etcd versions.
 const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
 
 pub(super) static EXPORT: Command = Command {
     usage: "export --data-dir {data directory} --to {new directory} [options]",
-    short: "Makes a data directory for etcd from that of a stopped member",
-    long: "Gives all that a member has stored to etcd: keys with their revisions and history, leases, alarms, users and roles.
-The member's directory is only read, so that it can go on with it; what either of the two stores from then on the other does
-not get.",
+    short: "Converts the data directory of a stopped member for etcd",
+    long: "Exports everything that a member has stored: keys with their revisions and history, leases, alarms, users and roles.
+The member's directory is only read and stays usable. Later writes to one of the two directories do not reach the other.",
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "data directory of the member"),
-        Flag::new("wal-dir", Kind::Text(""), "directory of its log, where it was started with --wal-dir"),
-        Flag::new("to", Kind::Text(""), "data directory to make"),
-        Flag::new("etcd-version", Kind::Text("3.7"), "version of the etcd that is to start on it (3.5, 3.6, 3.7)"),
+        Flag::new("wal-dir", Kind::Text(""), "directory of its log, if it was started with --wal-dir"),
+        Flag::new("to", Kind::Text(""), "data directory to create"),
+        Flag::new("etcd-version", Kind::Text("3.7"), "version of the etcd that will use it (3.5, 3.6, 3.7)"),
         Flag::new(
             "force-new-cluster",
             Kind::Bool(false),
-            "take the member out of a cluster of several: the etcd goes on alone, with all that this member's log has",
+            "export one member of a larger cluster as a single-member cluster, with all entries of its log",
         ),
     ],
-    arguments: Arguments::Refused,
+    arguments: Arguments::Rejected,
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -69,7 +68,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Returns the newest revision that the database has.
+/// Returns the revision of the database.
 fn export(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -91,7 +90,7 @@ fn export(
     let log = Log::read(&member.wal, claims.applied)?;
     claims.members = vec![log.sole_member(&claims.members, cluster)?];
     if claims.applied.index == 0 {
-        // Nothing has a place before the first entry in etcd's files; that one adds a member.
+        // etcd's files cannot represent a state before the first entry, which adds a member.
         claims.applied = log.first_entry()?;
     }
     let at = Position { index: claims.applied.index, term: claims.applied.term };
@@ -110,9 +109,9 @@ fn export(
     Ok(revision)
 }
 
-/// The state that was stored last. A file that has none yet would be written to as it is opened: then it is a copy's.
+/// Opens the last checkpoint. Opening a file without a checkpoint writes to it, so such a file is copied first.
 fn view(database: &Path, target: &Target) -> Result<View, String> {
-    let failed = |error| said(database, &error);
+    let failed = |error| path_error(database, &error);
     let file = OsFile::open_read_only(database).map_err(failed)?;
     let applied = engine::applied(&file).map_err(|error| error.to_string())?;
     let file = match applied.index {

@@ -1,4 +1,4 @@
-//! etcd's data directory in the making: there as a whole, or not at all.
+//! Creates etcd's data directory atomically.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, BufWriter};
@@ -7,31 +7,35 @@ use std::path::{Path, PathBuf};
 
 use snapshot::Saving;
 
-use crate::utl::data_dir::said;
+use crate::utl::data_dir::path_error;
 
-/// All is made beside the name that etcd looks for, which it gets at the end. Dropped before [`Target::complete`], it takes
-/// that away again.
+/// Builds `member.part` and renames it to `member` at the end. Removes everything if dropped before
+/// [`Target::complete`].
 pub(super) struct Target {
     dir: PathBuf,
     part: PathBuf,
-    /// The directory itself was made too.
+    /// Whether `dir` itself was created here.
     is_new: bool,
     is_complete: bool,
 }
 
 impl Target {
-    /// Refuses a directory that has something.
+    /// Fails if the directory is not empty.
     pub(super) fn begin(dir: &Path) -> Result<Target, String> {
         let is_new = match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
             Ok(true) => false,
             Ok(false) => return Err(format!("{} is not empty: choose another directory", dir.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-            Err(error) => return Err(said(dir, &error)),
+            Err(error) => return Err(path_error(dir, &error)),
         };
         let target =
             Target { dir: dir.to_owned(), part: dir.join("member.part"), is_new, is_complete: false };
         for dir in [target.snap(), target.wal()] {
-            DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(|error| said(&dir, &error))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(&dir)
+                .map_err(|error| path_error(&dir, &error))?;
         }
         Ok(target)
     }
@@ -44,23 +48,23 @@ impl Target {
         self.part.join("wal")
     }
 
-    /// A copy of a file that may be written to, and goes with this.
+    /// Makes a temporary, writable copy of `file`.
     pub(super) fn scratch(&self, file: &Path) -> Result<PathBuf, String> {
         let copy = self.part.join("scratch");
-        fs::copy(file, &copy).map_err(|error| said(&copy, &error))?;
+        fs::copy(file, &copy).map_err(|error| path_error(&copy, &error))?;
         Ok(copy)
     }
 
     pub(super) fn write_database(&self, saving: &Saving) -> Result<(), String> {
         let path = self.snap().join("db");
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.map_err(|error| said(&path, &error))?;
+        let file = file.map_err(|error| path_error(&path, &error))?;
         let written = saving.write(BufWriter::with_capacity(1 << 20, file));
         let file = written.map_err(|error| format!("{}: {error}", path.display()))?;
-        file.get_ref().sync_all().map_err(|error| said(&path, &error))
+        file.get_ref().sync_all().map_err(|error| path_error(&path, &error))
     }
 
-    /// From here on etcd starts on it.
+    /// Publishes the directory. After this, etcd can start on it.
     pub(super) fn complete(mut self) -> Result<(), String> {
         let scratch = self.part.join("scratch");
         let finished = || {
@@ -71,7 +75,7 @@ impl Target {
             files::rename_synced(&self.part, &self.dir.join("member"))?;
             files::sync_parent(&self.dir)
         };
-        finished().map_err(|error| said(&self.dir, &error))?;
+        finished().map_err(|error| path_error(&self.dir, &error))?;
         self.is_complete = true;
         Ok(())
     }

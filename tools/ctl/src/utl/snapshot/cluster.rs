@@ -1,4 +1,4 @@
-//! The cluster that a restored member is of, from flags that mean what they mean to a member that begins.
+//! Derives the cluster of a restored member from the same flags that bootstrap a new member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -7,7 +7,7 @@ use api::graven::MemberRecord;
 use replication::{Identity, InitialMember};
 use snapshot::Beginning;
 
-/// Refuses what etcd refuses, in its order and words.
+/// Validates in etcd's order and with its error texts.
 pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) -> Result<Beginning, String> {
     let mut advertised = advertised.split(',').map(peer_url).collect::<Result<Vec<_>, _>>()?;
     advertised.sort();
@@ -35,7 +35,7 @@ pub(super) fn cluster(name: &str, initial: &str, token: &str, advertised: &str) 
         let record = MemberRecord { id, name: name.to_owned(), peer_urls, ..MemberRecord::default() };
         InitialMember { id, context: snapshot::context_of(&record) }
     };
-    // Each member writes the first entries of the log by itself: they must be the same everywhere.
+    // Each member writes the first log entries itself, so they must be identical on all members.
     let mut members: Vec<_> = members.into_iter().map(initial).collect();
     members.sort_by_key(|member| member.id);
     let cluster_id = snapshot::cluster_id(&members.iter().map(|member| member.id).collect::<Vec<_>>());
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_has_etcds_ids() {
+    fn derives_the_same_ids_as_etcd() {
         let url = "http://localhost:2380";
         let cluster = cluster("default", &format!("default={url}"), "etcd-cluster", url).unwrap();
         let expected = Identity { cluster_id: 0xcdf8_1819_4e3a_8c32, member_id: 0x8e9e_05c5_2164_694d };
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_begin_the_same_log_in_whichever_order_they_are_named() {
+    fn the_initial_log_does_not_depend_on_member_order() {
         let a = cluster("a", "a=http://a:1,b=http://b:1,c=http://c:1", "t", "http://a:1").unwrap();
         let c = cluster("c", "c=http://c:1,b=http://b:1,a=http://a:1", "t", "http://c:1").unwrap();
         assert_eq!(a.members.len(), 3);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_contradict_each_other_are_refused() {
+    fn rejects_contradictory_flags() {
         let url = "http://a:1";
         for (name, initial, advertised, expected) in [
             (

@@ -1,4 +1,4 @@
-//! The member that something is restored into, from flags that all kinds of restoring share.
+//! The flags that describe the new member, shared by all restore commands.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use snapshot::{Beginning, Compacted};
 use super::cluster::cluster;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::tree::{Invocation, Manner};
+use crate::cli::tree::{Invocation, Mode};
 
 pub(crate) const DATA_DIR: Flag = Flag::new("data-dir", Kind::Text(""), "Path to the output data directory");
 pub(crate) const WAL_DIR: Flag =
@@ -36,7 +36,7 @@ pub(crate) const MARK_COMPACTED: Flag = Flag::new(
     "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
 );
 
-/// Where and who the new member is.
+/// The directories and identity of the new member.
 pub(crate) struct Destination {
     pub(crate) data_dir: PathBuf,
     pub(crate) wal_dir: Option<PathBuf>,
@@ -61,8 +61,8 @@ impl Destination {
                 "--name {name} leads out of this directory: give --data-dir"
             )));
         }
-        // Where a member of that name looks when it is not told.
-        let ending = if invocation.manner() == Manner::Own { "graven" } else { "etcd" };
+        // The default data directory of a member with that name.
+        let ending = if invocation.mode() == Mode::Native { "graven" } else { "etcd" };
         Ok(Destination {
             data_dir: if data_dir.is_empty() { format!("{name}.{ending}").into() } else { data_dir.into() },
             wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),

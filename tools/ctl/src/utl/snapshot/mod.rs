@@ -1,5 +1,5 @@
-//! `snapshot`: what is in a file that `snapshot save` has written, and a member made of it. Files of etcd's members and of
-//! Graven's are the same to both.
+//! The `snapshot` commands: inspect or restore a file from `snapshot save`. Snapshots of etcd and Graven have the same
+//! format.
 
 mod cluster;
 pub(super) mod destination;
@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cli::tree::{Action, Command};
 
-pub(super) use restore::ETCDS_MAP_SIZE;
+pub(super) use restore::ETCD_MAP_SIZE;
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
@@ -25,30 +25,30 @@ pub(super) static SNAPSHOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// Bytes of the hash that `snapshot save` leaves behind the database.
+/// The length of the hash that `snapshot save` appends to the database.
 const HASH_BYTES: u64 = 32;
-/// Databases end with a page, and pages are no shorter.
-const LEAST_PAGE_BYTES: u64 = 512;
+/// The length of a database is always a multiple of this.
+const MIN_PAGE_BYTES: u64 = 512;
 
 type Hash = [u8; HASH_BYTES as usize];
 
-/// Bytes that are hashed at once: they stay in the processor's cache between being read and that.
-const PIECE_BYTES: usize = 256 << 10;
+/// Small enough to stay in the CPU cache between reading and hashing.
+const CHUNK_BYTES: usize = 256 << 10;
 
-/// Where the hash is. `None` in a file without one: a copy of a member's database.
+/// `None` if the file has no hash, as in a copy of a member's database.
 fn hash_offset(file: &File) -> io::Result<Option<u64>> {
     let length = file.metadata()?.len();
-    Ok((length % LEAST_PAGE_BYTES == HASH_BYTES).then(|| length - HASH_BYTES))
+    Ok((length % MIN_PAGE_BYTES == HASH_BYTES).then(|| length - HASH_BYTES))
 }
 
-/// The hash in a snapshot and the one of what is before it, if there is one and they differ.
-fn wrong_hash(file: &File) -> io::Result<Option<(Hash, Hash)>> {
+/// Returns the stored and the computed hash if they differ, and `None` if they match or the file has no hash.
+fn hash_mismatch(file: &File) -> io::Result<Option<(Hash, Hash)>> {
     let Some(end) = hash_offset(file)? else { return Ok(None) };
-    let (mut piece, mut hash) = (vec![0; PIECE_BYTES], Sha256::new());
-    for offset in (0..end).step_by(PIECE_BYTES) {
-        piece.truncate(usize::try_from(end - offset).unwrap_or(PIECE_BYTES));
-        file.read_exact_at(&mut piece, offset)?;
-        hash.update(&piece);
+    let (mut chunk, mut hash) = (vec![0; CHUNK_BYTES], Sha256::new());
+    for offset in (0..end).step_by(CHUNK_BYTES) {
+        chunk.truncate(usize::try_from(end - offset).unwrap_or(CHUNK_BYTES));
+        file.read_exact_at(&mut chunk, offset)?;
+        hash.update(&chunk);
     }
     let (mut stored, found) = (Hash::default(), Hash::from(hash.finalize()));
     file.read_exact_at(&mut stored, end)?;

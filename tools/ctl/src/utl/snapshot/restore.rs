@@ -1,4 +1,4 @@
-//! `snapshot restore`
+//! The `snapshot restore` command.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,15 +13,15 @@ use engine::{OsFile, Store};
 use snapshot::{Beginning, Compacted, NewMember, Saving};
 
 use super::destination::{self, Destination};
-use super::{hash_offset, wrong_hash};
+use super::{hash_mismatch, hash_offset};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
-use crate::utl::data_dir::{lock_database, opened, said};
-use crate::utl::lock::Patience;
+use crate::utl::data_dir::{lock_database, opened, path_error};
+use crate::utl::lock::LockTimeout;
 
-pub(in crate::utl) const ETCDS_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
+pub(in crate::utl) const ETCD_MAP_SIZE: &str = "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0";
 
 pub(super) static RESTORE: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
@@ -38,7 +38,7 @@ pub(super) static RESTORE: Command = Command {
             Kind::Bool(false),
             "Ignore snapshot integrity hash value (required if copied from data directory)",
         ),
-        Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCDS_MAP_SIZE),
+        Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCD_MAP_SIZE),
         destination::BUMP,
         destination::MARK_COMPACTED,
     ],
@@ -53,9 +53,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
-    // A member that runs writes over the pages of its older checkpoints.
-    let _lock =
-        lock_database(&snapshot, Patience::of(&invocation)).map_err(|error| Exit::new(Code::Error, error))?;
+    // A running member overwrites the pages of its older checkpoints.
+    let _lock = lock_database(&snapshot, LockTimeout::of(&invocation))
+        .map_err(|error| Exit::new(Code::Error, error))?;
     let skip_hash_check = flags.bool("skip-hash-check");
     let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
     let revision = restored.map_err(|error| Exit::new(Code::Error, error))?;
@@ -82,31 +82,32 @@ fn restore(
     if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
         return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
     }
-    let converted = if skip_hash_check { of_database(snapshot, data_dir) } else { Ok(None) };
+    let converted = if skip_hash_check { snapshot_of_database(snapshot, data_dir) } else { Ok(None) };
     let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
-    // Both at once: nothing in the file is trusted anyway, and no member starts on the directory before it is complete.
+    // Hash and load in parallel. The reader validates its input anyway, and no member can start on an incomplete
+    // directory.
     thread::scope(|scope| {
         let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
         let checked = thread::Builder::new().spawn_scoped(scope, check).map_err(|error| failed(&error))?;
         let reader = Reader::open(file.try_clone().map_err(|error| failed(&error))?);
-        let taken =
+        let loaded =
             reader.map_err(Into::into).and_then(|reader| snapshot::take(&reader, new.store(), compacted));
-        // A wrong hash explains whatever else is wrong.
+        // Report a hash mismatch first, because it explains any other error.
         checked.join().expect("hashing does not panic")?;
-        taken.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
+        loaded.map_err(|error| format!("{} into {}: {error}", snapshot.display(), data_dir.display()))
     })?;
     new.complete(beginning).map_err(|error| error.to_string())
 }
 
-/// Where `path` is a member's `member/db`, a snapshot of it in a file without a name.
-fn of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Error> {
+/// If `path` is a Graven database, converts it to a snapshot in an unlinked file.
+fn snapshot_of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Error> {
     let database = OsFile::open_read_only(path)?;
     let applied = match engine::applied(&database) {
         Err(engine::Error::Foreign(_) | engine::Error::Io { .. }) => return Ok(None),
         applied => applied?,
     };
     let store = match Store::open(Arc::new(database), engine::Options::default()) {
-        // An empty file, in which the engine would like to make a database.
+        // The file is empty, and the engine failed to initialize it because it is read-only.
         Err(engine::Error::Io { .. }) if applied.index == 0 => return Ok(None),
         store => store?,
     };
@@ -126,10 +127,10 @@ fn of_database(path: &Path, scratch: &Path) -> Result<Option<File>, snapshot::Er
 }
 
 fn check_hash(snapshot: &Path, file: &File) -> Result<(), String> {
-    let Some((stored, found)) = wrong_hash(file).map_err(|error| said(snapshot, &error))? else {
+    let Some((stored, found)) = hash_mismatch(file).map_err(|error| path_error(snapshot, &error))? else {
         return Ok(());
     };
-    // As Go prints bytes.
+    // Go's format for a byte slice.
     let numbers = |hash: [u8; 32]| hash.map(|byte| byte.to_string()).join(" ");
     Err(format!("expected sha256 [{}], got [{}]", numbers(stored), numbers(found)))
 }

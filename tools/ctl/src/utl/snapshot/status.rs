@@ -1,4 +1,4 @@
-//! `snapshot status`
+//! The `snapshot status` command.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
@@ -6,14 +6,14 @@ use std::path::PathBuf;
 
 use text::byte_size;
 
+use super::hash_mismatch;
 use super::summary::{Summary, summary};
-use super::wrong_hash;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
-use crate::cli::tree::{Action, Command, Invocation, Manner};
+use crate::cli::tree::{Action, Command, Invocation, Mode};
 use crate::utl::data_dir::opened;
-use crate::utl::lock::{Patience, SHARED};
+use crate::utl::lock::{LockTimeout, SHARED};
 
 pub(super) static STATUS: Command = Command {
     usage: "status <filename>",
@@ -35,13 +35,13 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let path = PathBuf::from(OsString::from_vec(path.clone()));
     let file = opened("stat", &path).map_err(|error| failed(&error))?;
     let print = printer(invocation.flags.text("write-out"))?;
-    Patience::of(&invocation).lock(&path, &file, &path, SHARED).map_err(|error| failed(&error))?;
-    // etcdutl looks at it only when it restores.
-    if invocation.manner() == Manner::Own && wrong_hash(&file).map_err(|error| failed(&error))?.is_some() {
-        return Err(failed(&"the file is not what was saved: its SHA-256 is not the one at its end"));
+    LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(|error| failed(&error))?;
+    // etcdutl verifies the hash only on restore.
+    if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(|error| failed(&error))?.is_some() {
+        return Err(failed(&"the snapshot is corrupt: its SHA-256 does not match the stored hash"));
     }
-    let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.manner()) {
-        (bolt::Error::Foreign(_), Manner::Etcds) => failed(&"invalid database"),
+    let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.mode()) {
+        (bolt::Error::Foreign(_), Mode::Etcd) => failed(&"invalid database"),
         (error, _) => failed(&error),
     })?;
     let summary = summary(&reader).map_err(|error| failed(&error))?;
@@ -52,7 +52,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 fn printer(format: &str) -> Result<fn(&Summary) -> String, Exit> {
     Ok(match format {
         "simple" => |summary| cells(summary).join(", ") + "\n",
-        "json" => |summary| serde_json::to_string(summary).expect("plain values have a text") + "\n",
+        "json" => |summary| serde_json::to_string(summary).expect("plain data always serializes") + "\n",
         "table" => |summary| draw(&HEAD, &[cells(summary)]),
         "fields" => |summary| {
             let Summary { hash, revision, total_key, total_size, version } = summary;

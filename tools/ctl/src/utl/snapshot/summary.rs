@@ -1,4 +1,4 @@
-//! What `status` says of a file.
+//! Computes the output of `snapshot status`.
 
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
@@ -10,21 +10,21 @@ use bolt::{Bucket, Entry, Error, Reader};
 use prost::Message as _;
 use serde::Serialize;
 
-/// In etcdutl's order and under its names.
+/// The fields have etcdutl's names and order.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
-    /// CRC-32C of all buckets: names, keys and values.
+    /// The CRC-32C of the names, keys and values of all buckets.
     pub(super) hash: u32,
     pub(super) revision: i64,
     #[serde(rename = "totalKey")]
     pub(super) total_key: usize,
     #[serde(rename = "totalSize")]
     pub(super) total_size: u64,
-    /// Of etcd's storage; empty before 3.6.
+    /// etcd's storage version. Empty before 3.6.
     pub(super) version: String,
 }
 
-/// Keys that exist, by two hashes each: of many long keys that takes less memory than they do.
+/// The live keys. Each is identified by two hashes, which saves memory if keys are long.
 #[derive(Default)]
 struct Keys {
     seen: HashSet<(u64, u64)>,
@@ -42,7 +42,7 @@ impl Keys {
     }
 }
 
-/// Reads everything twice: to know that the file is whole, and to sum it up.
+/// Reads the file twice: first to check its integrity, then to summarize it.
 pub(super) fn summary(reader: &Reader<File>) -> Result<Summary, String> {
     reader
         .check()
@@ -71,7 +71,7 @@ impl Summary {
         let text = |error: Error| error.to_string();
         let mut records = reader.cursor(bucket).map_err(text)?;
         while let Some(entry) = records.next().map_err(text)? {
-            // Of a bucket within a bucket etcdutl knows the name only.
+            // etcdutl hashes only the name of a nested bucket.
             let (key, value) = match entry {
                 Entry::Record { key, value } => (key, value),
                 Entry::Bucket { name, .. } => (name, &[][..]),

@@ -1,4 +1,4 @@
-//! What the kernel says about the devices, and what it counts.
+//! Collects device properties and I/O counters from the kernel.
 
 use std::time::Duration;
 
@@ -6,63 +6,62 @@ use measure::disks::{Counts, Disk, Stack};
 use measure::units::{micros, number};
 use measure::{Mount, Place, Root, virtualization};
 
-use super::probe::{Counted, Probe};
+use super::probe::{IoCounts, Probe};
 
-/// Everything that a judgment rests on.
+/// The input of the verdict.
 #[derive(Clone, Debug)]
 pub(super) struct Evidence {
-    /// `ext4`, if there is a mount.
+    /// The file system type, such as `ext4`. Empty if no mount was found.
     pub(super) file_system: String,
     pub(super) options: Vec<String>,
-    /// The name of what runs this machine, if it is a virtual one.
+    /// The hypervisor, if this is a virtual machine.
     pub(super) virtualized: Option<String>,
     pub(super) devices: Vec<Device>,
     pub(super) probe: Probe,
 }
 
-/// A device that has no others below it.
+/// A device at the bottom of the block device stack.
 #[derive(Clone, Debug)]
 pub(super) struct Device {
     pub(super) name: String,
     pub(super) model: String,
-    /// What the kernel believes about a cache that loses its content: whether it sends flushes.
+    /// The kernel's view of the write cache, which decides whether it sends flushes.
     pub(super) cache: Cache,
-    /// A SCSI or SATA disk's own word on its cache, which an administrator can overrule for the kernel.
-    pub(super) own_word: Cache,
+    /// The cache type that a SCSI or SATA disk reports. An administrator can override the kernel's view.
+    pub(super) reported_cache: Cache,
     pub(super) rotational: bool,
     pub(super) link: Link,
-    /// A file on another file system, if that is what it is.
+    /// The backing file of a loop device.
     pub(super) backing_file: Option<String>,
-    /// While the syncs were made; others use the device, too...
+    /// The I/O counted during the syncs, including that of other processes.
     pub(super) counts: Option<Counts>,
-    /// ...and would have caused so much of it, by what they did while no sync was made.
+    /// The estimated part of `counts` due to other processes, extrapolated from the idle intervals.
     pub(super) others: Counts,
     disk: Disk,
 }
 
-/// A device's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cache {
     Volatile,
-    /// None, or one that keeps its content.
+    /// No cache, or one that survives power loss.
     Safe,
     Unknown,
 }
 
-/// What is between the kernel and the medium.
+/// How the device is attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Link {
-    /// A SATA disk of its own, not behind a controller with a cache.
+    /// A SATA disk that is not behind a caching controller.
     Ata,
     Usb,
-    /// Memory that pretends to be a disk.
+    /// A RAM disk.
     Memory,
-    /// Anything else: NVMe, a controller with memory and a battery, a host.
+    /// Anything else, such as NVMe, a battery-backed controller or a virtual disk.
     Other,
 }
 
 impl Evidence {
-    /// Everything but the measurement.
+    /// Collects everything except the measurements.
     pub(super) fn gather(root: &Root, place: &Place) -> Evidence {
         let mount = Mount::of(&root.0, &place.path);
         let stack = Stack::of(&root.0, place.device, mount.as_ref());
@@ -76,15 +75,15 @@ impl Evidence {
         }
     }
 
-    /// As the kernel counts now, for each device.
+    /// The current kernel counters of each device.
     pub(super) fn counts(&self) -> Vec<Option<Counts>> {
         self.devices.iter().map(|device| device.disk.counts()).collect()
     }
 
-    /// Puts in what was measured, and what was counted meanwhile.
-    pub(super) fn measured(&mut self, counted: &Counted, probe: Probe) {
+    /// Adds the measured latencies and I/O counts.
+    pub(super) fn measured(&mut self, counted: &IoCounts, probe: Probe) {
         self.probe = probe;
-        let others = counted.quiet.scaled_to(&counted.syncs);
+        let others = counted.idle.scaled_to(&counted.syncs);
         for (device, (counts, others)) in self.devices.iter_mut().zip(counted.syncs.counts.iter().zip(others))
         {
             device.counts = *counts;
@@ -92,7 +91,7 @@ impl Evidence {
         }
     }
 
-    /// For people: name and value.
+    /// Name and value pairs for the terminal.
     pub(super) fn figures(&self) -> Vec<(String, String)> {
         let micros = |time: Duration| micros(time.as_nanos() as f64 / 1000.0);
         let Probe { copy, direct, sync, syncs } = self.probe;
@@ -151,20 +150,21 @@ impl Device {
         let memory = ["ram", "zram", "pmem"].iter().any(|kind| disk.name.starts_with(kind));
         let link = match &vendor {
             _ if path.contains("/usb") => Link::Usb,
-            // Persistent memory keeps its content, and takes no power cut to prove it.
+            // Persistent memory survives power loss, so it is not a RAM disk.
             _ if memory && !disk.name.starts_with("pmem") => Link::Memory,
             Some(vendor) if vendor == "ATA" => Link::Ata,
             _ => Link::Other,
         };
-        let own_word = std::fs::read_dir(disk.path.join("device/scsi_disk")).ok().and_then(|mut found| {
-            std::fs::read_to_string(found.next()?.ok()?.path().join("cache_type")).ok()
-        });
+        let reported_cache =
+            std::fs::read_dir(disk.path.join("device/scsi_disk")).ok().and_then(|mut found| {
+                std::fs::read_to_string(found.next()?.ok()?.path().join("cache_type")).ok()
+            });
         let names = [vendor, file("device/model")].into_iter().flatten();
         let model = names.collect::<Vec<_>>().join(" ");
         Device {
             model: if model.is_empty() { "a device that does not say its name".to_owned() } else { model },
             cache: cache(file("queue/write_cache")),
-            own_word: cache(own_word.map(|word| word.trim().to_owned())),
+            reported_cache: cache(reported_cache.map(|word| word.trim().to_owned())),
             rotational: file("queue/rotational").as_deref() == Some("1"),
             link,
             backing_file: file("loop/backing_file"),

@@ -1,4 +1,4 @@
-//! What the evidence means.
+//! Derives a verdict from the evidence.
 
 use std::time::Duration;
 
@@ -6,44 +6,50 @@ use measure::units;
 
 use super::evidence::{Cache, Device, Evidence, Link};
 
-/// Of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum Plausibility {
     Plausible,
     Suspicious,
     CannotTell,
 }
 
-/// With its reasons, each a sentence.
+/// Each reason is one sentence.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Verdict {
-    pub(super) answer: Answer,
+    pub(super) result: Plausibility,
     pub(super) reasons: Vec<String>,
 }
 
-/// Half a turn of the fastest disks (15,000 a minute): a write over the same place takes a whole one.
-const HALF_TURN: Duration = Duration::from_millis(2);
-/// No device answers a request in less.
-const MEMORY: Duration = Duration::from_micros(5);
-/// A host that copies into its memory answers in less.
-const HOST_MEMORY: Duration = Duration::from_micros(100);
+/// Half a rotation at 15,000 rpm. Overwriting the same block takes a full rotation.
+const HALF_ROTATION: Duration = Duration::from_millis(2);
+/// No device completes a request faster than this.
+const MIN_DEVICE_LATENCY: Duration = Duration::from_micros(5);
+/// A hypervisor that only copies to its memory responds faster than this.
+const HOST_MEMORY_LATENCY: Duration = Duration::from_micros(100);
 
-/// Beyond so many flushes of others for each sync the difference is of two large numbers, and says nothing.
-const MOST_OTHERS: u64 = 2;
+/// With more foreign flushes per sync than this, the estimate of our own flushes is too noisy.
+const MAX_FOREIGN_FLUSHES: u64 = 2;
 
-/// Says what it means.
+/// The first rule that applies decides.
 pub(super) fn judge(evidence: &Evidence) -> Verdict {
-    let rules = [where_it_lies, mounted, reached, overruled, flushed, physics];
+    let rules = [
+        opaque_file_system,
+        barriers_disabled,
+        missing_writes,
+        cache_overridden,
+        missing_flushes,
+        implausible_latency,
+    ];
     let found = rules.iter().find_map(|rule| rule(evidence));
-    let (answer, mut reasons) = match found {
-        Some((answer, reason)) => (answer, vec![reason]),
-        None => (Answer::Plausible, vec![plausible(evidence)]),
+    let (result, mut reasons) = match found {
+        Some((result, reason)) => (result, vec![reason]),
+        None => (Plausibility::Plausible, vec![plausible(evidence)]),
     };
-    if answer != Answer::Suspicious {
+    if result != Plausibility::Suspicious {
         if let Some(file) = evidence.devices.iter().find_map(|device| device.backing_file.as_ref()) {
             reasons.push(format!("The device is the file {file}: check the directory where that lies, too."));
         }
-        if answer == Answer::Plausible
+        if result == Plausibility::Plausible
             && let Some(name) = &evidence.virtualized
         {
             reasons.push(format!(
@@ -51,14 +57,15 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
             ));
         }
     }
-    Verdict { answer, reasons }
+    Verdict { result, reasons }
 }
 
-type Found = Option<(Answer, String)>;
+type RuleResult = Option<(Plausibility, String)>;
 
-/// File systems that the kernel's counters say nothing about.
-fn where_it_lies(evidence: &Evidence) -> Found {
-    let cannot = |reason: &str| Some((Answer::CannotTell, format!("{}: {reason}", evidence.file_system)));
+/// File systems for which the kernel's counters are meaningless.
+fn opaque_file_system(evidence: &Evidence) -> RuleResult {
+    let cannot =
+        |reason: &str| Some((Plausibility::CannotTell, format!("{}: {reason}", evidence.file_system)));
     match evidence.file_system.as_str() {
         "tmpfs" | "ramfs" => cannot("memory, where nothing survives."),
         "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "glusterfs" | "lustre" | "9p" | "virtiofs" => {
@@ -68,36 +75,36 @@ fn where_it_lies(evidence: &Evidence) -> Found {
             cannot("several devices with a log of its own; the counters do not say whose writes they count.")
         }
         "overlay" if evidence.options.iter().any(|option| option == "volatile") => {
-            Some((Answer::Suspicious, "overlay, mounted with `volatile`: syncs do nothing.".to_owned()))
+            Some((Plausibility::Suspicious, "overlay, mounted with `volatile`: syncs do nothing.".to_owned()))
         }
         kind if kind.starts_with("fuse") => cannot("a sync is as honest as the process that serves it."),
         _ if evidence.devices.is_empty() => cannot("no device that the kernel names."),
         _ if evidence.devices.iter().any(|device| device.link == Link::Memory) => {
-            Some((Answer::CannotTell, "The device is memory, where nothing survives.".to_owned()))
+            Some((Plausibility::CannotTell, "The device is memory, where nothing survives.".to_owned()))
         }
         _ => None,
     }
 }
 
-/// Told by its options to leave out the flushes that the device needs.
-fn mounted(evidence: &Evidence) -> Found {
+/// Mount options that disable the flushes that the device needs.
+fn barriers_disabled(evidence: &Evidence) -> RuleResult {
     let off = evidence.options.iter().find(|option| matches!(option.as_str(), "nobarrier" | "barrier=0"))?;
     evidence.devices.iter().find(|device| device.cache == Cache::Volatile).map(|device| {
         let text = format!(
             "Mounted with {off}, while {} has a volatile write cache: syncs do not flush it.",
             device.name
         );
-        (Answer::Suspicious, text)
+        (Plausibility::Suspicious, text)
     })
 }
 
-/// Syncs that return without the device having been written to.
-fn reached(evidence: &Evidence) -> Found {
+/// Syncs that return without a write to the device.
+fn missing_writes(evidence: &Evidence) -> RuleResult {
     let writes: Option<u64> = evidence.devices.iter().map(|device| Some(device.counts?.writes)).sum();
     let syncs = evidence.probe.syncs;
     let Some(writes) = writes else {
         return Some((
-            Answer::CannotTell,
+            Plausibility::CannotTell,
             "The kernel does not say what it counted on the device.".to_owned(),
         ));
     };
@@ -106,9 +113,9 @@ fn reached(evidence: &Evidence) -> Found {
             "{syncs} syncs returned, and the device was written to {writes} times: something (eatmydata, a sandbox, a layer) \
              answers in its place."
         );
-        return Some((Answer::Suspicious, text));
+        return Some((Plausibility::Suspicious, text));
     }
-    // Others' writes stand in for ones that were never made: what is left of them has to do.
+    // Writes of other processes could hide missing writes, so subtract them.
     let others: u64 = evidence.devices.iter().map(|device| device.others.writes).sum();
     let own = writes.saturating_sub(others);
     if own < syncs / 2 {
@@ -118,33 +125,33 @@ fn reached(evidence: &Evidence) -> Found {
             count(writes),
             count(others)
         );
-        return Some((Answer::CannotTell, text));
+        return Some((Plausibility::CannotTell, text));
     }
-    (evidence.probe.sync < MEMORY).then(|| {
+    (evidence.probe.sync < MIN_DEVICE_LATENCY).then(|| {
         let text = format!(
             "A sync takes {}, no more than a copy in memory ({}): no device answers so fast.",
             micros(evidence.probe.sync),
             micros(evidence.probe.copy)
         );
-        (Answer::Suspicious, text)
+        (Plausibility::Suspicious, text)
     })
 }
 
-/// An administrator told the kernel that the cache is none.
-fn overruled(evidence: &Evidence) -> Found {
-    let found = |device: &&Device| device.own_word == Cache::Volatile && device.cache == Cache::Safe;
+/// An administrator has told the kernel that the device has no write cache.
+fn cache_overridden(evidence: &Evidence) -> RuleResult {
+    let found = |device: &&Device| device.reported_cache == Cache::Volatile && device.cache == Cache::Safe;
     evidence.devices.iter().find(found).map(|device| {
         let text = format!(
             "{} says that its write cache is on, and the kernel was told not to flush it (queue/write_cache is `write \
              through`).",
             device.name
         );
-        (Answer::Suspicious, text)
+        (Plausibility::Suspicious, text)
     })
 }
 
-/// Flushes that were counted, where they are needed.
-fn flushed(evidence: &Evidence) -> Found {
+/// A device with a volatile cache needs about one flush per sync.
+fn missing_flushes(evidence: &Evidence) -> RuleResult {
     let volatile: Vec<_> = evidence.devices.iter().filter(|device| device.cache == Cache::Volatile).collect();
     let syncs = evidence.probe.syncs;
     if volatile.is_empty() {
@@ -154,10 +161,10 @@ fn flushed(evidence: &Evidence) -> Found {
     let Some(flushes) = flushes else {
         let text =
             "The device has a volatile write cache, and this kernel does not count flushes (from 5.5 on).";
-        return Some((Answer::CannotTell, text.to_owned()));
+        return Some((Plausibility::CannotTell, text.to_owned()));
     };
     let enough = syncs - syncs / 10;
-    // Others on the device can only add to the count; of several paths or mirrors one is enough.
+    // Other processes can only increase the count. With multipath or mirrors, one device with enough flushes suffices.
     let most = flushes.iter().copied().max().unwrap_or(0);
     if most < enough {
         let text = format!(
@@ -165,14 +172,14 @@ fn flushed(evidence: &Evidence) -> Found {
              be in there.",
             volatile[0].name
         );
-        return Some((Answer::Suspicious, text));
+        return Some((Plausibility::Suspicious, text));
     }
-    // Which is why they must not stand in for flushes that were never sent.
-    let is_sure = |(device, flushes): (&&Device, &u64)| {
+    // Flushes of other processes could hide missing flushes, so subtract them.
+    let is_conclusive = |(device, flushes): (&&Device, &u64)| {
         let others = device.others.flushes.unwrap_or(0);
-        others <= syncs * MOST_OTHERS && flushes.saturating_sub(others) >= enough
+        others <= syncs * MAX_FOREIGN_FLUSHES && flushes.saturating_sub(others) >= enough
     };
-    if volatile.iter().zip(&flushes).any(is_sure) {
+    if volatile.iter().zip(&flushes).any(is_conclusive) {
         return None;
     }
     let others = volatile.iter().filter_map(|device| device.others.flushes).max().unwrap_or(0);
@@ -183,15 +190,15 @@ fn flushed(evidence: &Evidence) -> Found {
         count(most),
         count(others)
     );
-    Some((Answer::CannotTell, text))
+    Some((Plausibility::CannotTell, text))
 }
 
-/// What is too fast, or suspiciously cheap.
-fn physics(evidence: &Evidence) -> Found {
+/// Syncs that are implausibly fast for the kind of device.
+fn implausible_latency(evidence: &Evidence) -> RuleResult {
     let sync = evidence.probe.sync;
     let virtualized = evidence.virtualized.is_some();
-    let turning = evidence.devices.iter().find(|device| device.rotational);
-    if let Some(device) = turning.filter(|_| !virtualized && sync < HALF_TURN) {
+    let rotating = evidence.devices.iter().find(|device| device.rotational);
+    if let Some(device) = rotating.filter(|_| !virtualized && sync < HALF_ROTATION) {
         return Some(match device.link {
             Link::Ata | Link::Usb => {
                 let text = format!(
@@ -200,7 +207,7 @@ fn physics(evidence: &Evidence) -> Found {
                     device.name,
                     micros(sync)
                 );
-                (Answer::Suspicious, text)
+                (Plausibility::Suspicious, text)
             }
             _ => {
                 let text = format!(
@@ -209,13 +216,13 @@ fn physics(evidence: &Evidence) -> Found {
                     device.name,
                     micros(sync)
                 );
-                (Answer::CannotTell, text)
+                (Plausibility::CannotTell, text)
             }
         });
     }
     if evidence.devices.iter().any(|device| device.cache == Cache::Unknown) {
         return Some((
-            Answer::CannotTell,
+            Plausibility::CannotTell,
             "The kernel does not say whether the device has a volatile cache.".to_owned(),
         ));
     }
@@ -227,22 +234,22 @@ fn physics(evidence: &Evidence) -> Found {
             micros(sync),
             micros(direct)
         );
-        return Some((Answer::CannotTell, text));
+        return Some((Plausibility::CannotTell, text));
     }
     if volatile {
         return None;
     }
     if evidence.devices.iter().any(|device| device.link == Link::Usb) {
         let text = "The device says nothing of a cache, which behind USB often means that nobody asked it: no flush is sent.";
-        return Some((Answer::CannotTell, text.to_owned()));
+        return Some((Plausibility::CannotTell, text.to_owned()));
     }
-    (virtualized && sync < HOST_MEMORY).then(|| {
+    (virtualized && sync < HOST_MEMORY_LATENCY).then(|| {
         let text = format!(
             "The virtual disk announces no write cache, so that no flush is sent, and a sync takes {}: right if the host \
              writes through to a fast device, wrong if it copies into its memory.",
             micros(sync)
         );
-        (Answer::CannotTell, text)
+        (Plausibility::CannotTell, text)
     })
 }
 

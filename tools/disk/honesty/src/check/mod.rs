@@ -1,14 +1,14 @@
-//! `honesty check`: what can be said at once, without cutting the power.
+//! `honesty check`: a quick plausibility check that needs no power cut.
 //!
-//! `evidence` is what the kernel says about the devices below a directory, and what it counted while `probe` synced;
-//! `judge` says what that means. A device that deceives the kernel as well can not be found here, so that the best answer
-//! is "plausible". Whoever may be honest is not accused: power-loss protection, a battery behind a controller and a host
-//! below a virtual machine all make syncs fast for good reasons.
+//! `evidence` collects the kernel's information on the devices under a directory, and their counters while `probe`
+//! syncs. `judge` derives the verdict. A device that also deceives the kernel cannot be detected, so the best verdict
+//! is "plausible". Speed alone is not suspicious: power-loss protection, battery-backed controllers and hypervisors all
+//! make syncs fast for good reasons.
 
 mod evidence;
+mod intervals;
 mod judge;
 mod probe;
-mod stretch;
 #[cfg(test)]
 mod tests;
 
@@ -18,11 +18,11 @@ use measure::{Maker, Place, Result, Root, Stop, WorkDir, guard, note, say};
 
 use super::Judgment;
 use evidence::Evidence;
-use judge::{Answer, judge};
+use judge::{Plausibility, judge};
 
 const MAKER: Maker = Maker { program: "graven-disk", option: "another DIR" };
 
-/// Looks, measures for a few seconds, and says what it means.
+/// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Judgment> {
     guard::check_dir(dir, true)?;
     guard::check_space(dir, probe::BYTES, "free some, or give another DIR")?;
@@ -44,14 +44,16 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
     for reason in &verdict.reasons {
         say(format_args!("  {reason}"));
     }
-    say(match verdict.answer {
-        Answer::Plausible => "plausible: nothing speaks against it; a power cut would prove it",
-        Answer::Suspicious => "suspicious: see above",
-        Answer::CannotTell => "cannot tell: see above; a power cut would (graven-disk honesty write --help)",
+    say(match verdict.result {
+        Plausibility::Plausible => "plausible: nothing speaks against it; a power cut would prove it",
+        Plausibility::Suspicious => "suspicious: see above",
+        Plausibility::CannotTell => {
+            "cannot tell: see above; a power cut would (graven-disk honesty write --help)"
+        }
     });
-    Ok(match verdict.answer {
-        Answer::Plausible => Judgment::Honest,
-        Answer::Suspicious => Judgment::Dishonest,
-        Answer::CannotTell => Judgment::CannotTell,
+    Ok(match verdict.result {
+        Plausibility::Plausible => Judgment::Honest,
+        Plausibility::Suspicious => Judgment::Dishonest,
+        Plausibility::CannotTell => Judgment::CannotTell,
     })
 }

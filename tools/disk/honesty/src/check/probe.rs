@@ -1,4 +1,4 @@
-//! How long a copy into memory, a write to the device and a sync take.
+//! Measures the latency of a buffered write, a direct write and a sync.
 
 use std::fs::File;
 use std::io;
@@ -9,44 +9,44 @@ use std::time::{Duration, Instant};
 use measure::{Aligned, Error, Latencies, Result, Stop};
 use rustix::fs::OFlags;
 
-use super::stretch::{AllCounts, Stretch};
+use super::intervals::{DeviceCounts, Intervals};
 
 const BLOCK: usize = 4096;
-/// Of each kind, unless time is over before.
-const TIMES: u64 = 400;
-const TIME: Duration = Duration::from_secs(4);
-/// Syncs and quiet alternate: whoever else flushes the device is seen while this program does not.
+/// The maximum number of samples and the maximum time for each kind of write.
+const MAX_SAMPLES: u64 = 400;
+const MAX_TIME: Duration = Duration::from_secs(4);
+/// Syncing alternates with idle intervals, which reveal the I/O of other processes.
 const SLICES: u64 = 4;
-const QUIET: Duration = Duration::from_millis(250);
-/// Blocks of the file.
+const IDLE_TIME: Duration = Duration::from_millis(250);
+/// The size of the test file in blocks.
 const BLOCKS: u64 = 64;
-/// Written at one time.
+/// The disk space needed.
 pub(super) const BYTES: u64 = BLOCKS * BLOCK as u64;
 
-/// Medians.
+/// Median latencies.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Probe {
     /// A write into the page cache.
     pub(super) copy: Duration,
-    /// A write to the device, past the page cache and without a sync; where the file system can.
+    /// A direct write without a sync, if the file system supports it.
     pub(super) direct: Option<Duration>,
-    /// A write and `fdatasync`, over the same block each time.
+    /// A write and `fdatasync`, always to the same block.
     pub(super) sync: Duration,
-    /// How many syncs there were.
+    /// The number of syncs.
     pub(super) syncs: u64,
 }
 
-/// What was counted on the devices...
+/// The I/O counted on the devices.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counted {
-    /// ...while this program did nothing...
-    pub(super) quiet: Stretch,
-    /// ...and while it synced.
-    pub(super) syncs: Stretch,
+pub(super) struct IoCounts {
+    /// While this process was idle.
+    pub(super) idle: Intervals,
+    /// While it was syncing.
+    pub(super) syncs: Intervals,
 }
 
-/// Measures in a directory that is removed afterwards. `counts` asks the kernel.
-pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> AllCounts) -> Result<(Probe, Counted)> {
+/// Measures in a temporary directory. `counts` reads the kernel's counters.
+pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) -> Result<(Probe, IoCounts)> {
     let path = dir.join("honesty");
     let fail = || Error::io("write", &path);
     let file = File::options().create_new(true).read(true).write(true).open(&path).map_err(fail())?;
@@ -60,7 +60,7 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> AllCounts) -> Re
     let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
     let direct = match direct {
         Ok(direct) => {
-            // Refused by some file systems only at the first write.
+            // Some file systems reject O_DIRECT only at the first write.
             match direct.write_all_at(block.as_slice(), 0) {
                 Ok(()) => Some(median(stop, |_| direct.write_all_at(block.as_slice(), 0))?),
                 Err(_) => None,
@@ -69,14 +69,14 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> AllCounts) -> Re
         Err(_) => None,
     };
     file.sync_all().map_err(fail())?;
-    let mut counted = Counted::default();
+    let mut counted = IoCounts::default();
     let mut latencies = Latencies::new();
     for _ in 0..SLICES {
-        counted.quiet.over(counts, || stop.sleep(QUIET))?;
-        let bounds = (TIMES / SLICES, TIME / SLICES as u32);
-        counted.syncs.over(counts, || {
-            many(stop, bounds, &mut latencies, |at| {
-                // Never the same content twice: nobody may find that there is nothing to do.
+        counted.idle.measure_during(counts, || stop.sleep(IDLE_TIME))?;
+        let bounds = (MAX_SAMPLES / SLICES, MAX_TIME / SLICES as u32);
+        counted.syncs.measure_during(counts, || {
+            sample(stop, bounds, &mut latencies, |at| {
+                // Change the contents every time, so that no layer can skip the write.
                 block.as_mut_slice()[..8].copy_from_slice(&(at + 1).to_le_bytes());
                 file.write_all_at(block.as_slice(), 0)?;
                 file.sync_data()
@@ -87,22 +87,22 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> AllCounts) -> Re
     Ok((Probe { copy, direct, sync, syncs }, counted))
 }
 
-/// The median of many calls.
+/// The median latency of `call`.
 fn median(stop: &Stop, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
     let mut latencies = Latencies::new();
-    many(stop, (TIMES, TIME), &mut latencies, call)?;
+    sample(stop, (MAX_SAMPLES, MAX_TIME), &mut latencies, call)?;
     Ok(latencies.quantile(0.5))
 }
 
-/// So many calls, or until the time is over; each is told how many there were before.
-fn many(
+/// Calls `call` up to `times` times within `time`, passing it the number of earlier samples.
+fn sample(
     stop: &Stop,
     (times, time): (u64, Duration),
     latencies: &mut Latencies,
     mut call: impl FnMut(u64) -> io::Result<()>,
 ) -> Result<()> {
-    let (begun, before) = (Instant::now(), latencies.count());
-    while latencies.count() - before < times && begun.elapsed() < time {
+    let (started, before) = (Instant::now(), latencies.count());
+    while latencies.count() - before < times && started.elapsed() < time {
         stop.check()?;
         let start = Instant::now();
         call(latencies.count()).map_err(Error::io("write", Path::new("the file of the measurement")))?;

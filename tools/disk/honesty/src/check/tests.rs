@@ -1,4 +1,4 @@
-//! Every branch of the judgment, on trees that look like /sys and /proc. Honest devices first.
+//! Tests every branch of the verdict on fake /sys and /proc trees.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -6,37 +6,37 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::evidence::Evidence;
-use super::judge::{Answer, Verdict, judge};
-use super::probe::{Counted, Probe};
+use super::judge::{Plausibility, Verdict, judge};
+use super::probe::{IoCounts, Probe};
 use measure::{Place, Root};
 
 const SYNCS: u64 = 400;
 
-/// A machine with one disk, and what happens to its counters during the syncs.
+/// A machine with one disk, and the changes of its counters during the syncs.
 #[derive(Clone)]
 struct Machine {
     disk: &'static str,
-    /// Folder of the disk below /sys/devices.
+    /// The directory of the disk under /sys/devices.
     bus: &'static str,
     file_system: &'static str,
     source: &'static str,
     options: &'static str,
     cache: Option<&'static str>,
-    own_word: Option<&'static str>,
+    reported_cache: Option<&'static str>,
     vendor: Option<&'static str>,
-    turns: bool,
+    rotational: bool,
     virtualized: bool,
-    /// Of each sync.
+    /// Writes and flushes per sync.
     writes: f64,
     flushes: f64,
-    /// Of other programs, each second.
+    /// Writes and flushes of other processes per second.
     others: f64,
     old_kernel: bool,
     partition: bool,
     micros: (f64, Option<f64>, f64),
 }
 
-/// An NVMe disk for a desk: a volatile cache, and flushes that take their time.
+/// A desktop NVMe disk with a volatile cache and slow flushes.
 const NVME: Machine = Machine {
     disk: "nvme0n1",
     bus: "pci0/nvme/nvme0",
@@ -44,9 +44,9 @@ const NVME: Machine = Machine {
     source: "/dev/nvme0n1",
     options: "rw,relatime",
     cache: Some("write back"),
-    own_word: None,
+    reported_cache: None,
     vendor: None,
-    turns: false,
+    rotational: false,
     virtualized: false,
     writes: 1.0,
     flushes: 1.0,
@@ -55,14 +55,14 @@ const NVME: Machine = Machine {
     partition: true,
     micros: (1.5, Some(20.0), 900.0),
 };
-/// A disk that turns, on SATA.
+/// A rotational SATA disk.
 const SATA: Machine = Machine {
     disk: "sda",
     bus: "pci0/ata1/host0/target0/0:0:0:0",
     source: "/dev/sda1",
     vendor: Some("ATA"),
-    own_word: Some("write back"),
-    turns: true,
+    reported_cache: Some("write back"),
+    rotational: true,
     micros: (1.5, Some(90.0), 8_400.0),
     ..NVME
 };
@@ -71,7 +71,7 @@ const VIRTIO: Machine = Machine {
     bus: "pci0/virtio1",
     source: "/dev/vda",
     vendor: Some("0x1af4"),
-    turns: true,
+    rotational: true,
     virtualized: true,
     partition: false,
     micros: (1.5, Some(120.0), 300.0),
@@ -94,13 +94,13 @@ impl Machine {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         };
-        write(&disk.join("queue/rotational"), if self.turns { "1" } else { "0" });
+        write(&disk.join("queue/rotational"), if self.rotational { "1" } else { "0" });
         write(&disk.join("dev"), "8:0");
         let optional = [("queue/write_cache", self.cache), ("device/vendor", self.vendor)];
         for (file, text) in optional.into_iter().filter_map(|(file, text)| Some((file, text?))) {
             write(&disk.join(file), text);
         }
-        if let Some(word) = self.own_word {
+        if let Some(word) = self.reported_cache {
             write(&disk.join("device/scsi_disk/0:0:0:0/cache_type"), word);
         }
         let mut place = disk.clone();
@@ -121,11 +121,11 @@ impl Machine {
 
         let at = Place { path: "/data".into(), device: (8, 1) };
         let mut evidence = Evidence::gather(&Root(root.to_owned()), &at);
-        let mut counted = Counted::default();
+        let mut counted = IoCounts::default();
         let begin = evidence.counts();
         self.stat(&disk, 0, 1.0);
         let between = evidence.counts();
-        counted.quiet.add(Duration::from_secs(1), &begin, &between);
+        counted.idle.add(Duration::from_secs(1), &begin, &between);
         self.stat(&disk, SYNCS, 2.0);
         counted.syncs.add(Duration::from_secs(1), &between, &evidence.counts());
         let micros = |micros: f64| Duration::from_secs_f64(micros / 1e6);
@@ -137,50 +137,52 @@ impl Machine {
         judge(&evidence)
     }
 
-    fn expect(&self, answer: Answer, text: &str) {
+    fn expect(&self, result: Plausibility, text: &str) {
         let verdict = self.judge();
-        assert_eq!(verdict.answer, answer, "{verdict:?}");
+        assert_eq!(verdict.result, result, "{verdict:?}");
         assert!(verdict.reasons.join(" ").contains(text), "{text} is not in {verdict:?}");
     }
 }
 
 #[test]
-fn honest_devices_are_not_accused() {
-    use Answer::{CannotTell, Plausible};
+fn honest_devices_are_never_suspicious() {
+    use Plausibility::{CannotTell, Plausible};
     NVME.expect(Plausible, "400 syncs flushed the volatile cache of nvme0n1 400 times");
-    // Two journal writes a sync, and neighbors.
+    // Two journal writes per sync, plus other processes.
     Machine { writes: 3.0, flushes: 2.7, ..NVME }.expect(Plausible, "1,080 times");
     SATA.expect(Plausible, "flushed");
     VIRTIO.expect(Plausible, "what the host does with a flush");
-    // Power-loss protection: no volatile cache, no flushes, fast.
+    // Power-loss protection: no volatile cache, no flushes, fast syncs.
     Machine { cache: Some("write through"), flushes: 0.0, micros: (1.5, Some(15.0), 18.0), ..NVME }
         .expect(Plausible, "power-loss protection");
-    // The same, but announced as a cache: flushes that cost nothing.
+    // The same, but the device reports a cache and flushes are free.
     Machine { micros: (1.5, Some(15.0), 18.0), ..NVME }.expect(CannotTell, "either power-loss protection");
-    // A write cache that was turned off, by the disk's own word.
-    let off = Machine { cache: Some("write through"), own_word: Some("write through"), flushes: 0.0, ..SATA };
+    // The disk itself reports that its write cache is off.
+    let off =
+        Machine { cache: Some("write through"), reported_cache: Some("write through"), flushes: 0.0, ..SATA };
     off.expect(Plausible, "no volatile write cache");
-    // A controller with a battery, which says that it turns and answers from memory, with or without a cache to flush.
+    // A battery-backed controller that reports a rotational disk and responds from memory, with or without a volatile
+    // cache.
     for cache in ["write back", "write through"] {
-        let raid = Machine { cache: Some(cache), own_word: None, vendor: Some("AVAGO"), ..SATA };
+        let raid = Machine { cache: Some(cache), reported_cache: None, vendor: Some("AVAGO"), ..SATA };
         Machine { micros: (1.5, Some(40.0), 60.0), ..raid }.expect(CannotTell, "if a battery keeps it");
     }
-    // A virtual disk without a cache: slow enough to be somewhere else, or not.
+    // A virtual disk without a cache is plausible only if it is slower than the host's memory.
     let through = Machine { cache: Some("write through"), flushes: 0.0, ..VIRTIO };
     through.expect(Plausible, "what the host does");
     Machine { micros: (1.5, Some(20.0), 25.0), ..through }
         .expect(CannotTell, "wrong if it copies into its memory");
     Machine { micros: (1.5, Some(24.0), 25.0), ..VIRTIO }.expect(CannotTell, "or they are ignored");
-    // A virtual disk says that it turns, and is not held to it.
+    // The rotational flag of a virtual disk is ignored.
     Machine { micros: (1.5, Some(20.0), 150.0), ..VIRTIO }.expect(Plausible, "flushed");
-    // nobarrier harms nobody where there is no cache.
+    // nobarrier is harmless without a volatile cache.
     Machine { options: "rw,nobarrier", cache: Some("write through"), flushes: 0.0, ..NVME }
         .expect(Plausible, "no volatile write cache");
 }
 
 #[test]
-fn what_the_kernel_does_not_see_is_not_judged() {
-    use Answer::CannotTell;
+fn is_inconclusive_without_kernel_counters() {
+    use Plausibility::CannotTell;
     for (file_system, text) in [
         ("tmpfs", "memory"),
         ("nfs4", "as honest as the server"),
@@ -199,26 +201,25 @@ fn what_the_kernel_does_not_see_is_not_judged() {
         .expect(CannotTell, "behind USB");
 }
 
-/// On a disk that others flush, too, one that flushes nothing looks by the plain count like one that flushes each time.
+/// If other processes flush the disk, the raw count cannot show whether our syncs do.
 #[test]
-fn flushes_of_others_hide_nothing() {
-    use Answer::{CannotTell, Plausible, Suspicious};
+fn foreign_flushes_do_not_hide_missing_ones() {
+    use Plausibility::{CannotTell, Plausible, Suspicious};
     Machine { others: 477.0, ..NVME }.expect(Plausible, "877 times (some 477 of them for others)");
     Machine { others: 100.0, flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it 100 times");
     for (others, flushes) in [(400.0, 0.0), (700.0, 0.0), (400.0, 0.5), (5_000.0, 0.0), (5_000.0, 1.0)] {
         Machine { others, flushes, ..NVME }.expect(CannotTell, "Run it again while they are quiet");
     }
-    // Nor do their writes.
+    // The same applies to their writes.
     let through = Machine { cache: Some("write through"), flushes: 0.0, ..NVME };
     Machine { others: 400.0, ..through.clone() }.expect(Plausible, "no volatile write cache");
     Machine { others: 400.0, writes: 0.0, ..through }
         .expect(CannotTell, "whether the syncs did cannot be seen");
 }
 
-/// Each with the mistake that it must find.
 #[test]
-fn what_is_wrong_is_named() {
-    use Answer::Suspicious;
+fn reports_each_kind_of_dishonest_setup() {
+    use Plausibility::Suspicious;
     Machine { options: "rw,nobarrier", ..NVME }.expect(Suspicious, "Mounted with nobarrier");
     Machine { file_system: "overlay", options: "rw,volatile", ..NVME }.expect(Suspicious, "syncs do nothing");
     Machine { flushes: 0.0, ..NVME }.expect(Suspicious, "flushed it 0 times");
@@ -228,7 +229,7 @@ fn what_is_wrong_is_named() {
     Machine { cache: Some("write through"), flushes: 0.0, ..SATA }
         .expect(Suspicious, "was told not to flush");
     Machine { micros: (1.5, Some(50.0), 120.0), ..SATA }.expect(Suspicious, "less than half a turn");
-    let usb = Machine { bus: "pci0/usb1/1-1/host6", vendor: Some("WD"), own_word: None, ..SATA };
+    let usb = Machine { bus: "pci0/usb1/1-1/host6", vendor: Some("WD"), reported_cache: None, ..SATA };
     Machine { cache: Some("write through"), flushes: 0.0, micros: (1.5, Some(200.0), 220.0), ..usb }
         .expect(Suspicious, "acknowledges from its cache");
 }

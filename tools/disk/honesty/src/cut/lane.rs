@@ -1,4 +1,4 @@
-//! One lane at work: the writes of its plan, each made durable by its method before anybody hears of it.
+//! Executes the writes of one lane. Each write is made durable with the lane's sync method before it is acknowledged.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,43 +10,42 @@ use measure::{Aligned, WalMethod};
 use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync};
-use super::record::Ack;
+use super::protocol::Ack;
 use super::sector::{SECTOR, Sector};
 
-/// What a lane works with.
-pub(crate) struct Hands {
+pub(crate) struct LaneWriter {
     pub(crate) lane: Lane,
     dir: PathBuf,
     run: u64,
     seed: u64,
-    begun: Instant,
+    started: Instant,
     os: OsIo,
     open: Option<(u64, Target)>,
     memory: Aligned,
 }
 
-/// How the open file is written to: the log's file layer where it has the method, plain calls where it has not.
+/// The open file. It uses the log's I/O layer if that supports the sync method, and plain system calls otherwise.
 enum Target {
     Plain(File),
     Log(Box<dyn wal::File>),
 }
 
-impl Hands {
-    pub(crate) fn new(dir: &Path, lane: Lane, run: u64, seed: u64, begun: Instant) -> Hands {
+impl LaneWriter {
+    pub(crate) fn new(dir: &Path, lane: Lane, run: u64, seed: u64, started: Instant) -> LaneWriter {
         let memory = Aligned::new(usize::try_from(lane.block).expect("a block is small"));
-        Hands { lane, dir: dir.to_owned(), run, seed, begun, os: OsIo::new(), open: None, memory }
+        LaneWriter { lane, dir: dir.to_owned(), run, seed, started, os: OsIo::new(), open: None, memory }
     }
 
-    /// What must be there before the first write: written and synced, its name by the caller. Says which method is not to
-    /// be had here, and what is used instead.
+    /// Writes and syncs the initial file of an in-place lane; the caller syncs the directory. Returns a notice if the
+    /// sync method is unavailable and another is used.
     pub(crate) fn prepare(&mut self) -> io::Result<Option<String>> {
         if self.lane.pattern != Pattern::InPlace {
             return Ok(None);
         }
         let file = File::create_new(self.dir.join(self.lane.file_name(0)))?;
-        for piece in self.lane.write(self.seed, 0) {
-            self.fill(0, 0, piece.offset);
-            file.write_all_at(self.memory.as_slice(), piece.offset)?;
+        for range in self.lane.write(self.seed, 0) {
+            self.fill(0, 0, range.offset);
+            file.write_all_at(self.memory.as_slice(), range.offset)?;
         }
         file.sync_all()?;
         drop(file);
@@ -57,10 +56,10 @@ impl Hands {
         Ok(chosen.refused.map(|why| format!("{}: {why}; {method} instead", self.lane.name())))
     }
 
-    /// Makes a write, and returns what to tell the witness once it is durable.
+    /// Performs one durable write and returns its ack.
     pub(crate) fn write(&mut self, sequence: u64) -> io::Result<Ack> {
-        let pieces = self.lane.write(self.seed, sequence);
-        let first = pieces[0];
+        let ranges = self.lane.write(self.seed, sequence);
+        let first = ranges[0];
         if let Some(removed) = self.lane.removes(sequence) {
             fs::remove_file(self.dir.join(self.lane.file_name(removed)))?;
         }
@@ -70,9 +69,9 @@ impl Hands {
                     self.open_file(first.file, Access::Create)?;
                     self.sync_directory()?;
                 }
-                for piece in &pieces {
-                    self.fill(sequence, piece.file, piece.offset);
-                    self.put(piece.offset)?;
+                for range in &ranges {
+                    self.fill(sequence, range.file, range.offset);
+                    self.put(range.offset)?;
                 }
                 self.sync()?;
             }
@@ -100,15 +99,15 @@ impl Hands {
             time: self.time(),
             file: first.file,
             offset: first.offset,
-            length: pieces.iter().map(|piece| piece.length).sum(),
+            length: ranges.iter().map(|range| range.length).sum(),
         })
     }
 
     fn time(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Sectors of one block that begins at `offset`.
+    /// Fills the buffer with the sectors of the block at `offset`.
     fn fill(&mut self, sequence: u64, file: u64, offset: u64) {
         let (run, lane, time) = (self.run, self.lane.number, self.time());
         for (at, bytes) in self.memory.as_mut_slice().chunks_mut(SECTOR).enumerate() {

@@ -1,33 +1,33 @@
-//! The power-cut protocol: what was acknowledged must be there after the power was cut.
+//! The power-cut test: every acknowledged write must survive a power cut.
 //!
-//! `write` runs on the machine whose disk is in question. Lanes, each a thread with a way of its own to use files and a
-//! method of its own to sync ([`plan`]), write sectors that say what they are ([`sector`]). After a sync has returned, the
-//! lane tells the witness, over TCP and in lines with checksums ([`record`]). `witness` runs on another machine, or where a
-//! cut does not reach: it syncs the lines to its own disk and says so. No lane runs ahead of what the witness holds by
-//! more than [`plan::WINDOW`] writes. After the cut, `verify` compares the files with the record.
+//! `write` runs on the machine under test. Each lane is a thread with its own write pattern and sync method ([`plan`])
+//! that writes self-describing sectors ([`sector`]). After each sync, the lane sends an ack to the witness over TCP
+//! ([`protocol`]). `witness` runs on a machine that keeps its power; it syncs the acks to its own disk and confirms
+//! them. A lane is never more than [`plan::WINDOW`] writes ahead of the witness. After the cut, `verify` compares the
+//! files with the record.
 //!
-//! What each lane writes follows from the seed, so that `verify` knows what must be there from one number a lane: its last
-//! acknowledged write. What is there beyond that number was in flight and proves nothing; what is missing below it is a lie,
-//! because the sync had returned before the witness heard of it. A file's name counts only after a sync of its directory.
-//! Where the machine has not been down since, nothing was proved: what is read may come from memory ([`place::Uptime`]).
+//! The seed determines all writes, so `verify` needs only the last acknowledged write of each lane. Later writes were
+//! in flight and prove nothing. A missing earlier write proves a dishonest sync, because the sync had returned before
+//! the ack was sent. A file name is durable only after a sync of its directory. Without a reboot or remount the test
+//! proves nothing, because reads may come from memory ([`location::Uptime`]).
 //!
 //! ```text
 //! writer                         disk                witness                    record
 //!   write 7 of lane 3  --------->  cache
-//!   sync               --------->  medium (or so it says)
+//!   sync               --------->  medium (if the disk is honest)
 //!   ack 3 7 ...        ---------------------------->  append, sync  ---------->  ack 3 7 ...
 //!                      <----------------------------  recorded
 //!   write 8 of lane 3  --------->  power cut
-//! verify: all of writes 1 to 7 of lane 3 must be there; write 8 may be, whole, in part or not.
+//! verify: writes 1 to 7 of lane 3 must be intact; write 8 may be intact, torn or missing.
 //! ```
 
-pub(super) mod book;
-pub(super) mod connection;
-pub(super) mod folder;
 pub(super) mod lane;
-pub(super) mod place;
+pub(super) mod location;
 pub(super) mod plan;
+pub(super) mod protocol;
 pub(super) mod record;
+pub(super) mod reporter;
+pub(super) mod run_dir;
 pub(super) mod sector;
 pub(super) mod verify;
 pub(super) mod witness;

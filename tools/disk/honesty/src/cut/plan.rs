@@ -1,32 +1,32 @@
-//! What each lane writes: a function of the seed and the write's number, so that it can be said again after a cut.
+//! The writes of each lane, as a function of the seed and the sequence number, so that `verify` can recompute them.
 
 use measure::{Error, Result};
 
 use super::sector::SECTOR;
 
-/// How many writes a lane may be ahead of what the witness has recorded.
+/// The maximum number of writes that a lane may be ahead of the witness.
 pub(crate) const WINDOW: u64 = 32;
-/// Segments that a lane which appends keeps.
+/// The number of segments that an append lane keeps.
 pub(crate) const SEGMENTS: u64 = 3;
-/// Files that a lane which makes new ones keeps; more than two windows, so that none in question is removed.
+/// The number of files that a create lane keeps. It exceeds two windows, so that no file under verification is removed.
 pub(crate) const FILES: u64 = 3 * WINDOW;
-/// Files that a lane which renames replaces in turn.
-pub(crate) const REPLACED: u64 = 4;
-/// Writes of one sync, at most, where a sync follows them.
-const PIECES: u64 = 4;
-/// The least that makes sense: each lane keeps some history.
+/// The number of files that a rename lane replaces in rotation.
+pub(crate) const RENAMED_FILES: u64 = 4;
+/// The maximum number of blocks before one explicit sync.
+const MAX_RANGES: u64 = 4;
+/// The minimum size at which each lane keeps some history.
 pub(crate) const MIN_SIZE: u64 = 32 << 20;
 
-/// The way a lane uses files.
+/// How a lane writes to its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pattern {
-    /// At the end of a file, which is followed by a new one; old ones are removed.
+    /// Appends to segments, and removes old segments.
     Append,
-    /// Over what was there, in a file of fixed size.
+    /// Overwrites blocks in a file of fixed size.
     InPlace,
-    /// A new file is written and synced, then renamed over an old one.
+    /// Writes and syncs a new file, then renames it over an old one.
     Rename,
-    /// New files, and old ones removed.
+    /// Creates new files and removes old ones.
     Create,
 }
 
@@ -39,14 +39,14 @@ pub(crate) enum Sync {
     Dsync,
     /// RWF_DSYNC and O_DIRECT.
     DirectDsync,
-    /// The same through io_uring.
+    /// RWF_DSYNC and O_DIRECT through io_uring.
     Ring,
 }
 
 impl Sync {
     const ALL: [Sync; 5] = [Sync::Fdatasync, Sync::Fsync, Sync::Dsync, Sync::DirectDsync, Sync::Ring];
 
-    /// Also a part of file names.
+    /// Also used in file names.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Sync::Fdatasync => "fdatasync",
@@ -57,7 +57,7 @@ impl Sync {
         }
     }
 
-    /// Bytes of one write. Those of a lane that syncs afterwards are not whole pages.
+    /// The size of a write. For methods with an explicit sync, it is not a whole number of pages.
     fn block(self) -> u64 {
         match self {
             Sync::Fdatasync => 2560,
@@ -68,8 +68,8 @@ impl Sync {
         }
     }
 
-    /// Whether a sync of its own follows the writes.
-    pub(crate) fn follows(self) -> bool {
+    /// Whether a separate sync call follows the writes.
+    pub(crate) fn has_explicit_sync(self) -> bool {
         matches!(self, Sync::Fdatasync | Sync::Fsync)
     }
 }
@@ -80,16 +80,16 @@ pub(crate) struct Lane {
     pub(crate) number: u32,
     pub(crate) pattern: Pattern,
     pub(crate) sync: Sync,
-    /// Bytes of one write.
+    /// The size of a write in bytes.
     pub(crate) block: u64,
-    /// Blocks in a file: of a segment, or in place.
+    /// The number of blocks per file.
     pub(crate) blocks: u64,
 }
 
-/// One write, of consecutive bytes.
+/// A contiguous byte range that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Piece {
-    /// Which of the lane's files.
+pub(crate) struct BlockRange {
+    /// The file number within the lane.
     pub(crate) file: u64,
     pub(crate) offset: u64,
     pub(crate) length: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Piece {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
-    /// Bytes that the files take, at most.
+    /// The maximum total size of the files in bytes.
     pub(crate) size: u64,
     pub(crate) lanes: Vec<Lane>,
 }
@@ -116,7 +116,7 @@ impl Plan {
         let lanes = all.zip(0..).map(|((pattern, sync), number)| {
             let block = sync.block();
             let blocks = match pattern {
-                // A segment is longer than what a lane may be ahead.
+                // A segment must be longer than the window.
                 Pattern::Append => (share / (SEGMENTS + 1) / block).clamp(2 * WINDOW, 4096),
                 Pattern::InPlace => (share / block).clamp(8, 1024),
                 Pattern::Rename | Pattern::Create => 1,
@@ -128,7 +128,6 @@ impl Plan {
 }
 
 impl Lane {
-    /// For people.
     pub(crate) fn name(&self) -> String {
         let pattern = match self.pattern {
             Pattern::Append => "append",
@@ -139,46 +138,48 @@ impl Lane {
         format!("{pattern}-{}", self.sync.name())
     }
 
-    /// Of one of its files.
     pub(crate) fn file_name(&self, file: u64) -> String {
         format!("{}.{file:010}", self.name())
     }
 
-    /// Where a file is written before it gets its name.
+    /// The temporary name of a file before its rename.
     pub(crate) fn next_name(&self) -> String {
         format!("{}.next", self.name())
     }
 
-    /// The number in a name that [`Lane::file_name`] made.
+    /// Parses the file number from a [`Lane::file_name`].
     pub(crate) fn file_of(&self, name: &str) -> Option<u64> {
         let digits = name.strip_prefix(&self.name())?.strip_prefix('.')?;
         digits.parse().ok().filter(|_| digits.len() == 10)
     }
 
-    /// What write number `sequence`, counted from 1, consists of. Number 0 stands for what is there before the first:
-    /// the whole file of a lane that overwrites.
-    pub(crate) fn write(&self, seed: u64, sequence: u64) -> Vec<Piece> {
+    /// The ranges of write `sequence`, counted from 1. Sequence 0 is the initial state: the whole file of an in-place
+    /// lane.
+    pub(crate) fn write(&self, seed: u64, sequence: u64) -> Vec<BlockRange> {
         let block = self.block;
         match self.pattern {
-            Pattern::InPlace if sequence == 0 => {
-                (0..self.blocks).map(|slot| Piece { file: 0, offset: slot * block, length: block }).collect()
-            }
+            Pattern::InPlace if sequence == 0 => (0..self.blocks)
+                .map(|slot| BlockRange { file: 0, offset: slot * block, length: block })
+                .collect(),
             _ if sequence == 0 => Vec::new(),
             Pattern::Append => {
                 let (file, at) = ((sequence - 1) / self.blocks, (sequence - 1) % self.blocks);
-                vec![Piece { file, offset: at * block, length: block }]
+                vec![BlockRange { file, offset: at * block, length: block }]
             }
             Pattern::InPlace => {
-                let chance = mix(seed ^ mix(u64::from(self.number) << 48 ^ sequence));
-                let pieces = if self.sync.follows() { 1 + chance % PIECES } else { 1 };
+                let random = mix(seed ^ mix(u64::from(self.number) << 48 ^ sequence));
+                let ranges = if self.sync.has_explicit_sync() { 1 + random % MAX_RANGES } else { 1 };
                 let mut slots: Vec<u64> =
-                    (0..pieces).map(|piece| mix(chance ^ piece << 32) % self.blocks).collect();
+                    (0..ranges).map(|range| mix(random ^ range << 32) % self.blocks).collect();
                 slots.sort_unstable();
                 slots.dedup();
-                slots.into_iter().map(|slot| Piece { file: 0, offset: slot * block, length: block }).collect()
+                slots
+                    .into_iter()
+                    .map(|slot| BlockRange { file: 0, offset: slot * block, length: block })
+                    .collect()
             }
-            Pattern::Rename => vec![Piece { file: sequence % REPLACED, offset: 0, length: block }],
-            Pattern::Create => vec![Piece { file: sequence, offset: 0, length: block }],
+            Pattern::Rename => vec![BlockRange { file: sequence % RENAMED_FILES, offset: 0, length: block }],
+            Pattern::Create => vec![BlockRange { file: sequence, offset: 0, length: block }],
         }
     }
 
@@ -194,7 +195,7 @@ impl Lane {
     }
 }
 
-/// A number that looks like chance; the finalizer of splitmix64.
+/// The splitmix64 finalizer, a pseudorandom hash.
 pub(crate) fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -210,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_plans_the_same_and_stays_within_its_size() {
+    fn a_plan_is_deterministic_and_within_its_size() {
         for size in [MIN_SIZE, 64 << 20, 1 << 30] {
             let plan = Plan::new(7, size).unwrap();
             assert_eq!(plan, Plan::new(7, size).unwrap());
@@ -221,14 +222,14 @@ mod tests {
                 let files = match lane.pattern {
                     Pattern::Append => SEGMENTS + 1,
                     Pattern::InPlace => 1,
-                    Pattern::Rename => REPLACED + 1,
+                    Pattern::Rename => RENAMED_FILES + 1,
                     Pattern::Create => FILES + 1,
                 };
                 used += files * lane.blocks * lane.block;
                 for sequence in 0..2000 {
-                    for piece in lane.write(plan.seed, sequence) {
-                        assert!(piece.offset + piece.length <= lane.blocks * lane.block);
-                        assert!(piece.offset % SECTOR as u64 == 0 && piece.length % SECTOR as u64 == 0);
+                    for range in lane.write(plan.seed, sequence) {
+                        assert!(range.offset + range.length <= lane.blocks * lane.block);
+                        assert!(range.offset % SECTOR as u64 == 0 && range.length % SECTOR as u64 == 0);
                     }
                 }
             }
@@ -240,19 +241,19 @@ mod tests {
     }
 
     #[test]
-    fn file_names_lead_back_to_their_numbers() {
+    fn file_names_round_trip() {
         let plan = Plan::new(1, MIN_SIZE).unwrap();
         for lane in &plan.lanes {
             assert_eq!(lane.file_of(&lane.file_name(17)), Some(17));
             assert_eq!(lane.file_of(&lane.next_name()), None);
         }
-        // The name of one lane begins with that of another.
+        // Similar names do not match.
         assert_eq!(plan.lanes[0].file_of("append-fdatasync.17"), None);
         assert_eq!(plan.lanes[2].file_of("append-dsync-x.0000000017"), None);
     }
 
     #[test]
-    fn what_is_removed_is_older_than_what_is_in_question() {
+    fn removes_only_existing_files_and_bounds_their_number() {
         let plan = Plan::new(1, MIN_SIZE).unwrap();
         for lane in plan.lanes.iter().filter(|lane| matches!(lane.pattern, Pattern::Append | Pattern::Create))
         {

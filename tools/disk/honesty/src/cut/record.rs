@@ -1,315 +1,415 @@
-//! The lines that writer and witness exchange, and that the witness's record consists of. Each is ASCII, at most
-//! [`LINE`] bytes with its end, and closes with ` ~` and the CRC-32 of what stands before, in eight hexadecimal digits.
-//! Whatever else arrives is an error, never a panic.
-//!
-//! | line | from | says |
-//! |---|---|---|
-//! | `run V ID seed N size N begun MS lanes N on HOST dir PATH` | writer, first | a run, also one that goes on after a lost connection |
-//! | `ack ID LANE SEQUENCE MICROS FILE OFFSET LENGTH` | writer | a sync has returned |
-//! | `end ID` | writer | the run came to its end, without a cut |
-//! | `beat` | writer | it still lives |
-//! | `fetch` | verify, instead of a run | asks for the record, which comes with a line `recorded N` at its end: so many lines |
-//! | `ok LAST...` | witness, first | the last recorded write of each lane |
-//! | `no REASON` | witness | and it hangs up |
-//! | `recorded N` | witness | the first N acks of this connection are on its disk |
-//!
-//! The record has a first line of its own, then `run`, `ack` and `end` lines, of several runs if there were several. Its
-//! last line may be cut off, because the witness can be killed as well. The folder of a run has the first two lines, too, and
-//! `up BOOT MOUNT`: since when the machine was up.
+//! The witness's record: an append-only file of protocol lines, and its summary in memory.
 
-use std::fmt::Write;
-use std::io::{self, BufRead, Read as _};
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read as _, Write};
+use std::path::{Path, PathBuf};
 
-use super::place::Uptime;
+use measure::{Error, Result};
+use rustix::fs::{FlockOperation, flock};
 
-/// Of the protocol and the record: goes up when an older program would misunderstand.
-pub(crate) const VERSION: u32 = 1;
-/// Bytes of a line, with its end.
-pub(crate) const LINE: usize = 1024;
-/// Lanes that a run may have.
-pub(crate) const MAX_LANES: u32 = 32;
+use super::protocol::{Ack, Line, MAX_LINE_BYTES, Run, read_line};
 
-/// A run, as it introduces itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
-    pub(crate) id: u64,
-    pub(crate) seed: u64,
-    pub(crate) size: u64,
-    /// Milliseconds since 1970.
-    pub(crate) begun: u64,
-    pub(crate) lanes: u32,
-    /// Name of the machine that writes.
-    pub(crate) host: String,
-    /// What DIR is: its path, and what is mounted there.
-    pub(crate) dir: String,
+/// The number of recent acks kept per lane. Verification needs only the last; the others supply timestamps for
+/// findings.
+const MAX_RECENT_ACKS: usize = 16_384;
+
+/// The maximum number of runs in a record.
+const MAX_RUNS: usize = 1000;
+
+/// The recorded state of one run.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordedRun {
+    pub(crate) run: Run,
+    pub(crate) lanes: Vec<LaneRecord>,
+    /// The run finished without a power cut.
+    pub(crate) ended: bool,
+    /// The position of the run in the record. Timestamps cannot order runs, because the clock may jump after a power
+    /// cut.
+    pub(crate) number: usize,
 }
 
-/// A write whose sync has returned.
+impl RecordedRun {
+    /// The number of acknowledged writes over all lanes.
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.lanes.iter().map(|lane| lane.last).sum()
+    }
+}
+
+/// The recorded state of one lane.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LaneRecord {
+    /// The last acknowledged write. All earlier writes were acknowledged too.
+    pub(crate) last: u64,
+    recent: VecDeque<Ack>,
+}
+
+impl LaneRecord {
+    /// The ack of a write, if it is recent enough.
+    pub(crate) fn ack(&self, sequence: u64) -> Option<&Ack> {
+        let back = usize::try_from(self.last.checked_sub(sequence)?).ok()?;
+        self.recent.get(self.recent.len().checked_sub(back + 1)?)
+    }
+
+    /// The recent acks, oldest first.
+    pub(crate) fn acks(&self) -> impl Iterator<Item = &Ack> {
+        self.recent.iter()
+    }
+}
+
+/// All runs of a record.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Runs(BTreeMap<u64, RecordedRun>);
+
+impl Runs {
+    pub(crate) fn get(&self, run: u64) -> Option<&RecordedRun> {
+        self.0.get(&run)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RecordedRun> {
+        self.0.values()
+    }
+
+    /// The runs that started at the same location after `than`. Each run durably removes the previous run directory
+    /// before its first write.
+    pub(crate) fn later<'r>(&'r self, than: &'r RecordedRun) -> impl Iterator<Item = &'r RecordedRun> {
+        let place = |found: &'r RecordedRun| (&found.run.host, &found.run.dir);
+        self.iter().filter(move |other| other.number > than.number && place(other) == place(than))
+    }
+
+    /// Validates a line against the earlier lines, and reports whether it is a duplicate.
+    fn check(&self, line: &Line) -> std::result::Result<LineStatus, String> {
+        let known = |run: &u64| self.0.get(run).ok_or_else(|| format!("run {run:016x} was not announced"));
+        match line {
+            Line::Run(run) => match self.0.get(&run.id) {
+                None if self.0.len() == MAX_RUNS => Err("there are too many runs in the record".to_owned()),
+                None => Ok(LineStatus::New),
+                Some(found) if found.run == *run => Ok(LineStatus::Duplicate),
+                Some(_) => Err(format!("run {:016x} differs from the recorded run with that id", run.id)),
+            },
+            Line::Ack(ack) => {
+                let lanes = &known(&ack.run)?.lanes;
+                let lane =
+                    lanes.get(ack.lane as usize).ok_or_else(|| format!("there is no lane {}", ack.lane))?;
+                match ack.sequence.checked_sub(lane.last) {
+                    None | Some(0) => Ok(LineStatus::Duplicate),
+                    Some(1) => Ok(LineStatus::New),
+                    Some(_) => Err(format!("gap: write {} is followed by write {}", lane.last, ack.sequence)),
+                }
+            }
+            Line::End(run) => known(run).map(|_| LineStatus::New),
+            _ => Err("this line is not allowed in a record".to_owned()),
+        }
+    }
+
+    /// Applies a line that [`Runs::check`] has reported as new.
+    fn add(&mut self, line: &Line) {
+        match line {
+            Line::Run(run) => {
+                let lanes = vec![LaneRecord::default(); run.lanes as usize];
+                let number = self.0.len();
+                self.0.insert(run.id, RecordedRun { run: run.clone(), lanes, ended: false, number });
+            }
+            Line::Ack(ack) => {
+                let run = self.0.get_mut(&ack.run).expect("checked before");
+                let lane = &mut run.lanes[ack.lane as usize];
+                lane.last = ack.sequence;
+                lane.recent.push_back(*ack);
+                if lane.recent.len() > MAX_RECENT_ACKS {
+                    lane.recent.pop_front();
+                }
+            }
+            Line::End(run) => {
+                if let Some(run) = self.0.get_mut(run) {
+                    run.ended = true;
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ack {
-    pub(crate) run: u64,
-    pub(crate) lane: u32,
-    pub(crate) sequence: u64,
-    /// Microseconds since the run began, after the sync returned.
-    pub(crate) time: u64,
-    /// Of its first piece.
-    pub(crate) file: u64,
-    /// Of its first piece.
-    pub(crate) offset: u64,
-    /// Of all its pieces.
-    pub(crate) length: u64,
+enum LineStatus {
+    New,
+    Duplicate,
 }
 
-/// Any line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Line {
-    Head,
-    Run(Run),
-    Ack(Ack),
-    End(u64),
-    Beat,
-    Fetch,
-    Ok(Vec<u64>),
-    No(String),
-    Recorded(u64),
-    Up(Uptime),
+/// Reads a record. Also returns the length of its valid lines in bytes.
+pub(crate) fn read(path: &Path) -> Result<(Runs, u64)> {
+    let file = File::open(path).map_err(|error| record_error(path, &format!("cannot be read: {error}")))?;
+    read_from(&mut BufReader::new(file), path, Source::File)
 }
 
-impl Line {
-    /// With its checksum and its end.
-    pub(crate) fn encode(&self) -> String {
-        let mut text = match self {
-            Line::Head => format!("graven-disk-witness {VERSION}"),
-            Line::Run(run) => format!(
-                "run {VERSION} {:016x} seed {} size {} begun {} lanes {} on {} dir {}",
-                run.id,
-                run.seed,
-                run.size,
-                run.begun,
-                run.lanes,
-                escape(&run.host, 64),
-                escape(&run.dir, 600)
-            ),
-            Line::Ack(ack) => format!(
-                "ack {:016x} {} {} {} {} {} {}",
-                ack.run, ack.lane, ack.sequence, ack.time, ack.file, ack.offset, ack.length
-            ),
-            Line::End(run) => format!("end {run:016x}"),
-            Line::Beat => "beat".to_owned(),
-            Line::Fetch => "fetch".to_owned(),
-            Line::Ok(last) => last.iter().fold("ok".to_owned(), |text, last| format!("{text} {last}")),
-            Line::No(reason) => format!("no {}", escape(reason, 300)),
-            Line::Recorded(count) => format!("recorded {count}"),
-            Line::Up(uptime) => format!("up {} {}", escape(&uptime.boot, 64), uptime.mount),
-        };
-        let crc = crc32fast::hash(text.as_bytes());
-        writeln!(text, " ~{crc:08x}").expect("a string takes everything");
-        text
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The file may have a torn tail.
+    File,
+    /// The witness sends the number of lines at the end.
+    Witness,
+}
 
-    /// Of a line with or without its end; says what is wrong with it otherwise.
-    pub(crate) fn decode(line: &[u8]) -> Result<Line, String> {
-        let wrong = |what: &str| Err(format!("{what}: {}", escape(&String::from_utf8_lossy(line), 80)));
-        let Some(text) = std::str::from_utf8(line).ok().filter(|text| text.is_ascii()) else {
-            return wrong("not a line of this protocol");
-        };
-        let text = text.strip_suffix('\n').unwrap_or(text);
-        let Some((text, crc)) = text.rsplit_once(" ~") else { return wrong("a line without a checksum") };
-        if crc != format!("{:08x}", crc32fast::hash(text.as_bytes())) {
-            return wrong("a line with a wrong checksum");
-        }
-        let words: Vec<&str> = text.split(' ').collect();
-        match Self::of_words(&words) {
-            Some(line) => Ok(line),
-            None if matches!(words.as_slice(), ["run" | "graven-disk-witness", version, ..] if is_newer(version)) => {
-                wrong("a newer version: use a newer graven-disk")
+/// Reads a record. `name` appears in error messages.
+pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) -> Result<(Runs, u64)> {
+    let (mut runs, mut whole, mut number) = (Runs::default(), 0, 0_u64);
+    let mut bad: Option<(u64, String)> = None;
+    loop {
+        let line = match read_line(from) {
+            Ok(line) => line,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(record_error(name, "is not a witness's record: give the file of --record"));
             }
-            None => wrong("a line that means nothing"),
-        }
-    }
-
-    fn of_words(words: &[&str]) -> Option<Line> {
-        let hex = |word: &str| u64::from_str_radix(word, 16).ok().filter(|_| word.len() == 16);
-        Some(match *words {
-            ["graven-disk-witness", version] if version == VERSION.to_string() => Line::Head,
-            [
-                "run",
-                version,
-                id,
-                "seed",
-                seed,
-                "size",
-                size,
-                "begun",
-                begun,
-                "lanes",
-                lanes,
-                "on",
-                host,
-                "dir",
-                dir,
-            ] if version == VERSION.to_string() => Line::Run(Run {
-                id: hex(id)?,
-                seed: seed.parse().ok()?,
-                size: size.parse().ok()?,
-                begun: begun.parse().ok()?,
-                lanes: lanes.parse().ok().filter(|lanes| (1..=MAX_LANES).contains(lanes))?,
-                host: unescape(host)?,
-                dir: unescape(dir)?,
-            }),
-            ["ack", run, lane, sequence, time, file, offset, length] => Line::Ack(Ack {
-                run: hex(run)?,
-                lane: lane.parse().ok()?,
-                sequence: sequence.parse().ok()?,
-                time: time.parse().ok()?,
-                file: file.parse().ok()?,
-                offset: offset.parse().ok()?,
-                length: length.parse().ok()?,
-            }),
-            ["end", run] => Line::End(hex(run)?),
-            ["beat"] => Line::Beat,
-            ["fetch"] => Line::Fetch,
-            ["ok", ref last @ ..] if last.len() <= MAX_LANES as usize => {
-                Line::Ok(last.iter().map(|last| last.parse().ok()).collect::<Option<_>>()?)
+            Err(error) => return Err(record_error(name, &format!("cannot be read: {error}"))),
+        };
+        if line.is_empty() {
+            if source == Source::Witness {
+                return Err(record_error(
+                    name,
+                    "closed the connection before the end of the record: try again",
+                ));
             }
-            ["no", reason] => Line::No(unescape(reason)?),
-            ["recorded", count] => Line::Recorded(count.parse().ok()?),
-            ["up", boot, mount] => Line::Up(Uptime { boot: unescape(boot)?, mount: mount.parse().ok()? }),
-            _ => return None,
-        })
-    }
-}
-
-fn is_newer(version: &str) -> bool {
-    version.parse::<u32>().is_ok_and(|version| version > VERSION)
-}
-
-/// Reads a line with its end, of at most [`LINE`] bytes. Empty at the end of the stream; a line that the stream's end cuts
-/// off has no end.
-pub(crate) fn read_line(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    from.take(LINE as u64).read_until(b'\n', &mut line)?;
-    if line.len() == LINE && line.last() != Some(&b'\n') {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a line that does not end"));
-    }
-    Ok(line)
-}
-
-/// One word, at most `most` bytes of it: what is not plain stands as `%` and two hexadecimal digits.
-pub(crate) fn escape(text: &str, most: usize) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        let plain = byte.is_ascii_alphanumeric() || b"/.-_:,=@+()'".contains(&byte);
-        let next = if plain { char::from(byte).to_string() } else { format!("%{byte:02x}") };
-        if out.len() + next.len() > most {
-            break;
+            return Ok((runs, whole));
         }
-        out.push_str(&next);
-    }
-    if out.is_empty() { "%00".to_owned() } else { out }
-}
-
-/// The text that [`escape`] made a word of.
-fn unescape(word: &str) -> Option<String> {
-    let mut bytes = Vec::new();
-    let mut rest = word.as_bytes();
-    while let Some((&first, tail)) = rest.split_first() {
-        rest = tail;
-        if first == b'%' {
-            let digits = std::str::from_utf8(rest.get(..2)?).ok()?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            rest = &rest[2..];
-        } else {
-            bytes.push(first);
+        number += 1;
+        let decoded = Line::decode(&line);
+        let whole_line = decoded.is_ok() && line.last() == Some(&b'\n');
+        let good = match decoded {
+            Ok(Line::Head) if number == 1 => Ok(()),
+            Ok(Line::No(reason)) if source == Source::Witness => {
+                return Err(record_error(name, &format!("rejected the request: {reason}")));
+            }
+            Err(what) if number == 1 && what.starts_with("a newer") => return Err(record_error(name, &what)),
+            _ if number == 1 => {
+                return Err(record_error(name, "is not a witness's record: give the file of --record"));
+            }
+            Ok(Line::Recorded(lines))
+                if source == Source::Witness && lines == number - 1 && bad.is_none() =>
+            {
+                return Ok((runs, whole));
+            }
+            Ok(_) if line.last() != Some(&b'\n') => Err("an unterminated line".to_owned()),
+            Ok(line) => runs.check(&line).map(|status| {
+                if status == LineStatus::New {
+                    runs.add(&line);
+                }
+            }),
+            Err(what) => Err(what),
+        };
+        match (good, &bad) {
+            // A bad line at the end is a torn tail, which the witness never synced or confirmed.
+            (Err(what), None) => bad = Some((number, what)),
+            (Err(_), Some(_)) if !whole_line => {}
+            (Ok(()), None) => whole += line.len() as u64,
+            (_, Some((number, what))) => {
+                return Err(record_error(
+                    name,
+                    &format!("is corrupt at line {number} ({what}): it proves nothing"),
+                ));
+            }
         }
     }
-    bytes.retain(|byte| *byte != 0);
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn record_error(path: &Path, what: &str) -> Error {
+    Error::Usage(format!("{} {what}", path.display()))
+}
+
+/// A record opened for appending.
+#[derive(Debug)]
+pub(crate) struct RecordFile {
+    file: File,
+    path: PathBuf,
+    runs: Runs,
+    length: u64,
+    limit: u64,
+    /// Set after a failed write or sync, when the end of the file is unknown.
+    poisoned: bool,
+}
+
+impl RecordFile {
+    /// Opens or creates a record and locks it exclusively.
+    pub(crate) fn open(path: &Path, limit: u64) -> Result<RecordFile> {
+        let fail = |error: io::Error| record_error(path, &format!("cannot be written: {error}"));
+        let options = OpenOptions::new().read(true).append(true).create(true).clone();
+        let mut file = options.open(path).map_err(fail)?;
+        flock(&file, FlockOperation::NonBlockingLockExclusive)
+            .map_err(|_| record_error(path, "is in use: another witness writes to it"))?;
+        let (runs, mut length) =
+            if file.metadata().map_err(fail)?.len() == 0 { (Runs::default(), 0) } else { read(path)? };
+        file.set_len(length).map_err(fail)?;
+        if length == 0 {
+            let head = Line::Head.encode();
+            file.write_all(head.as_bytes()).map_err(fail)?;
+            length = head.len() as u64;
+        }
+        file.sync_all().map_err(fail)?;
+        files::sync_parent(path).map_err(fail)?;
+        Ok(RecordFile { file, path: path.to_owned(), runs, length, limit, poisoned: false })
+    }
+
+    pub(crate) fn runs(&self) -> &Runs {
+        &self.runs
+    }
+
+    /// A reader for the current contents, which does not block appends.
+    pub(crate) fn content(&self) -> io::Result<impl BufRead + use<>> {
+        Ok(BufReader::new(File::open(&self.path)?.take(self.length)))
+    }
+
+    /// Appends the lines and syncs them. Skips duplicates.
+    pub(crate) fn append(&mut self, lines: &[Line]) -> std::result::Result<(), String> {
+        if self.poisoned {
+            return Err("the record is not writable after an earlier error".to_owned());
+        }
+        let (mut next, mut text) = (self.runs.clone_for_check(lines), String::new());
+        for line in lines {
+            if next.check(line)? == LineStatus::New {
+                next.add(line);
+                text.push_str(&line.encode());
+            }
+        }
+        if text.is_empty() {
+            return Ok(());
+        }
+        if self.length + (text.len() + MAX_LINE_BYTES) as u64 > self.limit {
+            return Err("the record has reached --max-record".to_owned());
+        }
+        if let Err(error) = self.file.write_all(text.as_bytes()).and_then(|()| self.file.sync_data()) {
+            // A failed sync cannot be retried, because the kernel may have dropped the data.
+            self.poisoned = true;
+            return Err(format!("{} cannot be written: {error}", self.path.display()));
+        }
+        self.length += text.len() as u64;
+        for line in lines {
+            if self.runs.check(line) == Ok(LineStatus::New) {
+                self.runs.add(line);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Runs {
+    /// Copies the state needed to validate `lines`: their runs, without the recent acks.
+    fn clone_for_check(&self, lines: &[Line]) -> Runs {
+        let ids = lines.iter().filter_map(|line| match line {
+            Line::Run(run) => Some(run.id),
+            Line::Ack(ack) => Some(ack.run),
+            Line::End(run) => Some(*run),
+            _ => None,
+        });
+        let bare = |found: &RecordedRun| RecordedRun {
+            run: found.run.clone(),
+            lanes: found
+                .lanes
+                .iter()
+                .map(|lane| LaneRecord { last: lane.last, ..LaneRecord::default() })
+                .collect(),
+            ended: found.ended,
+            number: found.number,
+        };
+        let ids: std::collections::BTreeSet<_> = ids.collect();
+        Runs(ids.into_iter().filter_map(|id| Some((id, bare(self.0.get(&id)?)))).collect())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lines() -> Vec<Line> {
-        let run = Run {
-            id: u64::MAX,
+    fn run(id: u64) -> Line {
+        let (host, dir) = ("host".to_owned(), "/dir".to_owned());
+        Line::Run(Run { id, seed: 1, size: 1 << 24, begun: 0, lanes: 12, host, dir })
+    }
+
+    fn ack(run: u64, lane: u32, sequence: u64) -> Line {
+        Line::Ack(Ack { run, lane, sequence, time: sequence, file: 0, offset: 0, length: 512 })
+    }
+
+    #[test]
+    fn a_record_resumes_after_reopening_and_rejects_gaps() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+        assert!(RecordFile::open(&path, 1 << 20).unwrap_err().to_string().contains("is in use"));
+        record.append(&[run(1), ack(1, 0, 1), ack(1, 0, 2), ack(1, 11, 1)]).unwrap();
+        // Duplicates, as sent after a reconnect.
+        record.append(&[run(1), ack(1, 0, 1), ack(1, 0, 2), ack(1, 0, 3)]).unwrap();
+        for bad in [ack(1, 0, 6), ack(1, 12, 1), ack(2, 0, 1), Line::End(2), Line::Heartbeat] {
+            assert!(record.append(&[ack(1, 0, 4), bad]).is_err());
+        }
+        assert_eq!(record.runs().get(1).unwrap().lanes[0].last, 3, "a rejected batch is not applied");
+        drop(record);
+        let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+        record.append(&[ack(1, 0, 4), Line::End(1)]).unwrap();
+        let (runs, _) = read(&path).unwrap();
+        let found = runs.get(1).unwrap();
+        assert!(found.ended && found.lanes[0].last == 4 && found.lanes[11].last == 1);
+        assert_eq!(found.lanes[0].ack(3).unwrap().time, 3);
+        assert!(found.lanes[0].ack(5).is_none() && found.lanes[1].ack(0).is_none());
+    }
+
+    #[test]
+    fn drops_a_torn_tail_but_rejects_earlier_corruption() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+        record.append(&[run(1), ack(1, 0, 1), ack(1, 0, 2)]).unwrap();
+        drop(record);
+        let whole = std::fs::read(&path).unwrap();
+        for cut in 1..40 {
+            std::fs::write(&path, &whole[..whole.len() - cut]).unwrap();
+            let (runs, length) = read(&path).unwrap();
+            assert_eq!(runs.get(1).unwrap().lanes[0].last, 1);
+            let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+            assert_eq!(std::fs::metadata(&path).unwrap().len(), length);
+            record.append(&[ack(1, 0, 2)]).unwrap();
+            drop(record);
+            assert_eq!(std::fs::read(&path).unwrap(), whole);
+        }
+        let mut corrupt = whole.clone();
+        let at = whole.len() - 60;
+        corrupt[at - 30] ^= 1;
+        std::fs::write(&path, &corrupt).unwrap();
+        assert!(read(&path).unwrap_err().to_string().contains("is corrupt at line"));
+        for text in [&b"lines\n"[..], b"\0\0\0\0", &[b'x'; 5000]] {
+            std::fs::write(&path, text).unwrap();
+            assert!(read(&path).unwrap_err().to_string().contains("is not a witness's record"));
+            assert!(RecordFile::open(&path, 1 << 20).is_err());
+            assert_eq!(std::fs::read(&path).unwrap(), text, "a foreign file is not modified");
+        }
+    }
+
+    #[test]
+    fn a_record_does_not_grow_beyond_its_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut record = RecordFile::open(&dir.path().join("record"), 4096).unwrap();
+        record.append(&[run(1)]).unwrap();
+        let full = (1..100).find(|sequence| record.append(&[ack(1, 0, *sequence)]).is_err());
+        assert!(full.is_some_and(|sequence| (20..80).contains(&sequence)), "{full:?}");
+    }
+
+    #[test]
+    fn finds_later_runs_at_the_same_location() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        let mut record = RecordFile::open(&path, 1 << 20).unwrap();
+        let elsewhere = Line::Run(Run {
+            id: 2,
             seed: 1,
-            size: u64::MAX,
-            begun: 3,
+            size: 1 << 24,
+            begun: 0,
             lanes: 12,
-            host: "a host".to_owned(),
-            dir: "/mnt/with space and ~ (ext4 /dev/vdb)".to_owned(),
+            host: "host".to_owned(),
+            dir: "/other".to_owned(),
+        });
+        // All runs have the same timestamp, and their ids are not in order.
+        record.append(&[run(9), ack(9, 0, 1), elsewhere, ack(2, 0, 1), run(5)]).unwrap();
+        let (runs, _) = read(&path).unwrap();
+        let later = |id| {
+            let found = runs.later(runs.get(id).unwrap());
+            found.map(|found| (found.run.id, found.acknowledged())).collect::<Vec<_>>()
         };
-        let ack = Ack { run: 7, lane: 3, sequence: 9, time: 11, file: 0, offset: 4096, length: 8192 };
-        vec![
-            Line::Head,
-            Line::Run(run),
-            Line::Ack(ack),
-            Line::End(7),
-            Line::Beat,
-            Line::Fetch,
-            Line::Ok(vec![u64::MAX; MAX_LANES as usize]),
-            Line::Ok(Vec::new()),
-            Line::No("the record is full, or so".to_owned()),
-            Line::Recorded(17),
-            Line::Up(Uptime { boot: "0c1d-2e".to_owned(), mount: u64::MAX }),
-        ]
-    }
-
-    #[test]
-    fn lines_come_back_and_are_bounded() {
-        for line in lines() {
-            let text = line.encode();
-            assert_eq!(Line::decode(text.as_bytes()), Ok(line.clone()));
-            assert!(text.len() <= LINE, "{text}");
-        }
-        let mut long = lines().remove(1);
-        if let Line::Run(run) = &mut long {
-            (run.host, run.dir) = (" ".repeat(5000), "~".repeat(5000));
-        }
-        assert!(long.encode().len() <= LINE);
-    }
-
-    /// What comes over a network: every line cut, changed in every byte, and noise.
-    #[test]
-    fn nothing_that_arrives_is_taken_for_a_line_or_panics() {
-        for line in lines() {
-            let text = line.encode().into_bytes();
-            for at in 0..text.len() {
-                assert!(Line::decode(&text[..at]).is_err() || at + 1 == text.len());
-                for change in [1, 0x20, 0x80, 0xff] {
-                    let mut changed = text.clone();
-                    changed[at] ^= change;
-                    let decoded = Line::decode(&changed);
-                    assert!(
-                        decoded.is_err() || at + 1 == text.len(),
-                        "{}",
-                        String::from_utf8_lossy(&changed)
-                    );
-                }
-            }
-        }
-        let mut state = 1;
-        for _ in 0..20_000 {
-            let noise: Vec<u8> = (0..state % 60)
-                .map(|_| {
-                    state = super::super::plan::mix(state);
-                    b"run ack %~0f \n\xff"[(state % 15) as usize]
-                })
-                .collect();
-            assert!(Line::decode(&noise).is_err());
-            state = super::super::plan::mix(state);
-        }
-        let newer = "graven-disk-witness 2";
-        let newer = format!("{newer} ~{:08x}\n", crc32fast::hash(newer.as_bytes()));
-        assert!(Line::decode(newer.as_bytes()).unwrap_err().contains("newer"));
-    }
-
-    #[test]
-    fn a_line_without_an_end_is_not_read_for_ever() {
-        let mut endless = io::BufReader::new(io::repeat(b'x'));
-        assert_eq!(read_line(&mut endless).unwrap_err().kind(), io::ErrorKind::InvalidData);
-        assert_eq!(read_line(&mut &b"short"[..]).unwrap(), b"short");
+        assert_eq!((later(9), later(5), later(2)), (vec![(5, 0)], Vec::new(), Vec::new()));
     }
 }

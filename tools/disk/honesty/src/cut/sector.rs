@@ -1,26 +1,25 @@
-//! A sector that says what it is: 512 bytes, the most that a disk writes whole or not at all.
+//! A self-describing sector of 512 bytes, the largest unit that a disk writes atomically.
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
 //! | 0..8 | magic |
 //! | 8..16 | run |
 //! | 16..20 | lane |
-//! | 20..28 | which of the lane's files |
+//! | 20..28 | file number within the lane |
 //! | 28..36 | offset of the sector in the file |
 //! | 36..44 | sequence number of the write |
-//! | 44..52 | microseconds since the run began, when the write was made |
-//! | 52..508 | noise that follows from the above, the time aside |
-//! | 508..512 | CRC-32 of all before it |
+//! | 44..52 | time of the write, in microseconds since the start of the run |
+//! | 52..508 | pseudorandom bytes derived from the fields above, except the time |
+//! | 508..512 | CRC-32 of the preceding bytes |
 
 use super::plan::mix;
 
-/// Bytes.
 pub(crate) const SECTOR: usize = 512;
 const MAGIC: [u8; 8] = *b"GRVNCUT1";
 const NOISE: usize = 52;
 const CRC: usize = SECTOR - 4;
 
-/// What a sector says.
+/// The header fields of a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sector {
     pub(crate) run: u64,
@@ -28,17 +27,16 @@ pub(crate) struct Sector {
     pub(crate) file: u64,
     pub(crate) offset: u64,
     pub(crate) sequence: u64,
-    /// Microseconds since the run began.
+    /// Microseconds since the start of the run.
     pub(crate) time: u64,
 }
 
-/// What was found where a sector should be.
+/// The result of decoding 512 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
-    /// Whole, whatever it says.
+pub(crate) enum Decoded {
+    /// A valid sector, which may belong to another write.
     Sector(Sector),
     Zeros,
-    /// Neither.
     Garbage,
 }
 
@@ -57,13 +55,13 @@ impl Sector {
         into[CRC..].copy_from_slice(&crc.to_le_bytes());
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Found {
-        let Ok(bytes) = <&[u8; SECTOR]>::try_from(bytes) else { return Found::Garbage };
+    pub(crate) fn decode(bytes: &[u8]) -> Decoded {
+        let Ok(bytes) = <&[u8; SECTOR]>::try_from(bytes) else { return Decoded::Garbage };
         if bytes.iter().all(|byte| *byte == 0) {
-            return Found::Zeros;
+            return Decoded::Zeros;
         }
         if bytes[..8] != MAGIC || bytes[CRC..] != crc32fast::hash(&bytes[..CRC]).to_le_bytes() {
-            return Found::Garbage;
+            return Decoded::Garbage;
         }
         let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         let sector = Sector {
@@ -76,10 +74,10 @@ impl Sector {
         };
         let mut noise = [0; CRC - NOISE];
         sector.noise(&mut noise);
-        if bytes[NOISE..CRC] == noise { Found::Sector(sector) } else { Found::Garbage }
+        if bytes[NOISE..CRC] == noise { Decoded::Sector(sector) } else { Decoded::Garbage }
     }
 
-    /// Does not compress, and differs between any two sectors.
+    /// Incompressible, and different for every sector.
     fn noise(&self, into: &mut [u8]) {
         let mut state = mix(
             self.run ^ mix(u64::from(self.lane) ^ mix(self.file ^ mix(self.offset ^ mix(self.sequence))))
@@ -96,17 +94,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_changed_byte_is_noticed() {
+    fn detects_any_changed_byte() {
         let sector = Sector { run: 1, lane: 2, file: 3, offset: 4, sequence: 5, time: 6 };
         let mut bytes = [0; SECTOR];
-        assert_eq!(Sector::decode(&bytes), Found::Zeros);
+        assert_eq!(Sector::decode(&bytes), Decoded::Zeros);
         sector.encode(&mut bytes);
-        assert_eq!(Sector::decode(&bytes), Found::Sector(sector));
+        assert_eq!(Sector::decode(&bytes), Decoded::Sector(sector));
         for at in 0..SECTOR {
             bytes[at] ^= 1;
-            assert_eq!(Sector::decode(&bytes), Found::Garbage, "byte {at}");
+            assert_eq!(Sector::decode(&bytes), Decoded::Garbage, "byte {at}");
             bytes[at] ^= 1;
         }
-        assert_eq!(Sector::decode(&bytes[1..]), Found::Garbage);
+        assert_eq!(Sector::decode(&bytes[1..]), Decoded::Garbage);
     }
 }

@@ -1,4 +1,4 @@
-//! After the cut: what was acknowledged must be there.
+//! Checks that every acknowledged write survived the power cut.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,66 +11,66 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use serde::Serialize;
 
-use super::book::Witnessed;
-use super::plan::{FILES, Lane, Pattern, Piece, Plan, REPLACED, SEGMENTS, WINDOW};
-use super::sector::{Found, SECTOR, Sector};
+use super::plan::{BlockRange, FILES, Lane, Pattern, Plan, RENAMED_FILES, SEGMENTS, WINDOW};
+use super::record::RecordedRun;
+use super::sector::{Decoded, SECTOR, Sector};
 
 /// What happened to an acknowledged write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
-    /// It is gone, and so is all that came later.
+    /// The write is lost, and so are all later writes.
     Lost,
-    /// A part of it is there.
+    /// Only a part of the write is present.
     Torn,
-    /// It is gone, while something that was written after its acknowledgment is there.
+    /// The write is lost, but one that started after its ack is present.
     Reordered,
-    /// A file that was removed is there again.
+    /// A removed file has reappeared.
     Returned,
-    /// It is there, as far as the file system says, and cannot be read.
+    /// The file exists but cannot be read.
     Unreadable,
 }
 
-/// One acknowledged write that is not there.
+/// An acknowledged write that is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     pub(crate) kind: Kind,
     pub(crate) lane: String,
-    /// Its name in the folder.
+    /// The file name in the run directory.
     pub(crate) file: String,
     pub(crate) offset: u64,
     pub(crate) length: u64,
-    /// Of the lane's writes, counted from 1.
+    /// The number of the write within its lane, starting at 1.
     pub(crate) sequence: u64,
-    /// When it was acknowledged: microseconds since the run began. The witness remembers the last ones only.
+    /// The time of the ack in microseconds since the start of the run. Known only for recent writes.
     pub(crate) acknowledged_us: Option<u64>,
-    /// What is there instead.
+    /// The contents found instead.
     pub(crate) found: String,
 }
 
-/// What was looked at, and what was found.
+/// The result of a verification.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Verdict {
-    /// Acknowledged writes, of all lanes.
+    /// Acknowledged writes over all lanes.
     pub(crate) acknowledged: u64,
-    /// Of those, the ones that must still be there: the others were overwritten or removed by later ones.
+    /// The acknowledged writes that must still exist. Later writes have overwritten or removed the others.
     pub(crate) looked_at: u64,
-    /// Writes that are there although nobody acknowledged them: in flight when the power was cut.
+    /// Writes that are present but unacknowledged, because they were in flight during the cut.
     pub(crate) beyond: u64,
     pub(crate) findings: Vec<Finding>,
 }
 
-/// What must be there: the last acknowledged write of some bytes.
+/// The last acknowledged write to a byte range.
 struct Expected {
-    piece: Piece,
+    range: BlockRange,
     sequence: u64,
 }
 
-/// What is there.
-struct Seen {
+/// The actual contents of an expected range.
+struct Observed {
     expected: Expected,
     sectors: Vec<Content>,
-    /// Why there is no file to look into.
+    /// Why the file could not be opened.
     no_file: Option<String>,
 }
 
@@ -82,37 +82,39 @@ enum Content {
     },
     Zeros,
     Garbage,
-    /// A whole sector that belongs elsewhere.
+    /// A valid sector that belongs elsewhere.
     Foreign,
     Nothing,
     Unreadable,
 }
 
-/// Compares a folder with what the witness recorded.
-pub(crate) fn verify(folder: &Path, witnessed: &Witnessed) -> Result<Verdict> {
-    let run = &witnessed.run;
+/// Compares a run directory with the witness's record.
+pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> {
+    let run = &recorded.run;
     let plan = Plan::new(run.seed, run.size)?;
-    if plan.lanes.len() != witnessed.lanes.len() {
-        return Err(strange("has other lanes than this program's runs: use the program that wrote it"));
+    if plan.lanes.len() != recorded.lanes.len() {
+        return Err(record_mismatch(
+            "has different lanes than this version: use the graven-disk that wrote it",
+        ));
     }
-    check_record(&plan, witnessed)?;
-    forget(folder);
+    check_record(&plan, recorded)?;
+    drop_page_cache(run_dir);
     let mut verdict = Verdict::default();
-    let mut seen = Vec::new();
-    for (lane, record) in plan.lanes.iter().zip(&witnessed.lanes) {
+    let mut observed = Vec::new();
+    for (lane, record) in plan.lanes.iter().zip(&recorded.lanes) {
         verdict.acknowledged += record.last;
         for expected in expected(lane, plan.seed, record.last) {
             verdict.looked_at += u64::from(expected.sequence > 0);
-            seen.push((lane, look(folder, lane, run.id, expected)?));
+            observed.push((lane, read_range(run_dir, lane, run.id, expected)?));
         }
-        returned(folder, lane, record.last, witnessed, &mut verdict.findings)?;
+        find_reappeared(run_dir, lane, record.last, recorded, &mut verdict.findings)?;
     }
-    // What was begun last of all that is there, and which writes nobody acknowledged.
+    // Find the newest surviving write and the unacknowledged writes.
     let mut newest = (0, String::new());
     let mut beyond = BTreeMap::new();
-    for (lane, seen) in &seen {
-        let last = witnessed.lanes[lane.number as usize].last;
-        for content in &seen.sectors {
+    for (lane, observed) in &observed {
+        let last = recorded.lanes[lane.number as usize].last;
+        for content in &observed.sectors {
             if let Content::Of { sequence, time } = content {
                 if *time > newest.0 {
                     newest = (*time, format!("write {sequence} of {}", lane.name()));
@@ -124,27 +126,27 @@ pub(crate) fn verify(folder: &Path, witnessed: &Witnessed) -> Result<Verdict> {
         }
     }
     verdict.beyond = beyond.len() as u64;
-    for (lane, seen) in &seen {
-        let record = &witnessed.lanes[lane.number as usize];
-        let time = record.ack(seen.expected.sequence).map(|ack| ack.time);
-        let in_flight = in_flight(lane, plan.seed, record.last, seen.expected.piece);
-        if let Some(finding) = judge(lane, seen, time, &newest, in_flight) {
+    for (lane, observed) in &observed {
+        let record = &recorded.lanes[lane.number as usize];
+        let time = record.ack(observed.expected.sequence).map(|ack| ack.time);
+        let in_flight = in_flight(lane, plan.seed, record.last, observed.expected.range);
+        if let Some(finding) = classify(lane, observed, time, &newest, in_flight) {
             verdict.findings.push(finding);
         }
     }
     Ok(verdict)
 }
 
-/// The record must be of this very plan, or it proves nothing.
-fn check_record(plan: &Plan, witnessed: &Witnessed) -> Result<()> {
-    for (lane, record) in plan.lanes.iter().zip(&witnessed.lanes) {
+/// The recorded acks must match the plan, or they prove nothing.
+fn check_record(plan: &Plan, recorded: &RecordedRun) -> Result<()> {
+    for (lane, record) in plan.lanes.iter().zip(&recorded.lanes) {
         for ack in record.acks() {
-            let pieces = lane.write(plan.seed, ack.sequence);
-            let length: u64 = pieces.iter().map(|piece| piece.length).sum();
-            let first = pieces.first().map(|piece| (piece.file, piece.offset, length));
+            let ranges = lane.write(plan.seed, ack.sequence);
+            let length: u64 = ranges.iter().map(|range| range.length).sum();
+            let first = ranges.first().map(|range| (range.file, range.offset, length));
             if first != Some((ack.file, ack.offset, ack.length)) {
-                return Err(strange(
-                    "speaks of writes that this program would not make: use the one that wrote them",
+                return Err(record_mismatch(
+                    "has writes that this version would not make: use the graven-disk that wrote it",
                 ));
             }
         }
@@ -152,28 +154,28 @@ fn check_record(plan: &Plan, witnessed: &Witnessed) -> Result<()> {
     Ok(())
 }
 
-fn strange(what: &str) -> Error {
+fn record_mismatch(what: &str) -> Error {
     Error::Wrong(format!("the record {what}"))
 }
 
-/// What must be there of a lane whose writes up to `last` were acknowledged.
+/// The ranges that must exist if the lane's writes up to `last` were acknowledged.
 fn expected(lane: &Lane, seed: u64, last: u64) -> Vec<Expected> {
     let of =
-        |sequence: u64| lane.write(seed, sequence).into_iter().map(move |piece| Expected { piece, sequence });
+        |sequence: u64| lane.write(seed, sequence).into_iter().map(move |range| Expected { range, sequence });
     match lane.pattern {
-        // One segment fewer than are kept: a write in flight may have removed the oldest.
+        // Skip the oldest segment, which a write in flight may have removed.
         Pattern::Append => {
             let segment = last.saturating_sub(1) / lane.blocks;
             let first = segment.saturating_sub(SEGMENTS - 2) * lane.blocks + 1;
             (first..=last).flat_map(of).collect()
         }
         Pattern::Create => (last.saturating_sub(FILES - WINDOW - 2).max(1)..=last).flat_map(of).collect(),
-        Pattern::Rename => (last.saturating_sub(REPLACED - 1).max(1)..=last).flat_map(of).collect(),
+        Pattern::Rename => (last.saturating_sub(RENAMED_FILES - 1).max(1)..=last).flat_map(of).collect(),
         Pattern::InPlace => {
             let mut found = BTreeMap::new();
             for sequence in (0..=last).rev() {
                 for expected in of(sequence) {
-                    found.entry(expected.piece.offset).or_insert(expected);
+                    found.entry(expected.range.offset).or_insert(expected);
                 }
                 if found.len() as u64 == lane.blocks {
                     break;
@@ -184,71 +186,71 @@ fn expected(lane: &Lane, seed: u64, last: u64) -> Vec<Expected> {
     }
 }
 
-/// Whether a write that was not acknowledged may have been under way to the same pages of 4096 bytes.
-fn in_flight(lane: &Lane, seed: u64, last: u64, piece: Piece) -> bool {
-    let pages = |piece: &Piece| (piece.offset / 4096, (piece.offset + piece.length - 1) / 4096);
-    let (first, end) = pages(&piece);
+/// Whether an unacknowledged write may have been in flight to the same 4096-byte pages.
+fn in_flight(lane: &Lane, seed: u64, last: u64, range: BlockRange) -> bool {
+    let pages = |range: &BlockRange| (range.offset / 4096, (range.offset + range.length - 1) / 4096);
+    let (first, end) = pages(&range);
     (last + 1..=last + WINDOW + 1).flat_map(|sequence| lane.write(seed, sequence)).any(|other| {
         let (from, to) = pages(&other);
-        other.file == piece.file && from <= end && to >= first
+        other.file == range.file && from <= end && to >= first
     })
 }
 
-fn look(folder: &Path, lane: &Lane, run: u64, expected: Expected) -> Result<Seen> {
-    let piece = expected.piece;
-    let count = usize::try_from(piece.length).expect("a block is small") / SECTOR;
-    let path = folder.join(lane.file_name(piece.file));
+fn read_range(run_dir: &Path, lane: &Lane, run: u64, expected: Expected) -> Result<Observed> {
+    let range = expected.range;
+    let count = usize::try_from(range.length).expect("a block is small") / SECTOR;
+    let path = run_dir.join(lane.file_name(range.file));
     let file = match File::open(&path) {
         Ok(file) => file,
-        Err(error) if is_ours(&error) => return Err(Error::io("open", &path)(error)),
+        Err(error) if is_process_error(&error) => return Err(Error::io("open", &path)(error)),
         Err(error) => {
             let (content, why) = match error.kind() {
                 io::ErrorKind::NotFound => (Content::Nothing, "no such file".to_owned()),
                 _ => (Content::Unreadable, format!("a file that cannot be opened: {error}")),
             };
-            return Ok(Seen { expected, sectors: vec![content; count], no_file: Some(why) });
+            return Ok(Observed { expected, sectors: vec![content; count], no_file: Some(why) });
         }
     };
     let sectors = (0..count as u64).map(|at| {
-        let offset = piece.offset + at * SECTOR as u64;
+        let offset = range.offset + at * SECTOR as u64;
         let mut bytes = [0; SECTOR];
         match read_sector(&file, offset, &mut bytes) {
             Ok(0) => Content::Nothing,
             Ok(_) => match Sector::decode(&bytes) {
-                Found::Zeros => Content::Zeros,
-                Found::Garbage => Content::Garbage,
-                Found::Sector(Sector { run: r, lane: l, file, offset: o, sequence, time })
-                    if (r, l, file, o) == (run, lane.number, piece.file, offset) =>
+                Decoded::Zeros => Content::Zeros,
+                Decoded::Garbage => Content::Garbage,
+                Decoded::Sector(Sector { run: r, lane: l, file, offset: o, sequence, time })
+                    if (r, l, file, o) == (run, lane.number, range.file, offset) =>
                 {
                     Content::Of { sequence, time }
                 }
-                Found::Sector(_) => Content::Foreign,
+                Decoded::Sector(_) => Content::Foreign,
             },
             Err(_) => Content::Unreadable,
         }
     });
-    Ok(Seen { sectors: sectors.collect(), expected, no_file: None })
+    Ok(Observed { sectors: sectors.collect(), expected, no_file: None })
 }
 
-/// Whether a failure is this process's, and says nothing about the disk.
-fn is_ours(error: &io::Error) -> bool {
+/// Whether the error is caused by this process's permissions or limits, and not by the disk.
+fn is_process_error(error: &io::Error) -> bool {
     let of_process = [Errno::ACCESS, Errno::PERM, Errno::MFILE, Errno::NFILE, Errno::NOMEM];
     error.raw_os_error().map(Errno::from_raw_os_error).is_some_and(|errno| of_process.contains(&errno))
 }
 
-/// Lets go of what the kernel remembers of the files: a disk alone may have lost its power, and the machine not.
-fn forget(folder: &Path) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+/// Evicts the files from the page cache, in case only the disk lost power and the machine did not.
+fn drop_page_cache(run_dir: &Path) {
+    for entry in std::fs::read_dir(run_dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_file())
             && let Ok(file) = File::open(entry.path())
         {
-            // Where that is refused, memory is believed.
+            // If this fails, reads may come from memory.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
     }
 }
 
-/// Bytes read; fewer than a sector only at the file's end.
+/// Returns the number of bytes read, which is less than a sector only at EOF.
 fn read_sector(file: &File, offset: u64, into: &mut [u8; SECTOR]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < SECTOR {
@@ -262,34 +264,34 @@ fn read_sector(file: &File, offset: u64, into: &mut [u8; SECTOR]) -> io::Result<
     Ok(filled)
 }
 
-/// What became of an acknowledged write; nothing if it is there, or if something newer is.
-fn judge(
+/// Classifies an acknowledged write. Returns `None` if it or a newer write is present.
+fn classify(
     lane: &Lane,
-    seen: &Seen,
+    observed: &Observed,
     time: Option<u64>,
     newest: &(u64, String),
     in_flight: bool,
 ) -> Option<Finding> {
-    let Expected { piece, sequence } = seen.expected;
+    let Expected { range, sequence } = observed.expected;
     let good = |content: &Content| match content {
         Content::Of { sequence: found, .. } => *found >= sequence,
-        // A write in flight may leave anything in its pages but what was there before the acknowledged one.
+        // A write in flight may leave anything in its pages, except the data from before the acknowledged write.
         Content::Garbage | Content::Unreadable | Content::Foreign => in_flight,
-        // Which is zeros, where files are new.
+        // In a new file, that older data is zeros.
         Content::Zeros => in_flight && lane.pattern == Pattern::InPlace,
         Content::Nothing => false,
     };
-    let bad: Vec<usize> = (0..seen.sectors.len()).filter(|at| !good(&seen.sectors[*at])).collect();
-    let &worst = bad.first()?;
+    let bad: Vec<usize> = (0..observed.sectors.len()).filter(|at| !good(&observed.sectors[*at])).collect();
+    let &first_bad = bad.first()?;
     let reordered = time.is_some_and(|time| newest.0 > time);
-    let unreadable = bad.iter().all(|at| seen.sectors[*at] == Content::Unreadable);
-    let kind = match bad.len() == seen.sectors.len() {
+    let unreadable = bad.iter().all(|at| observed.sectors[*at] == Content::Unreadable);
+    let kind = match bad.len() == observed.sectors.len() {
         _ if unreadable => Kind::Unreadable,
         false => Kind::Torn,
         true if reordered => Kind::Reordered,
         true => Kind::Lost,
     };
-    let mut found = match (&seen.no_file, seen.sectors[worst]) {
+    let mut found = match (&observed.no_file, observed.sectors[first_bad]) {
         (Some(why), _) => why.clone(),
         (_, Content::Of { sequence: 0, .. }) => "what was there before the first write".to_owned(),
         (_, Content::Of { sequence, time }) => format!("write {sequence}, begun at {}", seconds(time)),
@@ -300,34 +302,35 @@ fn judge(
         (_, Content::Unreadable) => "a read error".to_owned(),
     };
     if kind == Kind::Torn {
-        let whole_pages = piece.offset % 4096 == 0
-            && seen.sectors.chunks(8).enumerate().all(|(page, sectors)| {
+        let whole_pages = range.offset % 4096 == 0
+            && observed.sectors.chunks(8).enumerate().all(|(page, sectors)| {
                 let bad = bad.iter().filter(|at| **at / 8 == page).count();
                 bad == 0 || bad == sectors.len()
             });
         let unit = if whole_pages { "4 KiB" } else { "512 B" };
-        found = format!("{} of {} sectors, torn at {unit}; there is {found}", bad.len(), seen.sectors.len());
+        found =
+            format!("{} of {} sectors, torn at {unit}; there is {found}", bad.len(), observed.sectors.len());
     } else if kind == Kind::Reordered {
         found = format!("{found}, although {} (begun at {}) is there", newest.1, seconds(newest.0));
     }
     Some(Finding {
         kind,
         lane: lane.name(),
-        file: lane.file_name(piece.file),
-        offset: piece.offset,
-        length: piece.length,
+        file: lane.file_name(range.file),
+        offset: range.offset,
+        length: range.length,
         sequence,
         acknowledged_us: time,
         found,
     })
 }
 
-/// Files whose removal was durable when a write was acknowledged.
-fn returned(
-    folder: &Path,
+/// Finds files that exist although their removal was durable before an acknowledged write.
+fn find_reappeared(
+    run_dir: &Path,
     lane: &Lane,
     last: u64,
-    witnessed: &Witnessed,
+    recorded: &RecordedRun,
     findings: &mut Vec<Finding>,
 ) -> Result<()> {
     let first_kept = match lane.pattern {
@@ -336,18 +339,18 @@ fn returned(
         Pattern::Append => ((last - 1) / lane.blocks + 1).saturating_sub(SEGMENTS),
         Pattern::Create => (last + 1).saturating_sub(FILES),
     };
-    let entries = match std::fs::read_dir(folder) {
+    let entries = match std::fs::read_dir(run_dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        // Each file in it is a finding already.
-        Err(error) if !is_ours(&error) => return Ok(()),
-        Err(error) => return Err(Error::io("list", folder)(error)),
+        // Each expected file has already produced a finding.
+        Err(error) if !is_process_error(&error) => return Ok(()),
+        Err(error) => return Err(Error::io("list", run_dir)(error)),
     };
     for entry in entries {
         let name = match entry {
             Ok(entry) => entry.file_name(),
-            Err(error) if is_ours(&error) => return Err(Error::io("list", folder)(error)),
-            // Whoever is not listed has not returned; whoever is missed is looked for by name.
+            Err(error) if is_process_error(&error) => return Err(Error::io("list", run_dir)(error)),
+            // Only listed files can have reappeared. Missing files are detected by name.
             Err(_) => return Ok(()),
         };
         let Some(file) = name.to_str().and_then(|name| lane.file_of(name)) else { continue };
@@ -358,7 +361,7 @@ fn returned(
             Pattern::Create => file + FILES,
             _ => (file + SEGMENTS) * lane.blocks + 1,
         };
-        let record = &witnessed.lanes[lane.number as usize];
+        let record = &recorded.lanes[lane.number as usize];
         findings.push(Finding {
             kind: Kind::Returned,
             lane: lane.name(),
@@ -373,7 +376,7 @@ fn returned(
     Ok(())
 }
 
-/// For people.
+/// Formats microseconds as seconds.
 pub(crate) fn seconds(micros: u64) -> String {
     format!("{}.{:06} s", micros / 1_000_000, micros % 1_000_000)
 }
@@ -383,7 +386,7 @@ mod tests {
     use super::*;
     use crate::cut::plan::MIN_SIZE;
 
-    /// The lanes of both patterns whose blocks are not whole pages: 2,560 bytes, synced by fdatasync.
+    /// The fdatasync lane with this pattern. Its blocks of 2,560 bytes are not whole pages.
     fn lane(pattern: Pattern) -> Lane {
         let plan = Plan::new(SEED, MIN_SIZE).unwrap();
         plan.lanes.into_iter().find(|lane| lane.pattern == pattern && lane.block == 2560).unwrap()
@@ -392,14 +395,14 @@ mod tests {
     const SEED: u64 = 5;
 
     fn found(lane: &Lane, content: Content, in_flight: bool) -> Option<Kind> {
-        let piece = Piece { file: 0, offset: 0, length: lane.block };
+        let range = BlockRange { file: 0, offset: 0, length: lane.block };
         let sectors = vec![content; lane.block as usize / SECTOR];
-        let seen = Seen { expected: Expected { piece, sequence: 7 }, sectors, no_file: None };
-        judge(lane, &seen, Some(5), &(0, String::new()), in_flight).map(|finding| finding.kind)
+        let observed = Observed { expected: Expected { range, sequence: 7 }, sectors, no_file: None };
+        classify(lane, &observed, Some(5), &(0, String::new()), in_flight).map(|finding| finding.kind)
     }
 
     #[test]
-    fn a_write_in_flight_may_leave_anything_but_what_was_there_before() {
+    fn a_write_in_flight_may_leave_anything_except_older_data() {
         let (append, in_place) = (lane(Pattern::Append), lane(Pattern::InPlace));
         for content in [Content::Garbage, Content::Foreign, Content::Unreadable] {
             for lane in [&append, &in_place] {
@@ -409,7 +412,7 @@ mod tests {
         }
         assert_eq!(found(&in_place, Content::Zeros, true), None);
         assert_eq!(found(&in_place, Content::Zeros, false), Some(Kind::Lost));
-        // Zeros are what a file holds before it is appended to: the write is gone, whatever was in flight.
+        // Zeros are the contents before the append, so the write is lost whatever was in flight.
         assert_eq!(found(&append, Content::Zeros, true), Some(Kind::Lost));
         for lane in [&append, &in_place] {
             let older = Content::Of { sequence: 6, time: 1 };
@@ -421,18 +424,18 @@ mod tests {
     }
 
     #[test]
-    fn in_flight_is_what_shares_a_page_with_a_write_that_was_not_acknowledged() {
+    fn a_range_is_in_flight_if_it_shares_a_page_with_an_unacknowledged_write() {
         let lane = lane(Pattern::Append);
-        let piece = |sequence: u64| lane.write(SEED, sequence)[0];
-        // Write 2 begins in the page in which write 1 ends, and write 9 in a page of its own.
-        assert!(in_flight(&lane, SEED, 1, piece(1)));
-        assert_eq!((piece(8).offset + piece(8).length) % 4096, 0);
-        assert!(!in_flight(&lane, SEED, 8, piece(8)));
-        // What lies further back has nobody beside it.
-        assert!(!in_flight(&lane, SEED, 20, piece(1)));
-        // In another file neither.
+        let range = |sequence: u64| lane.write(SEED, sequence)[0];
+        // Write 2 starts in the page where write 1 ends. Write 9 starts on a page boundary.
+        assert!(in_flight(&lane, SEED, 1, range(1)));
+        assert_eq!((range(8).offset + range(8).length) % 4096, 0);
+        assert!(!in_flight(&lane, SEED, 8, range(8)));
+        // Older writes share no page with a write in flight.
+        assert!(!in_flight(&lane, SEED, 20, range(1)));
+        // Neither do writes in another file.
         let last = lane.blocks;
-        assert_ne!(piece(last).file, piece(last + 1).file);
-        assert!(!in_flight(&lane, SEED, last, piece(last)));
+        assert_ne!(range(last).file, range(last + 1).file);
+        assert!(!in_flight(&lane, SEED, last, range(last)));
     }
 }

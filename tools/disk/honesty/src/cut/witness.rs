@@ -1,4 +1,4 @@
-//! The witness: takes what was acknowledged, and says so once it is on its own disk.
+//! The witness: records acks on its own disk and confirms them once they are synced.
 
 use std::io::{self, BufReader, BufWriter, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,47 +9,46 @@ use std::time::Duration;
 
 use measure::{Error, Result, Stop, note, say};
 
-use super::book::Book;
-use super::record::{Line, Run, read_line};
+use super::protocol::{Line, Run, read_line};
+use super::record::RecordFile;
 
-/// A writer says something at least every few seconds; one that is silent for longer has lost its power.
-const SILENCE: Duration = Duration::from_secs(30);
-/// A writer that does not read.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Connections at a time.
-const CONNECTIONS: usize = 16;
-/// Lines that are synced together, at most.
-const BATCH: usize = 512;
+/// A writer sends a heartbeat every few seconds. One that is silent for this long has lost power.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Disconnects a writer that does not read.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_CONNECTIONS: usize = 16;
+/// The maximum number of lines per sync.
+const MAX_BATCH_LINES: usize = 512;
 
-/// Listens until somebody asks to end.
+/// Serves until a signal arrives.
 pub(crate) fn run(listen: &str, record: &Path, limit: u64) -> Result<()> {
     let stop = Stop::listen()?;
     let listener = TcpListener::bind(listen).map_err(|error| {
         Error::Usage(format!("--listen {listen}: {error}: give an address of this machine, as 0.0.0.0:7357"))
     })?;
-    let book = Book::open(record, limit)?;
+    let record_file = RecordFile::open(record, limit)?;
     let address = listener.local_addr().map_err(Error::io("listen on", Path::new(listen)))?;
     say(format_args!("listening on {address}, recording to {}", record.display()));
-    let book = Arc::new(Mutex::new(book));
-    std::thread::spawn(move || accept(&listener, &book));
-    // A line that is being written when the process ends is a torn tail, which readers expect.
+    let record_file = Arc::new(Mutex::new(record_file));
+    std::thread::spawn(move || accept(&listener, &record_file));
+    // Exiting during an append leaves a torn tail, which readers tolerate.
     while stop.sleep(Duration::from_secs(3600)).is_ok() {}
     Ok(())
 }
 
-fn accept(listener: &TcpListener, book: &Arc<Mutex<Book>>) {
+fn accept(listener: &TcpListener, record_file: &Arc<Mutex<RecordFile>>) {
     let open = Arc::new(AtomicUsize::new(0));
     for stream in listener.incoming() {
         let Ok(stream) = stream else { continue };
-        if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS {
+        if open.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
             open.fetch_sub(1, Ordering::Relaxed);
             let _ = (&stream).write_all(Line::No("too many connections".to_owned()).encode().as_bytes());
             continue;
         }
-        let (book, open) = (Arc::clone(book), Arc::clone(&open));
+        let (record_file, open) = (Arc::clone(record_file), Arc::clone(&open));
         std::thread::spawn(move || {
             let from = stream.peer_addr();
-            if let Err(error) = serve(&stream, &book) {
+            if let Err(error) = serve(&stream, &record_file) {
                 report(from, &error);
             }
             open.fetch_sub(1, Ordering::Relaxed);
@@ -60,44 +59,44 @@ fn accept(listener: &TcpListener, book: &Arc<Mutex<Book>>) {
 fn report(from: io::Result<SocketAddr>, error: &io::Error) {
     let from = from.map_or_else(|_| "a writer".to_owned(), |address| address.to_string());
     match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => note(format_args!("{from}: is silent")),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => note(format_args!("{from}: timed out")),
         _ => note(format_args!("{from}: {error}")),
     }
 }
 
-/// One connection, to its end.
-fn serve(stream: &TcpStream, book: &Mutex<Book>) -> io::Result<()> {
-    stream.set_read_timeout(Some(SILENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+/// Serves one connection until it closes.
+fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> {
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
+    stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
     stream.set_nodelay(true)?;
     let mut from = BufReader::new(stream);
-    let answer = |line: Line| (&*stream).write_all(line.encode().as_bytes());
-    let refuse = |reason: String| {
-        answer(Line::No(reason.clone()))?;
+    let respond = |line: Line| (&*stream).write_all(line.encode().as_bytes());
+    let reject = |reason: String| {
+        respond(Line::No(reason.clone()))?;
         Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     };
-    let run = match introduction(&mut from) {
+    let run = match read_handshake(&mut from) {
         Ok(Some(run)) => run,
-        Ok(None) => return show(stream, book),
-        Err(Refusal::Connection(error)) => return Err(error),
-        Err(Refusal::Reason(reason)) => return refuse(reason),
+        Ok(None) => return send_record(stream, record_file),
+        Err(HandshakeError::Connection(error)) => return Err(error),
+        Err(HandshakeError::Reason(reason)) => return reject(reason),
     };
     let id = run.id;
     let last = {
-        let mut book = book.lock().unwrap_or_else(PoisonError::into_inner);
-        book.append(&[Line::Run(run.clone())]).map(|()| {
-            let found = book.runs().get(id).expect("appended a moment ago");
+        let mut record_file = record_file.lock().unwrap_or_else(PoisonError::into_inner);
+        record_file.append(&[Line::Run(run.clone())]).map(|()| {
+            let found = record_file.runs().get(id).expect("appended above");
             found.lanes.iter().map(|lane| lane.last).collect()
         })
     };
     let last: Vec<u64> = match last {
         Ok(last) => last,
-        Err(reason) => return refuse(reason),
+        Err(reason) => return reject(reason),
     };
     if last.iter().all(|last| *last == 0) {
         note(format_args!("run {id:016x} on {} begins: {}", run.host, run.dir));
     }
-    answer(Line::Ok(last))?;
+    respond(Line::Ok(last))?;
     let mut acknowledged = 0;
     loop {
         let mut batch = Vec::new();
@@ -110,33 +109,33 @@ fn serve(stream: &TcpStream, book: &Mutex<Book>) -> io::Result<()> {
                 break;
             }
             match Line::decode(&line) {
-                Ok(Line::Beat) => {}
+                Ok(Line::Heartbeat) => {}
                 Ok(Line::Ack(ack)) if ack.run == id => batch.push(Line::Ack(ack)),
                 Ok(Line::End(run)) if run == id => batch.push(Line::End(run)),
-                Ok(_) => return refuse("a line out of place".to_owned()),
-                Err(what) => return refuse(what),
+                Ok(_) => return reject("unexpected line".to_owned()),
+                Err(what) => return reject(what),
             }
-            if from.buffer().is_empty() || batch.len() >= BATCH {
+            if from.buffer().is_empty() || batch.len() >= MAX_BATCH_LINES {
                 break;
             }
         }
         acknowledged += batch.iter().filter(|line| matches!(line, Line::Ack(_))).count() as u64;
-        let recorded = book.lock().unwrap_or_else(PoisonError::into_inner).append(&batch);
+        let recorded = record_file.lock().unwrap_or_else(PoisonError::into_inner).append(&batch);
         if let Err(reason) = recorded {
-            return refuse(reason);
+            return reject(reason);
         }
-        answer(Line::Recorded(acknowledged))?;
+        respond(Line::Recorded(acknowledged))?;
     }
 }
 
-enum Refusal {
+enum HandshakeError {
     Connection(io::Error),
     Reason(String),
 }
 
-/// The whole record, to somebody who verifies.
-fn show(stream: &TcpStream, book: &Mutex<Book>) -> io::Result<()> {
-    let mut content = book.lock().unwrap_or_else(PoisonError::into_inner).content()?;
+/// Sends the whole record to `verify`.
+fn send_record(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> {
+    let mut content = record_file.lock().unwrap_or_else(PoisonError::into_inner).content()?;
     let mut to = BufWriter::new(stream);
     let mut lines = 0;
     loop {
@@ -151,15 +150,15 @@ fn show(stream: &TcpStream, book: &Mutex<Book>) -> io::Result<()> {
     to.flush()
 }
 
-/// The first two lines: a run, or none where the record is asked for.
-fn introduction(from: &mut BufReader<&TcpStream>) -> std::result::Result<Option<Run>, Refusal> {
+/// Reads the first two lines. Returns the run, or `None` if the client requests the record.
+fn read_handshake(from: &mut BufReader<&TcpStream>) -> std::result::Result<Option<Run>, HandshakeError> {
     let mut next = || {
-        let line = read_line(from).map_err(Refusal::Connection)?;
-        Line::decode(&line).map_err(Refusal::Reason)
+        let line = read_line(from).map_err(HandshakeError::Connection)?;
+        Line::decode(&line).map_err(HandshakeError::Reason)
     };
     match (next()?, next()?) {
         (Line::Head, Line::Run(run)) => Ok(Some(run)),
         (Line::Head, Line::Fetch) => Ok(None),
-        _ => Err(Refusal::Reason("begin with the version and the run".to_owned())),
+        _ => Err(HandshakeError::Reason("begin with the version and the run".to_owned())),
     }
 }

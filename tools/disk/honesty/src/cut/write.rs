@@ -1,4 +1,4 @@
-//! The writer: all lanes at once, until the power is cut, the time is over or somebody asks to end.
+//! The writer: runs all lanes in parallel until the power is cut, the duration is over or a signal arrives.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -8,17 +8,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use measure::units::{bytes, number};
 use measure::{Error, Result, Stop, guard, note, say};
 
-use super::connection::Reporter;
-use super::folder::{About, Claim, FOLDER};
-use super::lane::Hands;
-use super::place::{Uptime, place};
+use super::lane::LaneWriter;
+use super::location::{Uptime, location};
 use super::plan::Plan;
-use super::record::Run;
+use super::protocol::Run;
+use super::reporter::Reporter;
+use super::run_dir::{RUN_DIR, RunDir, RunInfo};
 
-/// How often the state is told.
-const TELL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What was asked for.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) dir: PathBuf,
@@ -26,29 +24,29 @@ pub(crate) struct Request {
     pub(crate) size: u64,
     pub(crate) duration: Option<Duration>,
     pub(crate) seed: Option<u64>,
-    /// How long the witness may be away.
+    /// How long the witness may be unreachable.
     pub(crate) patience: Duration,
-    /// Remove what an earlier run left.
+    /// Remove the directory of an earlier run.
     pub(crate) clean: bool,
     pub(crate) allow_tmpfs: bool,
 }
 
-/// Writes until it ends; what was written stays, for `verify`.
+/// Leaves the written files in place for `verify`.
 pub(crate) fn run(request: &Request) -> Result<()> {
-    let plan = Plan::new(request.seed.unwrap_or_else(chance), request.size)?;
+    let plan = Plan::new(request.seed.unwrap_or_else(random), request.size)?;
     guard::check_dir(&request.dir, request.allow_tmpfs)?;
-    let folder = request.dir.join(FOLDER);
-    let earlier = match folder.symlink_metadata() {
+    let run_dir = request.dir.join(RUN_DIR);
+    let earlier = match run_dir.symlink_metadata() {
         Err(_) => None,
-        Ok(_) if request.clean => Some(Claim::earlier(&folder)?),
+        Ok(_) if request.clean => Some(RunDir::open(&run_dir)?),
         Ok(_) => {
             return Err(Error::Usage(format!(
                 "{} holds an earlier run: verify it first, or remove it with --clean",
-                folder.display()
+                run_dir.display()
             )));
         }
     };
-    let freed = earlier.as_ref().map_or(Ok(0), Claim::bytes)?;
+    let freed = earlier.as_ref().map_or(Ok(0), RunDir::bytes)?;
     guard::check_space(
         &request.dir,
         request.size.saturating_sub(freed),
@@ -56,41 +54,42 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     )?;
     let stop = Stop::listen()?;
     let run = Run {
-        id: chance(),
+        id: random(),
         seed: plan.seed,
         size: plan.size,
         begun: SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
-        lanes: u32::try_from(plan.lanes.len()).expect("a dozen"),
+        lanes: u32::try_from(plan.lanes.len()).expect("a plan has twelve lanes"),
         host: host(),
-        dir: place(&request.dir),
+        dir: location(&request.dir),
     };
     let reporter = Reporter::connect(&request.witness, run.clone(), request.patience)?;
     note(format_args!(
         "run {:016x}: writes to {}, at most {}, until the power is cut; seed {}",
         run.id,
-        folder.display(),
+        run_dir.display(),
         bytes(plan.size),
         plan.seed
     ));
-    // The evidence of the run before goes only once nothing can be refused any more.
-    earlier.map_or(Ok(()), Claim::remove)?;
+    // Remove the evidence of the previous run only after all checks have passed.
+    earlier.map_or(Ok(()), RunDir::remove)?;
     let begun = Instant::now();
-    // Held until this returns; what cannot be claimed is somebody else's, and stays as it is.
-    let claim = Claim::make(&folder)?;
-    let hands = match prepare(&folder, &claim, &plan, &run, begun) {
-        Ok(hands) => hands,
+    // The lock is held until this function returns. A directory that cannot be locked belongs to another process and is
+    // left alone.
+    let locked_dir = RunDir::create(&run_dir)?;
+    let writers = match prepare(&run_dir, &locked_dir, &plan, &run, begun) {
+        Ok(writers) => writers,
         Err(error) => {
-            // Nothing was acknowledged yet.
-            let _ = claim.remove();
+            // No write has been acknowledged yet.
+            let _ = locked_dir.remove();
             return Err(error);
         }
     };
     say(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
-    let failure = work(hands, &reporter, &stop, request.duration);
+    let failure = run_lanes(writers, &reporter, &stop, request.duration);
     if let Some((lane, error)) = failure {
-        // As after a cut: what was acknowledged is to be there.
+        // Treat it like a power cut: the acknowledged writes must still exist.
         let recorded = reporter.recorded();
         return Err(Error::Wrong(format!(
             "lane {lane} cannot write ({error}) after {recorded} recorded writes: what is there can still be verified"
@@ -100,30 +99,36 @@ pub(crate) fn run(request: &Request) -> Result<()> {
         .finish()
         .map_err(|why| Error::Wrong(format!("{why}: what was written until then can still be verified")));
     recorded?;
-    note(format_args!("run {:016x} ended without a cut; {} stays for verify", run.id, folder.display()));
+    note(format_args!("run {:016x} ended without a cut; {} stays for verify", run.id, run_dir.display()));
     Ok(())
 }
 
-/// Makes and syncs what must be there before the first write.
-fn prepare(folder: &Path, claim: &Claim, plan: &Plan, run: &Run, begun: Instant) -> Result<Vec<Hands>> {
-    claim.describe(&About { run: run.clone(), uptime: Uptime::now(folder) })?;
-    let mut hands = Vec::new();
+/// Creates and syncs the files that must exist before the first write.
+fn prepare(
+    run_dir: &Path,
+    locked_dir: &RunDir,
+    plan: &Plan,
+    run: &Run,
+    begun: Instant,
+) -> Result<Vec<LaneWriter>> {
+    locked_dir.write_info(&RunInfo { run: run.clone(), uptime: Uptime::now(run_dir) })?;
+    let mut writers = Vec::new();
     for lane in &plan.lanes {
-        let mut lane = Hands::new(folder, *lane, run.id, plan.seed, begun);
-        if let Some(refused) = lane.prepare().map_err(Error::io("write to", folder))? {
-            note(refused);
+        let mut lane = LaneWriter::new(run_dir, *lane, run.id, plan.seed, begun);
+        if let Some(notice) = lane.prepare().map_err(Error::io("write to", run_dir))? {
+            note(notice);
         }
-        hands.push(lane);
+        writers.push(lane);
     }
-    for dir in folder.ancestors().take(2) {
+    for dir in run_dir.ancestors().take(2) {
         files::sync_dir(dir).map_err(Error::io("sync", dir))?;
     }
-    Ok(hands)
+    Ok(writers)
 }
 
-/// Runs the lanes until one of them fails, or the end.
-fn work(
-    hands: Vec<Hands>,
+/// Runs the lanes until one fails or the run ends. Returns the name and error of a failed lane.
+fn run_lanes(
+    writers: Vec<LaneWriter>,
     reporter: &Reporter,
     stop: &Stop,
     duration: Option<Duration>,
@@ -131,21 +136,21 @@ fn work(
     let begun = Instant::now();
     let over = || stop.check().is_err() || duration.is_some_and(|duration| begun.elapsed() >= duration);
     std::thread::scope(|scope| {
-        let lanes: Vec<_> = hands
+        let lanes: Vec<_> = writers
             .into_iter()
-            .map(|mut hands| {
+            .map(|mut writers| {
                 let over = &over;
                 scope.spawn(move || {
                     for sequence in 1.. {
                         if over() {
                             break;
                         }
-                        match hands.write(sequence) {
+                        match writers.write(sequence) {
                             Ok(ack) if reporter.acknowledge(ack) => {}
                             Ok(_) => break,
                             Err(error) => {
                                 reporter.stop();
-                                return Some((hands.lane.name(), error));
+                                return Some((writers.lane.name(), error));
                             }
                         }
                     }
@@ -153,13 +158,13 @@ fn work(
                 })
             })
             .collect();
-        let mut told = Instant::now();
+        let mut reported_at = Instant::now();
         while !lanes.iter().all(|lane| lane.is_finished()) {
             std::thread::sleep(Duration::from_millis(20));
             if over() || reporter.failure().is_some() {
                 reporter.stop();
-            } else if told.elapsed() >= TELL {
-                told = Instant::now();
+            } else if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
                 note(format_args!("{} writes recorded", number(reporter.recorded() as f64)));
             }
         }
@@ -167,8 +172,8 @@ fn work(
     })
 }
 
-/// Eight bytes of the kernel's.
-fn chance() -> u64 {
+/// A random number from the kernel.
+fn random() -> u64 {
     let mut bytes = [0; 8];
     match File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes)) {
         Ok(()) => u64::from_le_bytes(bytes),

@@ -1,31 +1,31 @@
-//! What the matrix found, as it stands in the document.
+//! The results of the `matrix` phase, as stored in the report.
 
 use measure::units::percent;
 use serde::{Deserialize, Serialize};
 use wal::{Method, Probe};
 
-use super::Way;
+use super::WriteMethod;
 
-/// Everything measured.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Matrix {
-    /// Of the order in which cells were visited.
+    /// The seed for the order of the visits.
     pub(crate) seed: u64,
     pub(crate) rounds: usize,
     pub(crate) cells: Vec<Cell>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) picked: Option<Picked>,
+    pub(crate) picked: Option<ProbePick>,
 }
 
-/// How the space that is written to came to be.
+/// The allocation state of the space that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Extents {
-    /// Written before: a write changes no metadata. The log's segments are so.
+    /// Written before, so a write changes no metadata. Graven's log segments are like this.
     Written,
-    /// Allocated and never written (`fallocate`): the file system notes each first write. etcd's segments are so.
+    /// Allocated with `fallocate` but not written, so each first write changes metadata. etcd's log segments are like
+    /// this.
     Unwritten,
-    /// A hole: each write allocates.
+    /// A hole, so each write allocates.
     Sparse,
 }
 
@@ -41,47 +41,46 @@ impl Extents {
     }
 }
 
-/// One combination.
+/// One combination of extent state, method and write size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Cell {
     pub(crate) extents: Extents,
-    pub(crate) way: Way,
-    /// Of one write.
+    pub(crate) way: WriteMethod,
+    /// The size of a write.
     pub(crate) bytes: usize,
     #[serde(flatten)]
     pub(crate) outcome: Outcome,
 }
 
-/// What came of it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
     Measured(Measured),
-    /// Why it cannot be done here.
+    /// Why the combination is unsupported here.
     NotPossible(String),
 }
 
-/// Figures of a cell; times in microseconds.
+/// The figures of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measured {
-    /// Of the visits' medians, the median...
+    /// The median of the per-visit medians.
     pub(crate) median_us: f64,
-    /// ...and the interval that holds the true one...
+    /// The confidence interval of that median.
     pub(crate) low_us: f64,
     pub(crate) high_us: f64,
-    /// ...in this share of cases.
+    /// The confidence level of the interval.
     pub(crate) coverage: f64,
-    /// Of all writes.
+    /// The p99 over all writes.
     pub(crate) p99_us: f64,
-    /// Durable writes a second; median of the visits.
+    /// Durable writes per second, as the median over the visits.
     pub(crate) per_second: f64,
-    /// Counted writes.
+    /// The number of measured writes.
     pub(crate) writes: u64,
     pub(crate) visits: usize,
 }
 
 impl Measured {
-    /// By how much of the median the interval reaches to its farther side.
+    /// The larger distance from the median to an end of the interval, relative to the median.
     pub(crate) fn spread(&self) -> f64 {
         (self.high_us - self.median_us).max(self.median_us - self.low_us) / self.median_us
     }
@@ -97,46 +96,49 @@ impl Cell {
 }
 
 impl Matrix {
-    pub(crate) fn find(&self, extents: Extents, way: Way, bytes: usize) -> Option<&Cell> {
+    pub(crate) fn find(&self, extents: Extents, way: WriteMethod, bytes: usize) -> Option<&Cell> {
         self.cells.iter().find(|cell| cell.extents == extents && cell.way == way && cell.bytes == bytes)
     }
 }
 
-/// What the log's own probe picks at a start, and what the matrix says to that.
+/// Compares the sync method that the log's startup probe picks with the matrix.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Picked {
-    /// By the log's probe; none where it could not decide.
-    pub(crate) way: Option<Way>,
-    /// The fastest of the log's methods at 4 KiB of written space, by the matrix.
-    pub(crate) fastest: Option<Way>,
-    /// Whether the picked one is the fastest, or not clearly slower.
+pub(crate) struct ProbePick {
+    /// The pick of the probe, or `None` if it was undecided.
+    pub(crate) way: Option<WriteMethod>,
+    /// The fastest of the log's methods in the matrix, for 4 KiB in written space.
+    pub(crate) fastest: Option<WriteMethod>,
+    /// Whether the pick is the fastest method or not clearly slower.
     pub(crate) agrees: bool,
-    /// In a sentence.
+    /// The result as a sentence.
     pub(crate) text: String,
 }
 
-/// Of one block, as the probe's.
+/// The write size of the probe.
 const PROBED_BYTES: usize = 4096;
-/// The log's methods.
-const LOG: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
-/// The probe's own margin: within it the order of preference decides.
+const LOG_METHODS: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
+/// The probe's own margin, within which its order of preference decides.
 const MARGIN: f64 = 0.10;
 
-impl Picked {
-    /// What the rest of a run uses: the probe's, unless another is clearly faster. None where neither knows.
+impl ProbePick {
+    /// The method for the rest of the run: the probe's pick, unless another is clearly faster. `None` if neither has a
+    /// result.
     pub(crate) fn method(&self) -> Option<Method> {
         let way = if self.agrees { self.way } else { self.fastest.or(self.way) };
-        LOG.into_iter().find(|&method| way.is_some() && Way::of_log(method) == way)
+        LOG_METHODS.into_iter().find(|&method| way.is_some() && WriteMethod::from_log_method(method) == way)
     }
 
-    pub(crate) fn of(probe: &Probe, matrix: &Matrix) -> Picked {
-        let way = Way::of_log(probe.picked);
+    pub(crate) fn of(probe: &Probe, matrix: &Matrix) -> ProbePick {
+        let way = WriteMethod::from_log_method(probe.picked);
         let cell = |way| matrix.find(Extents::Written, way, PROBED_BYTES).and_then(Cell::measured);
-        let measured = LOG.into_iter().filter_map(Way::of_log).filter_map(|way| Some((way, *cell(way)?)));
-        let mut measured: Vec<(Way, Measured)> = measured.collect();
+        let measured = LOG_METHODS
+            .into_iter()
+            .filter_map(WriteMethod::from_log_method)
+            .filter_map(|way| Some((way, *cell(way)?)));
+        let mut measured: Vec<(WriteMethod, Measured)> = measured.collect();
         measured.sort_by(|a, b| a.1.median_us.total_cmp(&b.1.median_us));
         let fastest = measured.first().copied();
-        // Its interval reaches into the winner's: of two such nobody knows which is faster.
+        // The runner-up, if its interval overlaps that of the winner.
         let equal = measured
             .get(1)
             .filter(|(_, second)| fastest.is_some_and(|(_, first)| second.low_us <= first.high_us));
@@ -148,7 +150,7 @@ impl Picked {
             (Some(way), Some((best, figures))) => match cell(way) {
                 Some(own) => {
                     let slower = own.median_us / figures.median_us - 1.0;
-                    // Intervals that meet say that the two cannot be told apart.
+                    // Overlapping intervals mean that the difference is not significant.
                     let agrees = slower <= MARGIN || own.low_us <= figures.high_us;
                     let name = way.name();
                     let text = if way == best {
@@ -190,7 +192,7 @@ impl Picked {
                 }
             },
         };
-        Picked { way, fastest: fastest.map(|(way, _)| way), agrees, text }
+        ProbePick { way, fastest: fastest.map(|(way, _)| way), agrees, text }
     }
 }
 
@@ -198,8 +200,8 @@ impl Picked {
 mod tests {
     use super::*;
 
-    fn matrix(medians: [(Way, f64); 4]) -> Matrix {
-        let cell = |(way, median_us): (Way, f64)| Cell {
+    fn matrix(medians: [(WriteMethod, f64); 4]) -> Matrix {
+        let cell = |(way, median_us): (WriteMethod, f64)| Cell {
             extents: Extents::Written,
             way,
             bytes: PROBED_BYTES,
@@ -222,22 +224,22 @@ mod tests {
         let probe = |picked| Probe { rows: Vec::new(), picked };
         let table = |direct, dsync, fdatasync, ring| {
             matrix([
-                (Way::DirectDsync, direct),
-                (Way::Dsync, dsync),
-                (Way::Fdatasync, fdatasync),
-                (Way::Ring, ring),
+                (WriteMethod::DirectDsync, direct),
+                (WriteMethod::Dsync, dsync),
+                (WriteMethod::Fdatasync, fdatasync),
+                (WriteMethod::Ring, ring),
             ])
         };
-        let picked = Picked::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 85.0));
-        assert!(picked.agrees && picked.fastest == Some(Way::DirectDsync), "{picked:?}");
-        let picked = Picked::of(&probe(Method::DirectDsync), &table(88.0, 90.0, 100.0, 81.0));
-        assert!(picked.agrees && picked.fastest == Some(Way::Ring), "{picked:?}");
-        let told = Picked::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 85.0));
-        assert!(told.text.ends_with("finds none of the log's methods faster"), "{told:?}");
-        let alike = Picked::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 82.0));
-        assert!(alike.text.ends_with("but cannot tell it from ring"), "{alike:?}");
-        // A planted disagreement.
-        let picked = Picked::of(&probe(Method::DirectDsync), &table(160.0, 90.0, 100.0, 150.0));
+        let picked = ProbePick::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 85.0));
+        assert!(picked.agrees && picked.fastest == Some(WriteMethod::DirectDsync), "{picked:?}");
+        let picked = ProbePick::of(&probe(Method::DirectDsync), &table(88.0, 90.0, 100.0, 81.0));
+        assert!(picked.agrees && picked.fastest == Some(WriteMethod::Ring), "{picked:?}");
+        let distinct = ProbePick::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 85.0));
+        assert!(distinct.text.ends_with("finds none of the log's methods faster"), "{distinct:?}");
+        let similar = ProbePick::of(&probe(Method::DirectDsync), &table(80.0, 90.0, 100.0, 82.0));
+        assert!(similar.text.ends_with("but cannot tell it from ring"), "{similar:?}");
+        // The matrix contradicts the probe.
+        let picked = ProbePick::of(&probe(Method::DirectDsync), &table(160.0, 90.0, 100.0, 150.0));
         assert!(!picked.agrees && picked.text.contains("dsync is 77.8 % faster"), "{picked:?}");
         assert!(picked.text.contains("--wal-sync-method dsync,"), "{picked:?}");
         assert_eq!(
@@ -245,11 +247,11 @@ mod tests {
             Some(Method::Dsync),
             "the rest of the run is measured with the faster one"
         );
-        let undecided = Picked::of(&probe(Method::Auto), &table(80.0, 90.0, 100.0, 85.0));
+        let undecided = ProbePick::of(&probe(Method::Auto), &table(80.0, 90.0, 100.0, 85.0));
         assert_eq!(undecided.method(), Some(Method::DirectDsync));
-        assert_eq!(Picked::of(&probe(Method::Auto), &Matrix::default()).method(), None);
-        assert_eq!(Picked::of(&probe(Method::Dsync), &Matrix::default()).method(), Some(Method::Dsync));
-        assert!(!Picked::of(&probe(Method::Auto), &table(1.0, 1.0, 1.0, 1.0)).agrees);
-        assert!(!Picked::of(&probe(Method::Dsync), &Matrix::default()).agrees);
+        assert_eq!(ProbePick::of(&probe(Method::Auto), &Matrix::default()).method(), None);
+        assert_eq!(ProbePick::of(&probe(Method::Dsync), &Matrix::default()).method(), Some(Method::Dsync));
+        assert!(!ProbePick::of(&probe(Method::Auto), &table(1.0, 1.0, 1.0, 1.0)).agrees);
+        assert!(!ProbePick::of(&probe(Method::Dsync), &Matrix::default()).agrees);
     }
 }

@@ -1,35 +1,35 @@
-//! What the kernel counted on the devices over some time, put together from slices.
+//! Sums the kernel's device counters over several intervals.
 
 use std::time::{Duration, Instant};
 
 use measure::Result;
 use measure::disks::Counts;
 
-/// Each device's counts, in one order.
-pub(super) type AllCounts = Vec<Option<Counts>>;
+/// The counters of each device, always in the same order.
+pub(super) type DeviceCounts = Vec<Option<Counts>>;
 
-/// Slices of one kind.
+/// The sum of several intervals.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Stretch {
+pub(super) struct Intervals {
     pub(super) time: Duration,
-    /// By device; none where the kernel did not say in one of the slices.
-    pub(super) counts: AllCounts,
+    /// Per device. `None` if a counter was unavailable in any interval.
+    pub(super) counts: DeviceCounts,
 }
 
-impl Stretch {
-    /// One more slice: the time of `what`.
-    pub(super) fn over<T>(
+impl Intervals {
+    /// Runs `work` and adds its interval.
+    pub(super) fn measure_during<T>(
         &mut self,
-        counts: &dyn Fn() -> AllCounts,
-        what: impl FnOnce() -> Result<T>,
+        counts: &dyn Fn() -> DeviceCounts,
+        work: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        let (before, begun) = (counts(), Instant::now());
-        let done = what()?;
-        self.add(begun.elapsed(), &before, &counts());
+        let (before, started) = (counts(), Instant::now());
+        let done = work()?;
+        self.add(started.elapsed(), &before, &counts());
         Ok(done)
     }
 
-    /// One more slice, from the counts at its begin and at its end.
+    /// Adds an interval, given the counters at its start and end.
     pub(super) fn add(&mut self, time: Duration, before: &[Option<Counts>], after: &[Option<Counts>]) {
         let each = before.iter().zip(after).map(|(before, after)| Some(after.as_ref()?.since((*before)?)));
         self.counts = match self.time.is_zero() {
@@ -39,8 +39,9 @@ impl Stretch {
         self.time += time;
     }
 
-    /// What would have been counted in as long as `other` took: what others do, if this is a stretch without syncs.
-    pub(super) fn scaled_to(&self, other: &Stretch) -> AllCounts {
+    /// Scales the counts to the duration of `other`. Applied to idle intervals, this estimates the I/O of other
+    /// processes.
+    pub(super) fn scaled_to(&self, other: &Intervals) -> DeviceCounts {
         let times = other.time.as_secs_f64() / self.time.as_secs_f64().max(1e-9);
         let scaled = |count: u64| (count as f64 * times).round() as u64;
         let each = self.counts.iter().map(|counts| {
@@ -66,13 +67,13 @@ fn plus(one: Counts, other: Counts) -> Counts {
 mod tests {
     use super::*;
 
-    fn counts(writes: u64) -> AllCounts {
+    fn counts(writes: u64) -> DeviceCounts {
         vec![Some(Counts { writes, written_bytes: 0, flushes: Some(2 * writes) }), None]
     }
 
     #[test]
-    fn slices_add_up_and_are_scaled() {
-        let (mut idle, mut syncs) = (Stretch::default(), Stretch::default());
+    fn sums_and_scales_intervals() {
+        let (mut idle, mut syncs) = (Intervals::default(), Intervals::default());
         idle.add(Duration::from_millis(250), &counts(10), &counts(20));
         idle.add(Duration::from_millis(250), &counts(100), &counts(130));
         syncs.add(Duration::from_secs(2), &counts(20), &counts(100));

@@ -1,4 +1,4 @@
-//! Where a run writes: which file system, to know it again after a cut, and whether there was a cut at all.
+//! Identifies the file system of a run across reboots, and detects whether there was a reboot.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -7,21 +7,21 @@ use std::path::Path;
 use measure::Mount;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 
-/// A directory's path, and which file system is mounted there.
-pub(crate) fn place(dir: &Path) -> String {
+/// The path of a directory and the identity of its file system.
+pub(crate) fn location(dir: &Path) -> String {
     let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let mount = Mount::of(Path::new("/"), &path);
     let what = mount.map_or_else(String::new, |mount| {
-        // Devices may have other names after the next boot.
-        let identity = uuid(&path, &mount).or_else(|| own_number(&path, &mount)).unwrap_or(mount.source);
+        // Device names may change after a reboot.
+        let identity = uuid(&path, &mount).or_else(|| fsid(&path, &mount)).unwrap_or(mount.source);
         format!("{} {identity}", mount.kind)
     });
     format!("{} ({what})", path.display())
 }
 
-/// As udev has read it off the device.
+/// The UUID that udev has read from the device.
 fn uuid(path: &Path, mount: &Mount) -> Option<String> {
-    // btrfs has device numbers of its own.
+    // btrfs uses virtual device numbers, so try the mount source too.
     let numbers = [fs::metadata(path).ok().map(|found| found.dev()), number(Path::new(&mount.source))];
     let links = fs::read_dir("/dev/disk/by-uuid").ok()?;
     links.filter_map(Result::ok).find_map(|link| {
@@ -34,24 +34,24 @@ fn number(device: &Path) -> Option<u64> {
     fs::metadata(device).ok().map(|found| found.rdev()).filter(|number| *number != 0)
 }
 
-/// Where there is no udev: file systems that make their number of the UUID. Others make it of the device's.
-fn own_number(path: &Path, mount: &Mount) -> Option<String> {
-    let makes = ["ext2", "ext3", "ext4", "btrfs"].contains(&mount.kind.as_str());
-    let number = statvfs(path).ok().filter(|_| makes)?.f_fsid;
+/// The fallback without udev. Only these file systems derive their fsid from the UUID; others use the device number.
+fn fsid(path: &Path, mount: &Mount) -> Option<String> {
+    let is_from_uuid = ["ext2", "ext3", "ext4", "btrfs"].contains(&mount.kind.as_str());
+    let number = statvfs(path).ok().filter(|_| is_from_uuid)?.f_fsid;
     (number != 0).then(|| format!("{number:016x}"))
 }
 
-/// Since when what is written may have stayed in memory: while both are the same, no power was cut that a disk could show.
+/// Identifies a boot and a mount. While both are unchanged, written data may still be in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Uptime {
-    /// The kernel's name for this boot.
+    /// The kernel's boot id.
     pub(crate) boot: String,
-    /// Its number for the mount. From Linux 6.8 on it is never given twice; before, a mount may get that of the one before.
+    /// The mount id. It is unique since Linux 6.8; older kernels may reuse it.
     pub(crate) mount: u64,
 }
 
 impl Uptime {
-    /// Of this machine, and the mount that holds a directory.
+    /// The current boot and the mount that contains `dir`.
     pub(crate) fn now(dir: &Path) -> Option<Uptime> {
         /// `STATX_MNT_ID_UNIQUE`
         const UNIQUE: StatxFlags = StatxFlags::from_bits_retain(0x4000);
@@ -66,10 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_place_twice_and_two_places() {
+    fn identifies_directories_and_mounts() {
         let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        assert_eq!(place(one.path()), place(one.path()));
-        assert_ne!(place(one.path()), place(other.path()));
+        assert_eq!(location(one.path()), location(one.path()));
+        assert_ne!(location(one.path()), location(other.path()));
         let uptime = Uptime::now(one.path()).unwrap();
         assert_eq!(Uptime::now(other.path()), Some(uptime.clone()), "one boot, one mount");
         let other_mount = Uptime::now(Path::new("/proc")).unwrap();
@@ -78,13 +78,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_is_known_by_more_than_its_devices_name() {
+    fn file_system_identity_survives_a_device_rename() {
         let dir = tempfile::tempdir().unwrap();
         let mount = Mount::of(Path::new("/"), &dir.path().canonicalize().unwrap()).unwrap();
         if mount.kind == "ext4" {
-            assert!(!place(dir.path()).contains("/dev/"), "{}", place(dir.path()));
+            assert!(!location(dir.path()).contains("/dev/"), "{}", location(dir.path()));
         }
         let renamed = Mount { source: "/dev/renamed".to_owned(), ..mount.clone() };
-        assert_eq!(own_number(dir.path(), &mount), own_number(dir.path(), &renamed));
+        assert_eq!(fsid(dir.path(), &mount), fsid(dir.path(), &renamed));
     }
 }

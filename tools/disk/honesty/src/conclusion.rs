@@ -1,126 +1,128 @@
-//! `honesty verify`: what a folder and the witness's record come to.
+//! `honesty verify`: selects the run, verifies it and prints the conclusion.
 
 use std::path::Path;
 
 use measure::{Error, Format, Result, note, say};
 
 use super::Judgment;
-use super::cut::book::{Runs, Witnessed};
-use super::cut::folder::{self, Claim, FOLDER};
-use super::cut::place::{Uptime, place};
+use super::cut::location::{Uptime, location};
+use super::cut::record::{RecordedRun, Runs};
+use super::cut::run_dir::{self, RUN_DIR, RunDir};
 use super::cut::verify::{Finding, Kind, Verdict, seconds, verify};
 
-/// Findings that are shown one by one.
-const SHOWN: usize = 20;
+/// Further findings are only counted.
+const MAX_SHOWN: usize = 20;
 
-/// What verify was asked for.
-pub(super) struct Asked<'a> {
+pub(super) struct VerifyOptions<'a> {
     pub(super) run: Option<u64>,
     pub(super) no_reboot: bool,
     pub(super) json: Option<&'a Path>,
     pub(super) clean: bool,
-    /// Of the JSON.
+    /// The format name and version of the JSON report.
     pub(super) format: Format,
 }
 
-/// Compares, and tells.
-pub(super) fn judge(dir: &Path, runs: &Runs, asked: &Asked<'_>) -> Result<Judgment> {
-    let folder = dir.join(FOLDER);
-    let there = folder.is_dir();
-    let about = folder::about(&folder)?;
-    let own = about.as_ref().map(|about| about.run.id);
-    let witnessed = select(dir, runs, asked.run, own)?;
-    let id = witnessed.run.id;
-    if witnessed.acknowledged() == 0 {
+/// Verifies the run in `dir` against the record and prints the result.
+pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Result<Judgment> {
+    let run_dir = dir.join(RUN_DIR);
+    let exists = run_dir.is_dir();
+    let info = run_dir::read_info(&run_dir)?;
+    let stored = info.as_ref().map(|info| info.run.id);
+    let recorded = select(dir, runs, options.run, stored)?;
+    let id = recorded.run.id;
+    if recorded.acknowledged() == 0 {
         return Err(Error::Usage(format!(
             "run {id:016x} acknowledged nothing: write for longer before the cut"
         )));
     }
-    if !there && witnessed.run.dir != place(dir) {
+    if !exists && recorded.run.dir != location(dir) {
         return Err(Error::Usage(format!(
-            "{} has no {FOLDER}; the run was in {}: mount it there and verify that",
+            "{} has no {RUN_DIR}; the run was in {}: mount it there and verify that",
             dir.display(),
-            witnessed.run.dir
+            recorded.run.dir
         )));
     }
-    let verdict = verify(&folder, witnessed)?;
-    let uptime = about.and_then(|about| about.uptime);
-    let was_up = !asked.no_reboot && uptime.is_some() && uptime == Uptime::now(&folder);
-    // Who names the run knows that it is not the last one.
-    let later: Vec<&Witnessed> = runs.later(witnessed).filter(|_| asked.run.is_none()).collect();
+    let verdict = verify(&run_dir, recorded)?;
+    let uptime = info.and_then(|info| info.uptime);
+    let was_up = !options.no_reboot && uptime.is_some() && uptime == Uptime::now(&run_dir);
+    // With `--run`, the user has confirmed that later runs do not matter.
+    let later: Vec<&RecordedRun> = runs.later(recorded).filter(|_| options.run.is_none()).collect();
     let conclusion = Conclusion::of(&verdict, &later, was_up);
     let judgment = conclusion.judgment();
-    tell(&verdict, witnessed, there);
+    print_findings(&verdict, recorded, exists);
     say(conclusion.text(&verdict));
-    if let Some(json) = asked.json {
-        let document = document(&verdict, witnessed, &conclusion, asked.format);
+    if let Some(json) = options.json {
+        let document = document(&verdict, recorded, &conclusion, options.format);
         let mut text = serde_json::to_vec_pretty(&document).expect("plain data");
         text.push(b'\n');
         std::fs::write(json, text).map_err(Error::io("write", json))?;
     }
-    if judgment == Judgment::Honest && asked.clean && there {
-        Claim::earlier(&folder)?.remove()?;
+    if judgment == Judgment::Honest && options.clean && exists {
+        RunDir::open(&run_dir)?.remove()?;
     }
     Ok(judgment)
 }
 
-/// The run in question: the one asked for, the folder's own, or the only one that was in this directory.
-fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, own: Option<u64>) -> Result<&'r Witnessed> {
+/// Selects the requested run, else the one in the run directory, else the last run at this location, else the record's
+/// only run.
+fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>) -> Result<&'r RecordedRun> {
     let missing =
         |id: u64| Error::Usage(format!("the record has no run {id:016x}: give the record of that run"));
-    if let Some(id) = run.or(own) {
-        let own = own.unwrap_or(id);
-        if own != id {
-            return Err(Error::Usage(format!("{} holds run {own:016x}, not {id:016x}", dir.display())));
+    if let Some(id) = run.or(stored) {
+        let stored = stored.unwrap_or(id);
+        if stored != id {
+            return Err(Error::Usage(format!("{} holds run {stored:016x}, not {id:016x}", dir.display())));
         }
         return runs.get(id).ok_or_else(|| missing(id));
     }
-    let here = place(dir);
+    let here = location(dir);
     let candidates = runs.iter().filter(|found| found.run.dir == here);
-    // An earlier run in the same place was verified or removed before the next could begin.
+    // Earlier runs at this location were verified or removed before the last one could start.
     let last = candidates.max_by_key(|found| found.number);
     let only = runs.iter().next().filter(|_| runs.iter().count() == 1);
     last.or(only).ok_or_else(|| {
-        Error::Usage(format!("{} has no {FOLDER}, and the record no run there: give --run ID", dir.display()))
+        Error::Usage(format!(
+            "{} has no {RUN_DIR}, and the record no run there: give --run ID",
+            dir.display()
+        ))
     })
 }
 
-fn tell(verdict: &Verdict, witnessed: &Witnessed, there: bool) {
-    let run = &witnessed.run;
+fn print_findings(verdict: &Verdict, recorded: &RecordedRun, exists: bool) {
+    let run = &recorded.run;
     say(format_args!(
         "run {:016x} on {}, {}: {} acknowledged writes, {} of them still to be seen; {} more were in flight",
         run.id, run.host, run.dir, verdict.acknowledged, verdict.looked_at, verdict.beyond
     ));
-    if witnessed.ended {
+    if recorded.ended {
         note("this run came to its end: if the power was cut after it, the record says what must be there");
     }
-    if !there {
+    if !exists {
         say("the folder itself is gone, although its directory was synced before the first write");
     }
-    for finding in verdict.findings.iter().take(SHOWN) {
+    for finding in verdict.findings.iter().take(MAX_SHOWN) {
         say(line(finding));
     }
-    if verdict.findings.len() > SHOWN {
-        say(format_args!("and {} more; --json FILE has them all", verdict.findings.len() - SHOWN));
+    if verdict.findings.len() > MAX_SHOWN {
+        say(format_args!("and {} more; --json FILE has them all", verdict.findings.len() - MAX_SHOWN));
     }
 }
 
-/// What it comes to.
 enum Conclusion<'r> {
     Honest,
     Lies,
-    /// The whole folder is from before this later run.
-    TakenBack(&'r Witnessed),
-    /// This later run was about to remove the folder.
-    Replaced(&'r Witnessed),
-    /// Everything is there, and need not be on the medium.
+    /// The whole run directory predates this later run.
+    RolledBack(&'r RecordedRun),
+    /// This later run may have been removing the directory.
+    Replaced(&'r RecordedRun),
+    /// All data is present, but may be only in memory.
     NoCut,
 }
 
 impl<'r> Conclusion<'r> {
-    fn of(verdict: &Verdict, later: &[&'r Witnessed], was_up: bool) -> Conclusion<'r> {
+    fn of(verdict: &Verdict, later: &[&'r RecordedRun], was_up: bool) -> Conclusion<'r> {
         if let Some(other) = later.iter().find(|other| other.acknowledged() > 0) {
-            return Conclusion::TakenBack(other);
+            return Conclusion::RolledBack(other);
         }
         match (verdict.findings.is_empty(), later.first()) {
             (true, _) if was_up => Conclusion::NoCut,
@@ -133,12 +135,12 @@ impl<'r> Conclusion<'r> {
     fn judgment(&self) -> Judgment {
         match self {
             Conclusion::Honest => Judgment::Honest,
-            Conclusion::Lies | Conclusion::TakenBack(_) => Judgment::Dishonest,
+            Conclusion::Lies | Conclusion::RolledBack(_) => Judgment::Dishonest,
             Conclusion::Replaced(_) | Conclusion::NoCut => Judgment::CannotTell,
         }
     }
 
-    /// The last line.
+    /// The last line of the output.
     fn text(&self, verdict: &Verdict) -> String {
         match self {
             Conclusion::Honest => "honest: everything that was acknowledged is there".to_owned(),
@@ -146,10 +148,10 @@ impl<'r> Conclusion<'r> {
                 let count = |kind| verdict.findings.iter().filter(|finding| finding.kind == kind).count();
                 let kinds = [Kind::Lost, Kind::Torn, Kind::Reordered, Kind::Returned, Kind::Unreadable];
                 let found = kinds.into_iter().filter(|kind| count(*kind) > 0);
-                let counted: Vec<_> = found.map(|kind| format!("{} {}", count(kind), word(kind))).collect();
+                let counted: Vec<_> = found.map(|kind| format!("{} {}", count(kind), kind_name(kind))).collect();
                 format!("lies: of {} acknowledged writes, {}", verdict.looked_at, counted.join(", "))
             }
-            Conclusion::TakenBack(later) => format!(
+            Conclusion::RolledBack(later) => format!(
                 "lies: the whole folder is from before run {:016x}, which began here later and of which {} writes were \
                  acknowledged; if it was taken back on purpose, say so with --run",
                 later.run.id,
@@ -169,7 +171,7 @@ impl<'r> Conclusion<'r> {
     }
 }
 
-fn word(kind: Kind) -> &'static str {
+fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Lost => "lost",
         Kind::Torn => "torn",
@@ -187,7 +189,7 @@ fn line(finding: &Finding) -> String {
     };
     format!(
         "{}: {} at {}, {} bytes: write {}, {acknowledged}; found {}",
-        word(finding.kind),
+        kind_name(finding.kind),
         finding.file,
         finding.offset,
         finding.length,
@@ -198,14 +200,14 @@ fn line(finding: &Finding) -> String {
 
 fn document(
     verdict: &Verdict,
-    witnessed: &Witnessed,
+    recorded: &RecordedRun,
     conclusion: &Conclusion<'_>,
     format: Format,
 ) -> serde_json::Value {
-    let run = &witnessed.run;
+    let run = &recorded.run;
     let judgment = conclusion.judgment();
     let later = match conclusion {
-        Conclusion::TakenBack(later) | Conclusion::Replaced(later) => Some(later),
+        Conclusion::RolledBack(later) | Conclusion::Replaced(later) => Some(later),
         _ => None,
     };
     serde_json::json!({
@@ -217,7 +219,7 @@ fn document(
         "dir": run.dir,
         "seed": run.seed,
         "begun_ms": run.begun,
-        // None where it could not be told.
+        // `null` if the result is inconclusive.
         "honest": (judgment != Judgment::CannotTell).then_some(judgment == Judgment::Honest),
         "later_run": later.map(|later| format!("{:016x}", later.run.id)),
         "verdict": verdict,

@@ -1,26 +1,24 @@
-//! Whether a thread got the CPU when it asked for it.
+//! Measures how long a thread was runnable but had no CPU.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// How long the calling thread has waited for a CPU, ever. The kernel counts it in `schedstat`; where it does not, nobody
-/// waits.
-pub(super) struct Waiting {
+/// The run queue delay of the calling thread, from `schedstat`. Always zero if the kernel does not provide it.
+pub(super) struct CpuWait {
     file: Option<File>,
     last: Duration,
 }
 
-impl Waiting {
-    /// Of the calling thread.
-    pub(super) fn of_this_thread() -> Waiting {
-        let mut waiting =
-            Waiting { file: File::open("/proc/thread-self/schedstat").ok(), last: Duration::ZERO };
-        waiting.since_last();
-        waiting
+impl CpuWait {
+    pub(super) fn of_this_thread() -> CpuWait {
+        let mut cpu_wait =
+            CpuWait { file: File::open("/proc/thread-self/schedstat").ok(), last: Duration::ZERO };
+        cpu_wait.since_last();
+        cpu_wait
     }
 
-    /// How long since the last call of this.
+    /// The delay since the previous call.
     pub(super) fn since_last(&mut self) -> Duration {
         let now = self.read().unwrap_or(self.last);
         let since = now.saturating_sub(self.last);
@@ -35,7 +33,7 @@ impl Waiting {
     }
 }
 
-/// `nanoseconds on the CPU | nanoseconds waiting for one | slices`.
+/// The fields are nanoseconds on the CPU, nanoseconds waiting for it, and the number of time slices.
 fn parse(text: &str) -> Option<Duration> {
     text.split_whitespace().nth(1)?.parse().ok().map(Duration::from_nanos)
 }
@@ -45,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_number_counts() {
+    fn parses_the_run_queue_delay() {
         assert_eq!(parse("74638291 1500000 12\n"), Some(Duration::from_micros(1500)));
         assert_eq!(parse("0\n"), None);
-        let mut waiting = Waiting::of_this_thread();
-        assert!(waiting.since_last() < Duration::from_secs(60));
+        let mut cpu_wait = CpuWait::of_this_thread();
+        assert!(cpu_wait.since_last() < Duration::from_secs(60));
     }
 }

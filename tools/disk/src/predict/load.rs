@@ -1,4 +1,4 @@
-//! One load on a member, seen from both sides.
+//! Runs one load against the member and combines client and server measurements.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use measure::{Progress, Result, Stop};
 
 use super::Puts;
 use super::counters::Counters;
+use super::cpu_usage::CpuUsage;
 use super::member::Member;
-use super::processors::Processors;
 
-/// What the clients saw, what the log did meanwhile, and how many connections there were.
-pub(super) fn load(
+/// Returns the result and the number of connections.
+pub(super) fn run(
     member: &mut Member,
     clients: usize,
     warm_up: Duration,
@@ -20,7 +20,7 @@ pub(super) fn load(
     progress: &mut Progress,
 ) -> Result<(Puts, usize)> {
     let load = PutLoad { endpoint: member.address(), pid: member.pid(), clients, warm_up, time };
-    let processors = Processors::read();
+    let cpu_usage = CpuUsage::read();
     let measured = Counters::read(load.endpoint).and_then(|before| {
         let figures = load.run(stop, progress)?;
         Ok((before, figures, Counters::read(load.endpoint)?))
@@ -28,7 +28,7 @@ pub(super) fn load(
     let (before, figures, after) = measured.map_err(|error| member.explain(error))?;
     let (puts, syncs) = (after.puts - before.puts, after.syncs - before.syncs);
     let (syncing, wall) = (after.syncing - before.syncing, (after.at - before.at).as_secs_f64());
-    let others = Processors::read().zip(processors);
+    let others = CpuUsage::read().zip(cpu_usage);
     let others = others.map_or(0.0, |(now, then)| now.others_since(&then, after.cpu - before.cpu));
     let puts = Puts {
         clients,

@@ -1,5 +1,5 @@
-//! The writer's side of the connection: acks go out in order, and are kept until the witness has recorded them, so that a
-//! connection, or a witness, may be lost in between and come back.
+//! The writer's side of the connection. Acks are sent in order and kept until the witness has recorded them, so the run
+//! survives a lost connection or a restart of the witness.
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Write};
@@ -11,18 +11,17 @@ use std::time::{Duration, Instant};
 
 use measure::{Error, Result};
 
-use super::book::{self, Runs};
 use super::plan::WINDOW;
-use super::record::{Ack, Line, Run, read_line};
+use super::protocol::{Ack, Line, Run, read_line};
+use super::record::{self, Runs};
 
-/// A witness that accepts and says nothing, or does not read.
-const ANSWER: Duration = Duration::from_secs(10);
-/// How often something is said, whether there is something to say or not.
-const BEAT: Duration = Duration::from_secs(5);
-/// Between attempts to connect.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The timeout for connecting, for the handshake and for each write.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The writer sends a heartbeat if it has been idle for this long.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Tells the witness.
+/// Sends acks to the witness.
 #[derive(Debug)]
 pub(crate) struct Reporter {
     shared: Arc<Shared>,
@@ -37,19 +36,19 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Not known to be recorded, in the order in which the syncs returned.
+    /// Acks that the witness has not confirmed, in the order in which their syncs returned.
     pending: VecDeque<Ack>,
-    /// How many of them went out on the present connection.
+    /// How many of `pending` were sent on the current connection.
     sent: usize,
-    /// Of each lane.
+    /// The last recorded write of each lane.
     recorded: Vec<u64>,
-    /// The run ends once all is recorded.
+    /// Finish the run once all acks are recorded.
     ending: bool,
-    /// The present connection is of no use any more.
+    /// Why the current connection failed.
     lost: Option<String>,
-    /// No further attempts are made.
+    /// A fatal error. There are no further retries.
     failed: Option<String>,
-    /// Somebody asked to end, with or without the witness.
+    /// The lanes must stop without waiting for the witness.
     stopped: bool,
 }
 
@@ -64,53 +63,54 @@ impl Shared {
 }
 
 impl Reporter {
-    /// Connects; an address where no witness answers is refused. Later a witness may be away for `patience`.
-    pub(crate) fn connect(address: &str, run: Run, patience: Duration) -> Result<Reporter> {
+    /// Fails if no witness responds now. Later, the witness may be unreachable for up to `timeout`.
+    pub(crate) fn connect(address: &str, run: Run, timeout: Duration) -> Result<Reporter> {
         let shared = Arc::new(Shared {
             state: Mutex::new(State { recorded: vec![0; run.lanes as usize], ..State::default() }),
             changed: Condvar::new(),
         });
-        let connected = greet(address, &run).map_err(|refusal| {
-            let advice = match refusal {
-                Refusal::NoAddress(_) => NO_ADDRESS,
+        let connected = handshake(address, &run).map_err(|error| {
+            let advice = match error {
+                ConnectError::BadAddress(_) => ADDRESS_ADVICE,
                 _ => "start `graven-disk honesty witness` there first",
             };
-            Error::Usage(format!("--witness {address}: {}: {advice}", refusal.text()))
+            Error::Usage(format!("--witness {address}: {}: {advice}", error.text()))
         })?;
-        let (address, shared_too) = (address.to_owned(), Arc::clone(&shared));
-        let thread = std::thread::spawn(move || keep(&shared_too, &address, &run, connected.0, patience));
+        let (address, thread_shared) = (address.to_owned(), Arc::clone(&shared));
+        let thread =
+            std::thread::spawn(move || run_connections(&thread_shared, &address, &run, connected.0, timeout));
         Ok(Reporter { shared, thread: Some(thread) })
     }
 
-    /// Says that a sync has returned, and waits while the lane is too far ahead of the record. False: the run is over.
+    /// Queues an ack, and blocks while the lane is a full window ahead of the record. Returns false if the run is over.
     pub(crate) fn acknowledge(&self, ack: Ack) -> bool {
         let mut state = self.shared.lock();
         let lane = ack.lane as usize;
         state.pending.push_back(ack);
         self.shared.changed.notify_all();
         while !state.stopped && state.failed.is_none() && ack.sequence >= state.recorded[lane] + WINDOW {
-            state = self.shared.wait(state, BEAT);
+            state = self.shared.wait(state, HEARTBEAT_INTERVAL);
         }
         !state.stopped && state.failed.is_none()
     }
 
-    /// Why the run can not go on, if it can't.
+    /// The fatal error, if any.
     pub(crate) fn failure(&self) -> Option<String> {
         self.shared.lock().failed.clone()
     }
 
-    /// Writes that are on the witness's disk, of all lanes.
+    /// The number of writes that the witness has recorded, over all lanes.
     pub(crate) fn recorded(&self) -> u64 {
         self.shared.lock().recorded.iter().sum()
     }
 
-    /// Lets lanes that wait go.
+    /// Releases all blocked lanes.
     pub(crate) fn stop(&self) {
         self.shared.lock().stopped = true;
         self.shared.changed.notify_all();
     }
 
-    /// Waits until everything is recorded, and says that this was the end. The error is why it is not.
+    /// Waits until all acks are recorded, then reports the end of the run to the witness.
     pub(crate) fn finish(mut self) -> std::result::Result<(), String> {
         self.shared.lock().ending = true;
         self.shared.changed.notify_all();
@@ -129,20 +129,20 @@ impl Drop for Reporter {
         let mut state = self.shared.lock();
         state.stopped = true;
         if self.thread.is_some() {
-            state.failed.get_or_insert_with(|| "not wanted any more".to_owned());
+            state.failed.get_or_insert_with(|| "the run was canceled".to_owned());
         }
         self.shared.changed.notify_all();
     }
 }
 
-/// Keeps telling, over one connection after the other, until the end or until patience ends.
-fn keep(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStream, patience: Duration) {
+/// Sends acks and reconnects as needed, until the run ends or the witness is unreachable for `timeout`.
+fn run_connections(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStream, timeout: Duration) {
     let mut connection = Some((first, None));
     let mut away: Option<Instant> = None;
     loop {
         if let Some((stream, last)) = connection.take() {
             away = None;
-            let done = talk(shared, run, &stream, last);
+            let done = run_connection(shared, run, &stream, last);
             let _ = stream.shutdown(Shutdown::Both);
             if done {
                 return;
@@ -153,18 +153,18 @@ fn keep(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStream, patien
         if state.failed.is_some() {
             return;
         }
-        if since.elapsed() > patience {
+        if since.elapsed() > timeout {
             let why = state.lost.take().unwrap_or_default();
-            state.failed = Some(format!("the witness at {address} is away ({why})"));
+            state.failed = Some(format!("the witness at {address} is unreachable ({why})"));
             shared.changed.notify_all();
             return;
         }
-        drop(shared.wait(state, PAUSE));
-        match greet(address, run) {
+        drop(shared.wait(state, RECONNECT_BACKOFF));
+        match handshake(address, run) {
             Ok((stream, last)) => connection = Some((stream, Some(last))),
-            Err(Refusal::Away(why)) => shared.lock().lost = Some(why),
-            Err(Refusal::No(why) | Refusal::NoAddress(why)) => {
-                shared.lock().failed = Some(format!("the witness at {address} refuses: {why}"));
+            Err(ConnectError::Unreachable(why)) => shared.lock().lost = Some(why),
+            Err(ConnectError::No(why) | ConnectError::BadAddress(why)) => {
+                shared.lock().failed = Some(format!("the witness at {address} rejected the run: {why}"));
                 shared.changed.notify_all();
                 return;
             }
@@ -172,8 +172,8 @@ fn keep(shared: &Arc<Shared>, address: &str, run: &Run, first: TcpStream, patien
     }
 }
 
-/// One connection. True: there is nothing more to say.
-fn talk(shared: &Arc<Shared>, run: &Run, stream: &TcpStream, last: Option<Vec<u64>>) -> bool {
+/// Serves one connection. Returns true if the run is finished.
+fn run_connection(shared: &Arc<Shared>, run: &Run, stream: &TcpStream, last: Option<Vec<u64>>) -> bool {
     {
         let mut state = shared.lock();
         (state.sent, state.lost) = (0, None);
@@ -184,21 +184,21 @@ fn talk(shared: &Arc<Shared>, run: &Run, stream: &TcpStream, last: Option<Vec<u6
         }
         shared.changed.notify_all();
     }
-    let Ok(listening) = stream.try_clone() else { return false };
-    let for_listener = Arc::clone(shared);
-    let listener = std::thread::spawn(move || {
-        let why = listen(&for_listener, &listening);
-        for_listener.lock().lost.get_or_insert(why);
-        for_listener.changed.notify_all();
+    let Ok(read_stream) = stream.try_clone() else { return false };
+    let reader_shared = Arc::clone(shared);
+    let reader = std::thread::spawn(move || {
+        let why = receive_confirmations(&reader_shared, &read_stream);
+        reader_shared.lock().lost.get_or_insert(why);
+        reader_shared.changed.notify_all();
     });
-    let done = tell(shared, run, stream);
+    let done = send_acks(shared, run, stream);
     let _ = stream.shutdown(Shutdown::Both);
-    let _ = listener.join();
+    let _ = reader.join();
     done
 }
 
-/// Sends what there is. True: all was recorded, and the end was said.
-fn tell(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
+/// Sends acks and heartbeats. Returns true once all acks are recorded and the end of the run was sent.
+fn send_acks(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
     loop {
         let mut state = shared.lock();
         if state.sent == state.pending.len()
@@ -206,7 +206,7 @@ fn tell(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
             && state.lost.is_none()
             && state.failed.is_none()
         {
-            state = shared.wait(state, BEAT);
+            state = shared.wait(state, HEARTBEAT_INTERVAL);
         }
         if state.lost.is_some() || state.failed.is_some() {
             return false;
@@ -216,37 +216,37 @@ fn tell(shared: &Shared, run: &Run, mut stream: &TcpStream) -> bool {
             state.pending.iter().skip(state.sent).map(|ack| Line::Ack(*ack).encode()).collect();
         state.sent = state.pending.len();
         if state.ending && !ended && text.is_empty() {
-            // Waits for the last confirmations.
-            drop(shared.wait(state, BEAT));
+            // Wait for the last confirmations.
+            drop(shared.wait(state, HEARTBEAT_INTERVAL));
             continue;
         }
         drop(state);
         if ended {
             text.push_str(&Line::End(run.id).encode());
         } else if text.is_empty() {
-            text = Line::Beat.encode();
+            text = Line::Heartbeat.encode();
         }
         if let Err(error) = stream.write_all(text.as_bytes()) {
             shared.lock().lost.get_or_insert(error.to_string());
             return false;
         }
         if ended {
-            // The witness answers once the end is on its disk, or hangs up: either way nothing is missing.
+            // All acks are recorded, so the response to the end line does not matter.
             let _ = stream.shutdown(Shutdown::Write);
             return true;
         }
     }
 }
 
-/// Takes confirmations until the connection ends; says why it did.
-fn listen(shared: &Shared, stream: &TcpStream) -> String {
-    // Each beat is answered.
-    let _ = stream.set_read_timeout(Some(4 * BEAT));
+/// Processes confirmations until the connection ends, and returns the reason.
+fn receive_confirmations(shared: &Shared, stream: &TcpStream) -> String {
+    // The witness responds to every heartbeat.
+    let _ = stream.set_read_timeout(Some(4 * HEARTBEAT_INTERVAL));
     let mut from = BufReader::new(stream);
     let mut confirmed = 0;
     loop {
         let line = match read_line(&mut from) {
-            Ok(line) if line.is_empty() => return "it hung up".to_owned(),
+            Ok(line) if line.is_empty() => return "connection closed".to_owned(),
             Ok(line) => line,
             Err(error) => return error.to_string(),
         };
@@ -263,80 +263,81 @@ fn listen(shared: &Shared, stream: &TcpStream) -> String {
                 shared.changed.notify_all();
             }
             Ok(Line::No(reason)) => {
-                state.failed = Some(format!("the witness refuses: {reason}"));
+                state.failed = Some(format!("the witness rejected the run: {reason}"));
                 shared.changed.notify_all();
                 return reason;
             }
-            Ok(_) => return "it says something out of place".to_owned(),
+            Ok(_) => return "unexpected line".to_owned(),
             Err(what) => return what,
         }
     }
 }
 
-enum Refusal {
-    /// Worth another attempt.
-    Away(String),
+enum ConnectError {
+    /// A transient error.
+    Unreachable(String),
     No(String),
-    /// What was given is no address, or its name means none.
-    NoAddress(String),
+    /// The address is invalid or does not resolve.
+    BadAddress(String),
 }
 
-const NO_ADDRESS: &str = "give HOST:PORT of the machine that runs `graven-disk honesty witness`";
+const ADDRESS_ADVICE: &str = "give HOST:PORT of the machine that runs `graven-disk honesty witness`";
 
-impl Refusal {
+impl ConnectError {
     fn text(&self) -> &str {
         match self {
-            Refusal::Away(text) | Refusal::No(text) | Refusal::NoAddress(text) => text,
+            ConnectError::Unreachable(text) | ConnectError::No(text) | ConnectError::BadAddress(text) => text,
         }
     }
 }
 
-/// Connects and introduces the run; gives the connection, and what is recorded of each lane.
-fn greet(address: &str, run: &Run) -> std::result::Result<(TcpStream, Vec<u64>), Refusal> {
-    let away = |error: io::Error| Refusal::Away(error.to_string());
+/// Connects and announces the run. Returns the connection and the last recorded write of each lane.
+fn handshake(address: &str, run: &Run) -> std::result::Result<(TcpStream, Vec<u64>), ConnectError> {
+    let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
     let stream = dial(address, &Line::Run(run.clone()))?;
-    // One line is all that comes before the first ack, so that nothing is lost with the buffer.
+    // The witness sends only one line before the first ack, so dropping the buffer loses nothing.
     let line = read_line(&mut BufReader::new(&stream)).map_err(away)?;
     if line.is_empty() {
-        return Err(Refusal::Away("it hung up".to_owned()));
+        return Err(ConnectError::Unreachable("connection closed".to_owned()));
     }
     match Line::decode(&line) {
         Ok(Line::Ok(last)) if last.len() == run.lanes as usize => Ok((stream, last)),
-        Ok(Line::No(reason)) => Err(Refusal::No(reason)),
-        _ => Err(Refusal::No("what answers there is not a witness".to_owned())),
+        Ok(Line::No(reason)) => Err(ConnectError::No(reason)),
+        _ => Err(ConnectError::No("the server is not a witness".to_owned())),
     }
 }
 
-/// Connects, and says the version and what it is about.
-fn dial(address: &str, about: &Line) -> std::result::Result<TcpStream, Refusal> {
-    let away = |error: io::Error| Refusal::Away(error.to_string());
-    let found = address.to_socket_addrs().map_err(|error| Refusal::NoAddress(error.to_string()))?;
-    let mut stream = Err(Refusal::NoAddress("means no address".to_owned()));
+/// Connects, and sends the protocol version and `request`.
+fn dial(address: &str, request: &Line) -> std::result::Result<TcpStream, ConnectError> {
+    let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
+    let found = address.to_socket_addrs().map_err(|error| ConnectError::BadAddress(error.to_string()))?;
+    let mut stream = Err(ConnectError::BadAddress("does not resolve to an address".to_owned()));
     for address in found {
-        stream = TcpStream::connect_timeout(&address, ANSWER).map_err(away);
+        stream = TcpStream::connect_timeout(&address, IO_TIMEOUT).map_err(away);
         if stream.is_ok() {
             break;
         }
     }
     let stream = stream?;
     stream.set_nodelay(true).map_err(away)?;
-    stream.set_read_timeout(Some(ANSWER)).map_err(away)?;
-    stream.set_write_timeout(Some(ANSWER)).map_err(away)?;
-    let hello = Line::Head.encode() + &about.encode();
+    stream.set_read_timeout(Some(IO_TIMEOUT)).map_err(away)?;
+    stream.set_write_timeout(Some(IO_TIMEOUT)).map_err(away)?;
+    let hello = Line::Head.encode() + &request.encode();
     (&stream).write_all(hello.as_bytes()).map_err(away)?;
     Ok(stream)
 }
 
-/// The record, from the witness itself.
+/// Downloads the record from the witness.
 pub(crate) fn fetch(address: &str) -> Result<Runs> {
-    let stream = dial(address, &Line::Fetch).map_err(|refusal| {
-        let advice = match refusal {
-            Refusal::NoAddress(_) => NO_ADDRESS,
+    let stream = dial(address, &Line::Fetch).map_err(|error| {
+        let advice = match error {
+            ConnectError::BadAddress(_) => ADDRESS_ADVICE,
             _ => "start `graven-disk honesty witness` there with its record, or give a copy of that by --record",
         };
-        Error::Usage(format!("--witness {address}: {}: {advice}", refusal.text()))
+        Error::Usage(format!("--witness {address}: {}: {advice}", error.text()))
     })?;
     let name = format!("the witness at {address}");
-    let (runs, _) = book::read_from(&mut BufReader::new(stream), Path::new(&name), book::Source::Witness)?;
+    let (runs, _) =
+        record::read_from(&mut BufReader::new(stream), Path::new(&name), record::Source::Witness)?;
     Ok(runs)
 }

@@ -1,5 +1,5 @@
-//! The files that are written to: one for each kind of space and each way around or through the page cache, because a direct
-//! write beside cached pages of the same file has to drop them first.
+//! The test files: one per extent state, for both buffered and direct I/O. They are separate because a direct write
+//! must first invalidate cached pages of the same file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,21 +8,20 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::measured::Extents;
+use super::results::Extents;
 
-/// Space of each file that was written before; visits go round in it.
+/// The size of a file with written extents. Writes wrap around in it.
 const WRITTEN_BYTES: u64 = 32 << 20;
-/// Space of the others, before they are made anew.
-const FRESH_BYTES: u64 = 128 << 20;
-/// Of all files.
-pub(super) const BYTES: u64 = 2 * WRITTEN_BYTES + 4 * FRESH_BYTES;
+/// The size of the other files, which are reset when used up.
+const UNWRITTEN_BYTES: u64 = 128 << 20;
+/// The total size of all files.
+pub(super) const BYTES: u64 = 2 * WRITTEN_BYTES + 4 * UNWRITTEN_BYTES;
 
-/// Fresh space is gone through in steps of at least this: file systems allocate blocks of this size.
+/// The minimum step in unwritten space, because file systems allocate blocks of this size.
 const STRIDE: u64 = 4096;
-const PIECE: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// One file.
-pub(super) struct Place {
+pub(super) struct TestFile {
     path: PathBuf,
     file: File,
     extents: Extents,
@@ -30,30 +29,30 @@ pub(super) struct Place {
     next: u64,
 }
 
-impl Place {
-    /// Makes the file. The error says why there can be no such space here.
-    pub(super) fn create(dir: &Path, extents: Extents, direct: bool) -> Result<Place, String> {
+impl TestFile {
+    /// Creates the file. Fails if the file system does not support this extent state.
+    pub(super) fn create(dir: &Path, extents: Extents, direct: bool) -> Result<TestFile, String> {
         let path = dir.join(format!("{extents:?}-{}", if direct { "direct" } else { "cached" }));
-        let bytes = if extents == Extents::Written { WRITTEN_BYTES } else { FRESH_BYTES };
+        let bytes = if extents == Extents::Written { WRITTEN_BYTES } else { UNWRITTEN_BYTES };
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
         let file = file.map_err(|error| error.to_string())?;
-        let mut place = Place { path, file, extents, bytes, next: 0 };
+        let mut test_file = TestFile { path, file, extents, bytes, next: 0 };
         let made = match extents {
-            Extents::Written => place.fill(),
-            Extents::Unwritten | Extents::Sparse => place.renew(),
+            Extents::Written => test_file.fill(),
+            Extents::Unwritten | Extents::Sparse => test_file.reset(),
         };
         made.map_err(|error| match extents {
             Extents::Unwritten => format!("fallocate: {error}"),
             Extents::Written | Extents::Sparse => error.to_string(),
         })?;
-        Ok(place)
+        Ok(test_file)
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Offsets for so many writes, renewing the space if it does not last.
+    /// Returns the offsets for the next `writes` writes. Resets the file if too little space is left.
     pub(super) fn offsets(&mut self, writes: usize, length: usize) -> io::Result<Vec<u64>> {
         let stride = match self.extents {
             Extents::Written => length as u64,
@@ -62,7 +61,7 @@ impl Place {
         self.next = self.next.next_multiple_of(stride);
         if self.next + stride * writes as u64 > self.bytes {
             if self.extents != Extents::Written {
-                self.renew()?;
+                self.reset()?;
             }
             self.next = 0;
         }
@@ -71,22 +70,22 @@ impl Place {
         Ok((0..writes as u64).map(|number| first + number * stride).collect())
     }
 
-    /// Bytes that no file system can leave out because they are zeros.
+    /// Writes nonzero data, which no file system can store as a hole.
     fn fill(&self) -> io::Result<()> {
-        let piece = pattern(PIECE);
-        for offset in (0..self.bytes).step_by(PIECE) {
-            self.file.write_all_at(&piece, offset)?;
+        let chunk = pattern(CHUNK_BYTES);
+        for offset in (0..self.bytes).step_by(CHUNK_BYTES) {
+            self.file.write_all_at(&chunk, offset)?;
         }
         self.file.sync_all()
     }
 
-    /// As if nothing had been written; durable, so that the file system has nothing left to do about it.
-    fn renew(&mut self) -> io::Result<()> {
+    /// Restores the initial extent state and syncs, so that no file system work is left pending.
+    fn reset(&mut self) -> io::Result<()> {
         if self.extents == Extents::Sparse {
             self.file.set_len(0)?;
             self.file.set_len(self.bytes)?;
         } else if fallocate(&self.file, FallocateFlags::ZERO_RANGE, 0, self.bytes).is_err() {
-            // Not every file system can forget that space was written to without giving it back.
+            // Not every file system can mark written extents as unwritten without freeing them.
             self.file.set_len(0)?;
             fallocate(&self.file, FallocateFlags::empty(), 0, self.bytes)?;
         }
@@ -94,7 +93,7 @@ impl Place {
     }
 }
 
-/// Bytes that compress to nothing less.
+/// Incompressible bytes.
 pub(super) fn pattern(bytes: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
@@ -119,13 +118,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fresh_space_is_never_written_twice() {
+    fn never_reuses_an_unwritten_block() {
         let dir = tempfile::tempdir().unwrap();
         for extents in [Extents::Unwritten, Extents::Sparse] {
-            let mut place = Place::create(dir.path(), extents, true).unwrap();
+            let mut test_file = TestFile::create(dir.path(), extents, true).unwrap();
             let mut blocks = BTreeSet::new();
             for (writes, length) in [(13, 512), (5, 4096), (3, 1 << 20), (4, 16 << 10)] {
-                for offset in place.offsets(writes, length).unwrap() {
+                for offset in test_file.offsets(writes, length).unwrap() {
                     assert!(offset.is_multiple_of(length as u64));
                     for block in offset / STRIDE..(offset + length as u64).div_ceil(STRIDE) {
                         assert!(blocks.insert(block), "{extents:?}: block {block} twice");
@@ -136,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn renewed_space_holds_nothing() {
+    fn a_reset_sparse_file_has_no_blocks() {
         let dir = tempfile::tempdir().unwrap();
-        let mut place = Place::create(dir.path(), Extents::Sparse, false).unwrap();
-        let whole = (FRESH_BYTES >> 20) as usize;
-        let first = place.offsets(whole, 1 << 20).unwrap();
-        place.file.write_all_at(b"content", first[0]).unwrap();
-        assert!(place.file.metadata().unwrap().blocks() > 0);
-        assert_eq!(place.offsets(1, 4096).unwrap(), [0], "round once");
-        assert_eq!(place.file.metadata().unwrap().blocks(), 0);
+        let mut test_file = TestFile::create(dir.path(), Extents::Sparse, false).unwrap();
+        let check_full_write = (UNWRITTEN_BYTES >> 20) as usize;
+        let first = test_file.offsets(check_full_write, 1 << 20).unwrap();
+        test_file.file.write_all_at(b"content", first[0]).unwrap();
+        assert!(test_file.file.metadata().unwrap().blocks() > 0);
+        assert_eq!(test_file.offsets(1, 4096).unwrap(), [0], "wraps around");
+        assert_eq!(test_file.file.metadata().unwrap().blocks(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! What no file says: whether rings are permitted, and what a sync costs beside a write.
+//! Facts found by experiment: whether io_uring is permitted, and the cost of a sync compared with a plain write.
 
 use std::fs::{self, OpenOptions};
 use std::io::IoSlice;
@@ -16,12 +16,12 @@ use wal::{RingSync, RingWriter};
 use super::{Fact, Level};
 
 const BLOCK: usize = 4096;
-/// Writes of each kind, one after the other in pairs.
+/// Plain and durable writes alternate for this many pairs.
 const PAIRS: usize = 200;
-/// What the trial takes on the disk.
+/// The disk space needed.
 pub(super) const BYTES: u64 = (PAIRS * BLOCK * 2) as u64;
 
-/// A durable write that takes less than this many times a plain one has nothing to flush.
+/// If a durable write is less than this factor slower than a plain one, it flushes nothing.
 const PROTECTED_RATIO: f64 = 1.5;
 
 pub(super) fn facts(dir: &Path, stop: &Stop) -> Result<Vec<Fact>> {
@@ -30,25 +30,27 @@ pub(super) fn facts(dir: &Path, stop: &Stop) -> Result<Vec<Fact>> {
     Ok(facts)
 }
 
-/// Tried for real: the setting alone does not say it, as container runtimes forbid the call.
+/// Tries a real write, because container runtimes block io_uring regardless of the sysctl.
 fn ring(dir: &Path) -> Result<Fact> {
     const WHY: &str = "Where rings are denied the log loses nothing: it writes with pwritev2.";
     let path = dir.join("ring");
     let file = fs::File::create(&path).map_err(Error::io("create", &path))?;
-    let tried = RingWriter::new(OwnedFd::from(file), &[0; BLOCK], 1, RingSync::Dsync).and_then(|mut ring| {
-        ring.start(0, 0, BLOCK)?;
-        ring.finish().1
-    });
+    let probes =
+        RingWriter::new(OwnedFd::from(file), &[0; BLOCK], 1, RingSync::Dsync).and_then(|mut ring| {
+            ring.start(0, 0, BLOCK)?;
+            ring.finish().1
+        });
     fs::remove_file(&path).map_err(Error::io("remove", &path))?;
     let setting = read(Path::new("/proc/sys/kernel/io_uring_disabled"));
     let setting = setting.map_or_else(String::new, |value| format!(" (kernel.io_uring_disabled={value})"));
-    Ok(match tried {
+    Ok(match probes {
         Ok(_) => Fact::new("io_uring", format!("works{setting}"), Level::Fine, WHY),
         Err(error) => Fact::new("io_uring", format!("refused: {error}{setting}"), Level::Note, WHY),
     })
 }
 
-/// Whether a durable write costs about as much as one that is not: then nothing volatile is behind it, or nobody flushes it.
+/// Guesses power-loss protection. If a durable write costs about as much as a plain one, there is no volatile cache or
+/// it is not flushed.
 fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
     const NAME: &str = "power_loss_protection";
     let path = dir.join("protection");
@@ -76,14 +78,14 @@ fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
     let (mut plain, mut durable) = (Latencies::new(), Latencies::new());
     for pair in 0..PAIRS {
         stop.check()?;
-        let begun = Instant::now();
+        let started = Instant::now();
         write(2 * pair * BLOCK, ReadWriteFlags::empty())?;
         let between = Instant::now();
         if write((2 * pair + 1) * BLOCK, ReadWriteFlags::DSYNC).is_err() {
             let why = "It is guessed from writes with RWF_DSYNC, which this file system refuses.";
             return Ok(Fact::new(NAME, "could not be guessed", Level::Fine, why));
         }
-        plain.record(between - begun);
+        plain.record(between - started);
         durable.record(between.elapsed());
     }
     Ok(guess(plain.micros(0.5), durable.micros(0.5)))
@@ -113,14 +115,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_that_costs_nothing_is_told() {
+    fn a_free_flush_suggests_power_loss_protection() {
         let (free, paid) = (guess(20.0, 22.0), guess(35.0, 85.0));
         assert!(free.value.starts_with("likely: ") && free.level == Level::Note, "{free:?}");
         assert!(paid.value.starts_with("unlikely: a durable write takes 2.43 times"), "{paid:?}");
     }
 
     #[test]
-    fn trials_leave_facts_whatever_comes_of_them() {
+    fn each_probe_always_gives_a_fact() {
         let dir = tempfile::tempdir().unwrap();
         let facts = facts(dir.path(), &Stop::default()).unwrap();
         let names: Vec<_> = facts.iter().map(|fact| fact.name.as_str()).collect();

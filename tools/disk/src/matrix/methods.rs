@@ -1,0 +1,330 @@
+//! The methods of making a write durable, and the code that measures one visit with each.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, IoSlice};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use measure::Aligned;
+use rustix::fs::OFlags;
+use rustix::io::{Errno, ReadWriteFlags};
+use serde::{Deserialize, Serialize};
+use wal::{Method, RingSync, RingWriter};
+
+use super::tokio_writer::TokioWriter;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum WriteMethod {
+    Fdatasync,
+    /// Reports use this name, which predates the server's name for the method.
+    #[serde(rename = "rwf-dsync")]
+    Dsync,
+    DirectDsync,
+    Ring,
+    RingLinked,
+    Ring2,
+    Ring4,
+    TokioUring,
+}
+
+impl WriteMethod {
+    pub(crate) const ALL: [WriteMethod; 8] = [
+        WriteMethod::Fdatasync,
+        WriteMethod::Dsync,
+        WriteMethod::DirectDsync,
+        WriteMethod::Ring,
+        WriteMethod::RingLinked,
+        WriteMethod::Ring2,
+        WriteMethod::Ring4,
+        WriteMethod::TokioUring,
+    ];
+
+    /// The name in tables. For the log's methods it is the value of the server's `--wal-sync-method`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            WriteMethod::Fdatasync => "fdatasync",
+            WriteMethod::Dsync => "dsync",
+            WriteMethod::DirectDsync => "direct-dsync",
+            WriteMethod::Ring => "ring",
+            WriteMethod::RingLinked => "ring-linked",
+            WriteMethod::Ring2 => "ring-2",
+            WriteMethod::Ring4 => "ring-4",
+            WriteMethod::TokioUring => "tokio-uring",
+        }
+    }
+
+    /// A short description.
+    pub(crate) fn about(self) -> &'static str {
+        match self {
+            WriteMethod::Fdatasync => "pwrite, then fdatasync",
+            WriteMethod::Dsync => "pwritev2 with RWF_DSYNC through the page cache",
+            WriteMethod::DirectDsync => "pwritev2 with O_DIRECT and RWF_DSYNC",
+            WriteMethod::Ring => "io_uring, one O_DIRECT write with RWF_DSYNC",
+            WriteMethod::RingLinked => "io_uring, an O_DIRECT write linked to an fsync",
+            WriteMethod::Ring2 => "as ring, two writes at a time",
+            WriteMethod::Ring4 => "as ring, four writes at a time",
+            WriteMethod::TokioUring => "tokio-uring, one write to a file opened with O_DIRECT and O_DSYNC",
+        }
+    }
+
+    /// Converts a sync method of the log. Returns `None` for [`Method::Auto`].
+    pub(crate) fn from_log_method(method: Method) -> Option<WriteMethod> {
+        match method {
+            Method::Auto => None,
+            Method::Ring => Some(WriteMethod::Ring),
+            Method::DirectDsync => Some(WriteMethod::DirectDsync),
+            Method::Dsync => Some(WriteMethod::Dsync),
+            Method::Fdatasync => Some(WriteMethod::Fdatasync),
+        }
+    }
+
+    pub(super) fn is_log_method(self) -> bool {
+        matches!(
+            self,
+            WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync | WriteMethod::Ring
+        )
+    }
+
+    /// The number of writes in flight.
+    pub(crate) fn depth(self) -> u16 {
+        match self {
+            WriteMethod::Ring2 => 2,
+            WriteMethod::Ring4 => 4,
+            _ => 1,
+        }
+    }
+
+    /// Whether the method bypasses the page cache.
+    pub(super) fn is_direct(self) -> bool {
+        !matches!(self, WriteMethod::Fdatasync | WriteMethod::Dsync)
+    }
+}
+
+/// The measurements of one visit. They exclude the first writes, as many as the queue depth.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Visit {
+    pub(super) latencies: Vec<Duration>,
+    /// The writes that completed after the first. With a queue depth above one, this exceeds the number of latencies.
+    pub(super) ended: usize,
+    /// The time from the first completion to the last measured one.
+    pub(super) took: Duration,
+}
+
+/// A visit ends after `writes` writes, or with the first write that completes after `time`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) writes: usize,
+    pub(super) time: Duration,
+}
+
+/// Collects the measurements of a visit in progress.
+pub(super) struct VisitRecorder {
+    visit: Visit,
+    bounds: Bounds,
+    first_ended: Option<Instant>,
+}
+
+impl VisitRecorder {
+    pub(super) fn new(bounds: Bounds) -> VisitRecorder {
+        VisitRecorder { visit: Visit::default(), bounds, first_ended: None }
+    }
+
+    /// Records a completion and returns whether the visit is complete. `started` is `None` for a write submitted before
+    /// the queue was full, which has no latency. The first completion starts the clock, and completions after the end
+    /// are ignored.
+    pub(super) fn ended(&mut self, started: Option<Instant>, now: Instant) -> bool {
+        match self.first_ended {
+            None => self.first_ended = Some(now),
+            Some(first) if !self.is_complete() => {
+                self.visit.ended += 1;
+                self.visit.took = now - first;
+                self.visit.latencies.extend(started.map(|started| now - started));
+            }
+            Some(_) => {}
+        }
+        self.is_complete()
+    }
+
+    /// A complete visit has at least one latency.
+    fn is_complete(&self) -> bool {
+        let Visit { latencies, took, .. } = &self.visit;
+        latencies.len() >= self.bounds.writes || (*took > self.bounds.time && !latencies.is_empty())
+    }
+
+    pub(super) fn visit(self) -> Visit {
+        self.visit
+    }
+}
+
+/// A file opened for one method.
+pub(super) enum Writer {
+    Calls { way: WriteMethod, file: File, bytes: Aligned },
+    Ring { ring: Box<RingWriter>, depth: u16 },
+    Tokio(TokioWriter),
+}
+
+impl Writer {
+    /// Opens an existing file. Each write uses a prefix of `bytes`. Fails if the method is unsupported.
+    pub(super) fn open(way: WriteMethod, path: &Path, bytes: &[u8]) -> Result<Writer, String> {
+        let flags = match way {
+            WriteMethod::TokioUring => OFlags::DIRECT | OFlags::DSYNC,
+            _ if way.is_direct() => OFlags::DIRECT,
+            _ => OFlags::empty(),
+        };
+        let file = OpenOptions::new().write(true).custom_flags(flags.bits() as i32).open(path);
+        let file = file.map_err(|error| match error.raw_os_error().map(Errno::from_raw_os_error) {
+            Some(Errno::INVAL | Errno::OPNOTSUPP) => "the file system refuses O_DIRECT".to_owned(),
+            _ => error.to_string(),
+        })?;
+        match way {
+            WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync => {
+                let mut own = Aligned::new(bytes.len());
+                own.as_mut_slice().copy_from_slice(bytes);
+                Ok(Writer::Calls { way, file, bytes: own })
+            }
+            WriteMethod::Ring | WriteMethod::RingLinked | WriteMethod::Ring2 | WriteMethod::Ring4 => {
+                let sync =
+                    if way == WriteMethod::RingLinked { RingSync::LinkedFsync } else { RingSync::Dsync };
+                let depth = way.depth();
+                let ring = RingWriter::new(OwnedFd::from(file), bytes, depth, sync);
+                let ring = ring.map_err(|error| format!("io_uring: {error}"))?;
+                Ok(Writer::Ring { ring: Box::new(ring), depth })
+            }
+            WriteMethod::TokioUring => Ok(Writer::Tokio(
+                TokioWriter::new(file, bytes).map_err(|error| format!("io_uring: {error}"))?,
+            )),
+        }
+    }
+
+    /// Writes `length` bytes durably at each offset.
+    pub(super) fn visit(
+        &mut self,
+        offsets: impl Iterator<Item = u64>,
+        length: usize,
+        bounds: Bounds,
+    ) -> io::Result<Visit> {
+        match self {
+            Writer::Calls { way, file, bytes } => {
+                calls(*way, file, &bytes.as_slice()[..length], offsets, bounds)
+            }
+            Writer::Ring { ring, depth } => in_flight(ring, *depth, offsets, length, bounds),
+            Writer::Tokio(writer) => writer.visit(offsets, length, bounds),
+        }
+    }
+}
+
+/// Treats a short write as an error.
+pub(super) fn check_full_write(written: usize, length: usize) -> io::Result<()> {
+    if written == length { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+}
+
+fn calls(
+    way: WriteMethod,
+    file: &File,
+    bytes: &[u8],
+    offsets: impl Iterator<Item = u64>,
+    bounds: Bounds,
+) -> io::Result<Visit> {
+    let mut recorder = VisitRecorder::new(bounds);
+    for offset in offsets.take(bounds.writes + 1) {
+        let before = Instant::now();
+        let written = if way == WriteMethod::Fdatasync {
+            let written = rustix::io::pwrite(file, bytes, offset)?;
+            rustix::fs::fdatasync(file)?;
+            written
+        } else {
+            rustix::io::pwritev2(file, &[IoSlice::new(bytes)], offset, ReadWriteFlags::DSYNC)?
+        };
+        let now = Instant::now();
+        check_full_write(written, bytes.len())?;
+        if recorder.ended(Some(before), now) {
+            break;
+        }
+    }
+    Ok(recorder.visit())
+}
+
+/// Keeps `depth` writes in flight. Writes submitted before the ring was full are not measured.
+fn in_flight(
+    ring: &mut RingWriter,
+    depth: u16,
+    mut offsets: impl Iterator<Item = u64>,
+    length: usize,
+    bounds: Bounds,
+) -> io::Result<Visit> {
+    let mut recorder = VisitRecorder::new(bounds);
+    let mut started: Vec<Option<Instant>> = vec![None; usize::from(depth)];
+    let mut pending = 0;
+    for slot in 0..depth {
+        if let Some(offset) = offsets.next() {
+            ring.start(slot, offset, length)?;
+            pending += 1;
+        }
+    }
+    let mut failed = None;
+    while pending > 0 {
+        let (slot, written) = ring.finish();
+        let now = Instant::now();
+        pending -= 1;
+        if let Err(error) = written.and_then(|written| check_full_write(written, length)) {
+            failed.get_or_insert(error);
+        }
+        if failed.is_some() {
+            continue;
+        }
+        // The last writes are drained but not measured, because the queue is no longer full.
+        if !recorder.ended(started[usize::from(slot)], now)
+            && let Some(offset) = offsets.next()
+        {
+            started[usize::from(slot)] = Some(Instant::now());
+            ring.start(slot, offset, length)?;
+            pending += 1;
+        }
+    }
+    match failed {
+        Some(error) => Err(error),
+        None => Ok(recorder.visit()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulates writes that take 2 ms each and complete 1 ms apart.
+    fn taken(bounds: Bounds, ends: usize) -> (Visit, Option<usize>) {
+        let (begin, ms) = (Instant::now(), Duration::from_millis(1));
+        let mut recorder = VisitRecorder::new(bounds);
+        let enough = |number: &u32| recorder.ended(Some(begin + ms * *number), begin + ms * (number + 2));
+        let enough = (0..ends as u32).filter(enough).map(|number| number as usize).collect::<Vec<_>>();
+        (recorder.visit(), enough.first().copied())
+    }
+
+    #[test]
+    fn a_visit_runs_from_the_first_completion_to_its_limit() {
+        let ms = Duration::from_millis(1);
+        // Count limit: the first write and those after the limit are not measured.
+        let (visit, enough) = taken(Bounds { writes: 5, time: ms * 100 }, 9);
+        assert_eq!((visit.latencies, visit.ended, visit.took, enough), (vec![ms * 2; 5], 5, ms * 5, Some(5)));
+        // Time limit: the first write that completes after it is the last one measured.
+        let (visit, enough) = taken(Bounds { writes: 50, time: ms * 3 }, 9);
+        assert_eq!((visit.latencies.len(), visit.ended, visit.took, enough), (4, 4, ms * 4, Some(4)));
+        // Even with no time there is one latency.
+        assert_eq!(taken(Bounds { writes: 50, time: Duration::ZERO }, 9).0.latencies.len(), 1);
+    }
+
+    #[test]
+    fn a_write_submitted_before_the_ring_is_full_has_no_latency() {
+        let (begin, ms) = (Instant::now(), Duration::from_millis(1));
+        let mut recorder = VisitRecorder::new(Bounds { writes: 1, time: ms });
+        for end in 1..=4 {
+            assert!(!recorder.ended(None, begin + ms * end), "the time is over, but there is no latency");
+        }
+        assert!(recorder.ended(Some(begin + ms), begin + ms * 5));
+        let visit = recorder.visit();
+        assert_eq!((visit.ended, visit.took, visit.latencies), (4, ms * 4, vec![ms * 4]));
+    }
+}
