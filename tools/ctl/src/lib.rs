@@ -1,5 +1,4 @@
-//! The command-line tools: `gravenctl` is the client of a running cluster, and `gravenutl` works on the files of a
-//! stopped member.
+//! The command-line tools: `gravenctl` for a running cluster, and `gravenutl` for the files of a stopped member.
 
 mod cli;
 mod ctl;

@@ -1,5 +1,7 @@
 //! Text formatting for the terminal.
 
+use measure::units::number;
+
 /// Formats a duration roughly, in seconds or minutes.
 pub(crate) fn time_text(time: std::time::Duration) -> String {
     match time.as_secs() {
@@ -33,6 +35,16 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
         }
     }
     lines
+}
+
+/// `1 client`, `1,000 clients`.
+pub(crate) fn counted(count: usize, what: &str) -> String {
+    format!("{} {what}{}", number(count as f64), if count == 1 { "" } else { "s" })
+}
+
+pub(crate) fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 #[cfg(test)]

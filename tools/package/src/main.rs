@@ -1,8 +1,6 @@
-//! Generates man pages, shell completions and the service configuration in a directory with the layout of `/usr` and
-//! `/etc`.
+//! Generates man pages, shell completions and the service configuration, in the layout of `/usr` and `/etc`.
 //!
-//! All of them come from the binaries' own flag definitions, so they cannot get out of date. `tools/package/build`
-//! packages the result.
+//! They come from the flag definitions, so they cannot get out of date. `tools/package/build` packages them.
 
 mod configuration;
 mod server_flags;

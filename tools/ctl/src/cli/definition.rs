@@ -1,5 +1,4 @@
-//! Converts a command tree to a clap definition, for man pages and shell completions. Parsing is done by
-//! [`super::flags`].
+//! Converts a command tree to a clap definition for man pages and completions. [`super::flags`] does the parsing.
 
 use clap::{Arg, ArgAction};
 

@@ -47,6 +47,11 @@ impl Exit {
         Exit { code, text: format!("Error: {message}\n") }
     }
 
+    /// A general error, with exit code 1.
+    pub(crate) fn error(message: impl std::fmt::Display) -> Exit {
+        Exit::new(Code::Error, message)
+    }
+
     pub(crate) fn bad_args(message: impl std::fmt::Display) -> Exit {
         Exit::new(Code::BadArgs, message)
     }

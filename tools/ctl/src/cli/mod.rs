@@ -1,5 +1,4 @@
-//! Command-line handling shared by both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit
-//! codes.
+//! The command line of both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit codes.
 
 pub(crate) mod completion;
 pub(crate) mod definition;

@@ -133,6 +133,11 @@ impl Invocation<'_> {
     pub(crate) fn mode(&self) -> Mode {
         self.path.program.mode
     }
+
+    /// Fails with `message` if there is a positional argument.
+    pub(crate) fn reject_arguments(&self, message: &str) -> Result<(), Exit> {
+        if self.args.is_empty() { Ok(()) } else { Err(Exit::bad_args(message)) }
+    }
 }
 
 /// A command and its parents, root first.

@@ -3,7 +3,7 @@
 //! Like etcdctl, it queries `_etcd-client-ssl._tcp.DOMAIN` for TLS endpoints and `_etcd-client._tcp.DOMAIN` for
 //! plaintext ones. `--discovery-srv-name` appends `-NAME` to the service.
 
-use super::exit::{Code, Exit};
+use super::exit::Exit;
 use super::flags::Flags;
 use super::print::write_err;
 use discovery::Resolver;
@@ -18,7 +18,7 @@ pub(crate) fn endpoints(flags: &Flags) -> Result<Vec<String>, Exit> {
 
 fn found(resolver: &Resolver, domain: &str, flags: &Flags) -> Result<Vec<String>, Exit> {
     let found = discovery::client_endpoints(resolver, domain, flags.text("discovery-srv-name"));
-    let mut found = found.map_err(|why| Exit::new(Code::Error, why))?;
+    let mut found = found.map_err(Exit::error)?;
     if !flags.bool("insecure-discovery") {
         found.retain(|endpoint| {
             let is_secure = !endpoint.starts_with("http://");

@@ -1,5 +1,4 @@
-//! `ETCDCTL_*` variables supply flags that are not on the command line. Setting a flag both ways is an error, and an
-//! unknown variable causes a warning.
+//! Sets flags from `ETCDCTL_*` variables. A flag set both ways is an error; an unknown variable causes a warning.
 
 use super::exit::{Code, Exit};
 use super::flags::{Flag, Flags};
@@ -29,8 +28,7 @@ fn mangled_reason(flag: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-/// Sets flags from `variables` and returns the warnings. Native mode rejects an invalid value; etcdctl silently ignores
-/// it.
+/// Sets flags from `variables` and returns the warnings. Native mode rejects an invalid value; etcdctl ignores it.
 pub(crate) fn apply(
     flags: &mut Flags,
     eligible: &[&'static Flag],

@@ -13,8 +13,7 @@ use std::os::fd::AsFd;
 /// The bytes of Ctrl-C and Ctrl-\.
 const INTERRUPT: [u8; 2] = [0x03, 0x1c];
 
-/// Prompts and reads a line without echo. Trims surrounding white space as etcdctl does, so that passwords set there
-/// still work.
+/// Reads a line without echo. Trims white space as etcdctl does, so that passwords set with it still work.
 pub(crate) fn prompt(prompt: &str, mode: Mode) -> Result<String, Exit> {
     // A prompt on redirected stdout would become part of the command's output.
     let print = |text: &str| match mode {
@@ -26,8 +25,7 @@ pub(crate) fn prompt(prompt: &str, mode: Mode) -> Result<String, Exit> {
     let keys: &[u8] = if echo_off.is_some() { &INTERRUPT } else { &[] };
     let line = read_line(keys);
     drop(echo_off);
-    let line =
-        line.map_err(|error| Exit::new(Code::Error, format!("failed during password entry: {error}")))?;
+    let line = line.map_err(|error| Exit::error(format!("failed during password entry: {error}")))?;
     if line.last().is_some_and(|last| keys.contains(last)) {
         return Err(interrupted(mode));
     }
@@ -48,7 +46,7 @@ fn interrupted(mode: Mode) -> Exit {
 
 /// Reads one line of stdin. etcdctl uses only its first word, and accepts an empty password.
 pub(crate) fn from_stdin(mode: Mode) -> Result<String, Exit> {
-    let line = read_line(&[]).map_err(|error| Exit::new(Code::Error, error))?;
+    let line = read_line(&[]).map_err(Exit::error)?;
     let line = text(&line)?;
     match mode {
         Mode::Native => {

@@ -3,7 +3,7 @@
 use super::client::{CallError, Client, Deadline, Retry};
 use super::discovery;
 use super::environment;
-use super::exit::{Code, Exit};
+use super::exit::Exit;
 use super::flags::{Flag, Flags};
 use super::password;
 use super::print::{Format, Output, Style, write_err};
@@ -46,7 +46,7 @@ impl Session {
             show_settings(flags, inherited);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| Exit::new(Code::Error, error))?;
+        let runtime = runtime.map_err(Exit::error)?;
         let mut settings = Settings::from_flags(flags, mode, || password::prompt("Password: ", mode))?;
         let discovered = discovery::endpoints(flags)?;
         if !discovered.is_empty() {
@@ -64,8 +64,7 @@ impl Session {
         })
     }
 
-    /// For commands that change the cluster. Rejects an unsupported output format first; etcdctl fails only after
-    /// making the change.
+    /// For cluster changes. Rejects an unsupported output format first; etcdctl fails only after making the change.
     pub(crate) fn open_for_change(invocation: &mut Invocation<'_>) -> Result<Session, Exit> {
         let session = Session::open(invocation)?;
         match (session.style.mode, session.style.format) {
@@ -101,7 +100,7 @@ impl Session {
     ) -> Result<T, Exit> {
         let deadline = self.deadline();
         let send = async |channel| send(channel, self.client.request(request.clone(), deadline)).await;
-        self.call(Retry::No, deadline, send).map_err(|failure| Exit::new(Code::Error, failure))
+        self.call(Retry::No, deadline, send).map_err(Exit::error)
     }
 
     /// Sends a KV request, after checking its size.
@@ -119,7 +118,7 @@ impl Session {
                 send(kv, client.request(request.clone(), deadline)).await
             })
         });
-        response.map_err(|failure| Exit::new(Code::Error, failure))
+        response.map_err(Exit::error)
     }
 
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {

@@ -2,8 +2,7 @@
 
 use text::unquote;
 
-/// White space separates words. A word that starts with a quote ends at the matching quote. An unmatched quote is
-/// skipped.
+/// White space separates words. A quoted word ends at the matching quote. An unmatched quote is skipped.
 ///
 /// Returns `None` if a double-quoted word is not a valid Go string literal.
 pub(crate) fn split(line: &[u8]) -> Option<Vec<Vec<u8>>> {

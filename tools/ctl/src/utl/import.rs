@@ -13,7 +13,7 @@ use snapshot::{Beginning, Compacted, NewMember};
 
 use super::export::log::record_of;
 use super::passwords;
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
@@ -45,8 +45,8 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("import needs --{name}")));
     let (from, data_dir) = (needed("from")?, needed("data-dir")?);
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
-    let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(failed)?;
-    let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(failed)?;
+    let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
+    let State { member, requests } = directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
     if let Some(cut) = directory.cut() {
         write_err(&format!(
             "{}: the write at byte {} is torn and was never acknowledged: it is skipped\n",
@@ -55,7 +55,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         ));
     }
     let requests: Vec<_> =
-        requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(failed)?;
+        requests.into_iter().map(passwords::hashed).collect::<Result<_, _>>().map_err(Exit::error)?;
     let later = requests.len();
     let etcd::Identity { cluster_id, member_id } = directory.identity();
     let beginning =
@@ -76,12 +76,12 @@ fn create_member(
     wal_dir: Option<&Path>,
     beginning: Beginning,
 ) -> Result<i64, Exit> {
-    let named = |error: &dyn std::fmt::Display| failed(format_args!("{}: {error}", database.display()));
+    let named = |error: &dyn std::fmt::Display| Exit::error(format_args!("{}: {error}", database.display()));
     let file = File::open(database).map_err(|error| named(&error))?;
     let source = Reader::open(file).map_err(|error| named(&error))?;
-    let mut new = NewMember::begin(data_dir, wal_dir).map_err(failed)?;
+    let mut new = NewMember::begin(data_dir, wal_dir).map_err(Exit::error)?;
     snapshot::take(&source, new.store(), Compacted::AsSaved).map_err(|error| named(&error))?;
-    new.complete(beginning).map_err(failed)
+    new.complete(beginning).map_err(Exit::error)
 }
 
 /// Formats the error, and adds advice if the cluster has other members.
@@ -98,8 +98,4 @@ pub(super) fn with_advice(error: etcd::Error) -> String {
 
 fn initial(member: etcd::Member) -> InitialMember {
     InitialMember { id: member.id, context: snapshot::context_of(&record_of(&member)) }
-}
-
-fn failed(error: impl std::fmt::Display) -> Exit {
-    Exit::new(Code::Error, error)
 }

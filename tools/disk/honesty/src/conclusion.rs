@@ -63,8 +63,7 @@ pub(super) fn judge(dir: &Path, runs: &Runs, options: &VerifyOptions<'_>) -> Res
     Ok(judgment)
 }
 
-/// Selects the requested run, else the one in the run directory, else the last run at this location, else the record's
-/// only run.
+/// Selects the requested run, else that of the run directory, else the last at this location, else the only one.
 fn select<'r>(dir: &Path, runs: &'r Runs, run: Option<u64>, stored: Option<u64>) -> Result<&'r RecordedRun> {
     let missing =
         |id: u64| Error::Usage(format!("the record has no run {id:016x}: give the record of that run"));

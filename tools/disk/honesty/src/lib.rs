@@ -93,8 +93,7 @@ enum Command {
         /// Address of the witness, to download its record.
         #[arg(long, value_name = "HOST:PORT", group = "source")]
         witness: Option<String>,
-        /// The run to verify. Needed if its directory does not identify it, or was rolled back on purpose to before a
-        /// later run.
+        /// Run to verify; needed if its directory does not identify it, or after a deliberate rollback.
         #[arg(long, value_name = "ID", value_parser = run_id)]
         run: Option<u64>,
         /// Do not require a reboot: only the disk lost power, or it was rolled back.

@@ -32,16 +32,14 @@ impl ForeignIo {
         others
     }
 
-    /// Whether other processes did significant I/O since the last call. `syncs` is the number of our own durable writes
-    /// in that time.
+    /// Whether other processes did significant I/O since the last call, while we made `syncs` durable writes.
     pub(super) fn detected(&mut self, syncs: u64) -> bool {
         let Some(now) = self.read() else { return false };
         let own_now = now.own_bytes;
         let before = self.last.replace(now);
         let (Some(before), Some(now)) = (before, &self.last) else { return false };
         let own = own_now.saturating_sub(before.own_bytes);
-        // Each disk of a mirror gets all our writes and each disk of a stripe gets a part, so none gets more than we
-        // write.
+        // A mirrored disk gets all our writes and a striped disk gets a part, so none gets more than we write.
         now.counts
             .iter()
             .zip(&before.counts)

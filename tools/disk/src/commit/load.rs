@@ -21,8 +21,7 @@ pub(crate) enum Load {
 pub(crate) struct LoadResult {
     /// Records offered per second. In a closed loop this equals `achieved`.
     pub(crate) offered: f64,
-    /// Records made durable per second. An open loop counts only those that were durable within a [`grace`] period
-    /// after the last arrival.
+    /// Records made durable per second. An open loop counts those durable within [`grace`] of the last arrival.
     pub(crate) achieved: f64,
     /// Record latency from the intended start. Records that never completed count with the time that they waited.
     pub(crate) latency: Latencies,
@@ -48,8 +47,7 @@ struct Observed {
     timeline: Timeline,
 }
 
-/// The last record waits for the write in flight and then for its own, which is not a backlog. The percentiles show
-/// longer waits.
+/// The last record waits for the write in flight and then for its own. That is not a backlog.
 fn grace(sync: &Latencies) -> Duration {
     2 * sync.quantile(0.99) + GRACE
 }
@@ -371,8 +369,7 @@ mod tests {
             let observed = stalled(2_000.0, Duration::from_secs(1));
             assert_eq!(observed.offered, observed.completed);
             assert!((3_600..4_400).contains(&observed.offered), "{}", observed.offered);
-            // Half of the records arrived during the stall and waited 0.5 s on average. A closed loop would show only
-            // one long wait.
+            // Half of the records arrived during the stall. A closed loop would show only one long wait.
             let p99 = observed.timeline.total().quantile(0.99);
             assert!(p99 > Duration::from_millis(900), "{p99:?}");
             assert!(observed.timeline.total().quantile(0.75) > Duration::from_millis(300));

@@ -16,7 +16,7 @@ mod test_log;
 
 use std::time::Duration;
 
-use measure::units::{number, rounded};
+use measure::units::rounded;
 use measure::{Latencies, Progress, Result};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,7 @@ pub(crate) use show::{section, table};
 pub(crate) use test_log::{TestLog, load_cost, sync_file_system};
 
 use crate::phase::{Context, Cost, Settings};
+use crate::terminal::counted;
 
 /// The size of a proposal for a put with a 256-byte value.
 pub(crate) const RECORD_BYTES: usize = 300;
@@ -83,21 +84,12 @@ pub(crate) struct Knee {
 
 impl Point {
     fn of(result: LoadResult, load: Load) -> Point {
-        Point {
-            writers: match load {
-                Load::Writers(writers) => Some(writers),
-                Load::PerSecond(_) => None,
-            },
-            offered: match load {
-                Load::Writers(_) => None,
-                Load::PerSecond(_) => Some(result.offered),
-            },
-            achieved: result.achieved,
-            latency: result.latency,
-            sync: result.sync,
-            syncs: result.syncs,
-            bytes: result.bytes,
-        }
+        let LoadResult { offered, achieved, latency, sync, syncs, bytes, .. } = result;
+        let (writers, offered) = match load {
+            Load::Writers(writers) => (Some(writers), None),
+            Load::PerSecond(_) => (None, Some(offered)),
+        };
+        Point { writers, offered, achieved, latency, sync, syncs, bytes }
     }
 
     /// The mean number of records per durable write.
@@ -123,10 +115,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog) -> Result<Commit> {
     log.series.phase("log");
     let mut measure = |load: Load| -> Result<Point> {
         match load {
-            Load::Writers(1) => progress.stage("closed loop, 1 writer"),
-            Load::Writers(writers) => {
-                progress.stage(&format!("closed loop, {} writers", number(writers as f64)))
-            }
+            Load::Writers(writers) => progress.stage(&format!("closed loop, {}", counted(writers, "writer"))),
             Load::PerSecond(rate) => {
                 progress.stage(&format!("open loop, {} records a second", rounded(rate)))
             }

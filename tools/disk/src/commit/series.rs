@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::cpu_wait::CpuWait;
 use super::foreign_io::ForeignIo;
 
-/// On a reasonable device, writes up to this size all cost the same. The latency of larger batches depends on the load,
-/// so they are excluded.
+/// Writes up to this size all cost about the same. Larger batches are excluded: their latency depends on the load.
 const SMALL_BYTES: u64 = 64 << 10;
 /// Slower writes are recorded individually.
 const SLOW_WRITE: Duration = Duration::from_millis(10);

@@ -5,6 +5,7 @@ use measure::units::{bytes, micros, number, rounded};
 use measure::{Align, Table};
 
 use super::{Commit, Knee, Point};
+use crate::terminal::counted;
 
 pub(crate) fn table(commit: &Commit) -> String {
     let mut text =
@@ -44,8 +45,7 @@ fn points(commit: &Commit) -> Table {
 
 fn load_text(point: &Point) -> String {
     match (point.writers, point.offered) {
-        (Some(1), _) => "1 writer".to_owned(),
-        (Some(writers), _) => format!("{} writers", number(writers as f64)),
+        (Some(writers), _) => counted(writers, "writer"),
         (_, Some(offered)) => format!("{}/s offered", rounded(offered)),
         _ => String::new(),
     }

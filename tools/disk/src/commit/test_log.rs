@@ -98,8 +98,7 @@ impl TestLog {
         Ok(took)
     }
 
-    /// Waits for background work left by earlier loads: the log's maintenance, and deferred file system work such as
-    /// freeing space.
+    /// Waits for work left by earlier loads: log maintenance, and deferred file system work such as freeing space.
     pub(crate) fn wait_until_idle(&mut self) -> Result<()> {
         self.log.await_idle().map_err(failed)?;
         sync_file_system(self.dir.path())

@@ -8,9 +8,9 @@ use measure::units::{number, rounded};
 
 use super::{Disk, rows, table};
 use crate::document::Ending;
+use crate::terminal::counted;
 
-/// Disks are ranked by their put rate with this many clients: the load of a small cluster, where the disk is the
-/// bottleneck and not the CPU.
+/// Disks are ranked at this many clients: a small cluster's load, where the disk limits the rate, not the CPU.
 const CLIENTS: usize = 64;
 
 pub(super) fn page(disks: &[Disk]) -> Page {
@@ -107,7 +107,7 @@ fn throughput(disks: &[Disk]) -> Option<Section> {
                 .closed
                 .iter()
                 .map(|point| Load {
-                    label: point.writers.map_or_else(String::new, |writers| rows::counted(writers, "writer")),
+                    label: point.writers.map_or_else(String::new, |writers| counted(writers, "writer")),
                     per_second: point.achieved,
                     latency: point.latency.summary(),
                 })

@@ -1,11 +1,12 @@
 //! The rows of the comparison.
 
 use measure::Tone;
-use measure::units::{micros, number, rounded};
+use measure::units::{micros, rounded};
 
 use super::Disk;
-use crate::document::{Document, Ending, Fitness};
+use crate::document::{Document, Ending};
 use crate::predict::CLIENTS;
+use crate::terminal::counted;
 
 /// Repeated runs on one disk differ by less than this factor.
 const NOISE: f64 = 1.1;
@@ -118,11 +119,6 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     rows
 }
 
-/// `1 client`, `1,000 clients`.
-pub(super) fn counted(count: usize, what: &str) -> String {
-    format!("{} {what}{}", number(count as f64), if count == 1 { "" } else { "s" })
-}
-
 /// The closed-loop result for this number of writers.
 pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::commit::Point> {
     document.commit.as_ref()?.closed.iter().find(|point| point.writers == Some(writers))
@@ -130,12 +126,8 @@ pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::comm
 
 fn verdict(document: &Document) -> Option<Value> {
     let outcome = document.verdict.as_ref()?.outcome;
-    let tone = match outcome {
-        Fitness::Fit => Tone::Good,
-        Fitness::Unfit => Tone::Bad,
-        Fitness::CouldNotTell => Tone::Warn,
-    };
-    Some(Value::Text(outcome.text().to_owned(), tone))
+
+    Some(Value::Text(outcome.text().to_owned(), outcome.tone()))
 }
 
 #[cfg(test)]

@@ -82,8 +82,7 @@ impl BackgroundLoad {
         self.kind
     }
 
-    /// Calls `run` while this load is running, and also returns the load's bytes per second. `run` gets the load's byte
-    /// counter.
+    /// Calls `run` with the load's byte counter while the load is running. Also returns its bytes per second.
     pub(super) fn beside<T>(&mut self, run: impl FnOnce(&AtomicU64) -> T) -> Result<(T, f64)> {
         let work = LoadState::default();
         let started = Instant::now();

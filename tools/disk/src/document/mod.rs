@@ -1,5 +1,4 @@
-//! The JSON report of a run. All tables, HTML pages and comparisons are derived from it, also when it is read from a
-//! file.
+//! The JSON report of a run. All tables, HTML pages and comparisons are derived from it.
 
 mod verdict;
 
@@ -24,9 +23,10 @@ use super::recipes::Recipes;
 pub(crate) const FORMAT: Format = Format { program: "graven-disk", version: 2 };
 
 /// The command that wrote the report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
+    #[default]
     Qualify,
 }
 
@@ -59,7 +59,7 @@ impl Ending {
 }
 
 /// The report of one run. The field of a phase is absent if the phase was not selected or did not finish.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Document {
     pub(crate) format: String,
     pub(crate) version: u32,
@@ -103,14 +103,7 @@ impl Document {
             dir: dir.display().to_string(),
             quick,
             ending: Ending::Unfinished,
-            environment: None,
-            matrix: None,
-            recipes: None,
-            commit: None,
-            disturbance: None,
-            over_time: None,
-            prediction: None,
-            verdict: None,
+            ..Document::default()
         }
     }
 

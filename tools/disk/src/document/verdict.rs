@@ -1,5 +1,6 @@
 //! The verdict as stored in a report: fit or unfit for each cluster size, with the measurements behind it.
 
+use measure::Tone;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -61,6 +62,14 @@ impl Fitness {
             (Fitness::Unfit, _) | (_, Fitness::Unfit) => Fitness::Unfit,
             (Fitness::CouldNotTell, _) | (_, Fitness::CouldNotTell) => Fitness::CouldNotTell,
             _ => Fitness::Fit,
+        }
+    }
+
+    pub(crate) fn tone(self) -> Tone {
+        match self {
+            Fitness::Fit => Tone::Good,
+            Fitness::Unfit => Tone::Bad,
+            Fitness::CouldNotTell => Tone::Warn,
         }
     }
 

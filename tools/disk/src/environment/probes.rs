@@ -49,8 +49,7 @@ fn ring(dir: &Path) -> Result<Fact> {
     })
 }
 
-/// Guesses power-loss protection. If a durable write costs about as much as a plain one, there is no volatile cache or
-/// it is not flushed.
+/// If a durable write costs about as much as a plain one, there is no volatile cache or it is not flushed.
 fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
     const NAME: &str = "power_loss_protection";
     let path = dir.join("protection");

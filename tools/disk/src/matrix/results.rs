@@ -22,8 +22,7 @@ pub(crate) struct Matrix {
 pub(crate) enum Extents {
     /// Written before, so a write changes no metadata. Graven's log segments are like this.
     Written,
-    /// Allocated with `fallocate` but not written, so each first write changes metadata. etcd's log segments are like
-    /// this.
+    /// Allocated with `fallocate` but not written, like etcd's log segments. Each first write changes metadata.
     Unwritten,
     /// A hole, so each write allocates.
     Sparse,
@@ -121,8 +120,7 @@ const LOG_METHODS: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fd
 const MARGIN: f64 = 0.10;
 
 impl ProbePick {
-    /// The method for the rest of the run: the probe's pick, unless another is clearly faster. `None` if neither has a
-    /// result.
+    /// The method for the rest of the run: the probe's pick, unless the matrix found a clearly faster one.
     pub(crate) fn method(&self) -> Option<Method> {
         let way = if self.agrees { self.way } else { self.fastest.or(self.way) };
         LOG_METHODS.into_iter().find(|&method| way.is_some() && WriteMethod::from_log_method(method) == way)

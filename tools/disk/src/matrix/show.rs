@@ -6,7 +6,7 @@ use measure::units::{micros, number};
 use super::results::{Cell, Extents, Matrix, Measured, Outcome};
 use super::statistics::CONFIDENCE;
 use super::{SIZES, WriteMethod};
-use crate::terminal::wrapped;
+use crate::terminal::{capitalize, wrapped};
 
 /// Formats a size as a column heading.
 fn head(bytes: usize) -> String {
@@ -72,8 +72,7 @@ pub(crate) fn table(matrix: &Matrix) -> String {
     out
 }
 
-/// Formats a cell as `87  4%`, or `87    ~` without an interval. Values above 100 ms are in thousands, to fit the
-/// column.
+/// Formats `87  4%`, or `87    ~` without an interval. Values above 100 ms are in thousands, to fit the column.
 fn cell_text(found: &Measured) -> String {
     let median = match found.median_us {
         0.0..100_000.0 => format!("{:.0}", found.median_us),
@@ -113,11 +112,6 @@ fn intervals(matrix: &Matrix) -> String {
             )
         }
     }
-}
-
-fn capitalize(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 pub(crate) fn section(matrix: &Matrix) -> Section {

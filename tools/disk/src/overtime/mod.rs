@@ -1,5 +1,4 @@
-//! The `time` phase: analyzes the log's durable writes second by second to find behavior that appears only over
-//! minutes.
+//! The `time` phase: analyzes the log's durable writes per second to find behavior that appears only over minutes.
 //!
 //! The detectors are pure functions of the per-second statistics and the slow writes. They use sync latency, not
 //! request latency: a durable write of a small batch costs the same under any load, so the whole run forms one series.

@@ -23,8 +23,7 @@ const MIN_AGREEMENT: f64 = 0.93;
 const MIN_COVERAGE: f64 = 0.75;
 /// An episode matches if it is within this share of the period from the expected time.
 const TOLERANCE: f64 = 0.1;
-/// The search is repeated without the shortest episodes, raising the threshold by this ratio, so that short noise
-/// cannot hide a pattern of long stalls.
+/// Each pass raises the minimum episode length by this ratio, so that short noise cannot hide a pattern of stalls.
 const THRESHOLD_STEP: f64 = 1.3;
 
 /// A period and the phase of the episodes within it.

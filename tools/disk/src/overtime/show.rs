@@ -6,6 +6,7 @@ use measure::units::{micros, percent, rounded};
 
 use super::OverTime;
 use crate::commit::{Interference, Second};
+use crate::terminal::capitalize;
 
 pub(crate) fn table(time: &OverTime) -> String {
     let latency = time.steady.total().summary();
@@ -122,11 +123,7 @@ pub(crate) fn section(time: &OverTime) -> Section {
 fn level_title(time: &OverTime) -> String {
     match &time.findings[..] {
         [] => "From second to second nothing changes for good".to_owned(),
-        [first, ..] => {
-            let text = headline(first);
-            let mut letters = text.chars();
-            letters.next().map_or_else(String::new, |letter| letter.to_uppercase().chain(letters).collect())
-        }
+        [first, ..] => capitalize(&headline(first)),
     }
 }
 

@@ -9,8 +9,7 @@ use crate::commit::Interference;
 const SEEDS: u64 = 20;
 const QUIET_US: f64 = 90.0;
 
-/// A normal disk on a noisy machine: medians vary by tens of percent, some seconds have tails of a millisecond, and a
-/// few writes take tens of milliseconds.
+/// A normal disk on a noisy machine: wandering medians, occasional tails, and a few writes of up to 120 ms.
 struct Run {
     rng: ChaCha8Rng,
     seconds: Vec<Second>,

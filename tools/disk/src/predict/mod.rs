@@ -8,8 +8,7 @@
 //! that detects it and warms up each load, so the disk cannot regain burst credits. The member's sync latency shows
 //! whether the disk recovered anyway. If so, the rates are scaled down ([`sustained`]).
 //!
-//! Clients and server share this machine. Remote clients would leave more CPU to the server and add a network round
-//! trip.
+//! Clients and server share this machine. Remote clients would free CPU for the server but add a round trip.
 
 mod counters;
 mod cpu_usage;

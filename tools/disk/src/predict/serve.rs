@@ -1,7 +1,6 @@
 //! The hidden command `graven-disk serve-member DIR`: runs a member as `graven` does, until the parent process exits.
 //!
-//! It listens on a free port, prints the address to stdout, and stops at the end of stdin. The kernel closes that pipe
-//! even if the parent is killed.
+//! It prints its address to stdout and stops at the end of stdin, which comes even if the parent is killed.
 
 use std::io;
 use std::path::PathBuf;

@@ -5,6 +5,7 @@ use measure::units::{micros, number, percent, rounded};
 use measure::{Align, Table};
 
 use super::{Prediction, Puts};
+use crate::terminal::counted;
 
 pub(crate) fn table(prediction: &Prediction) -> String {
     let mut text =
@@ -86,11 +87,7 @@ fn uneven(one: &Puts) -> Option<String> {
     let whole = &one.by_second[..one.by_second.len().saturating_sub(1)];
     let (min, max) = (*whole.iter().min()?, *whole.iter().max()?);
     (max as f64 > min as f64 * UNEVEN_RATIO).then(|| {
-        let clients = if one.clients == 1 {
-            "1 client".to_owned()
-        } else {
-            format!("{} clients", rounded(one.clients as f64))
-        };
+        let clients = counted(one.clients, "client");
         format!(
             "Uneven with {clients}: between {} and {} puts in a second",
             rounded(min as f64),
@@ -111,14 +108,7 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
         .puts
         .iter()
         .filter_map(|one| Some((one, one.latency.clone()?)))
-        .map(|(one, latencies)| Curve {
-            name: if one.clients == 1 {
-                "1 client".to_owned()
-            } else {
-                format!("{} clients", rounded(one.clients as f64))
-            },
-            latencies,
-        })
+        .map(|(one, latencies)| Curve { name: counted(one.clients, "client"), latencies })
         .collect();
     if !curves.is_empty() {
         let title = many.latency.as_ref().map_or("Latency of a put".to_owned(), |latency| {

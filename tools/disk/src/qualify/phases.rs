@@ -139,8 +139,7 @@ impl Session {
         phase(&self.context, self.log.as_mut().expect("created above"), knee)
     }
 
-    /// The sync method that all phases use: the user's choice, else the one that the matrix recommends, else the result of the
-    /// log's own probe, as in the server.
+    /// The sync method of all phases: the user's choice, else the matrix's, else that of the log's own probe.
     fn method(&mut self) -> wal::Method {
         if self.context.settings.method != wal::Method::Auto {
             return self.context.settings.method;

@@ -100,8 +100,7 @@ struct Figures {
 pub(crate) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
     let figures = Figures::of(document);
     let doubts = doubts(document, &figures);
-    // If CPU waits or foreign writes affected most of the run, bad figures may not be the disk's fault, and good
-    // figures rest on too few seconds.
+    // If interference affected most of the run, bad figures may not be the disk's, and good ones are too few.
     let discount = |requirement: Requirement| match unreliable(document) {
         true => Requirement { answer: Fitness::CouldNotTell, ..requirement },
         false => requirement,

@@ -2,10 +2,11 @@
 
 use measure::report::{Fact, Section, Verdict as PageVerdict};
 use measure::units::{micros, rounded};
-use measure::{Align, Cell, Table, Tone};
+use measure::{Align, Cell, Table};
 
 use crate::document::{Document, Fitness, Size, Verdict};
 use crate::overtime;
+use crate::terminal::counted;
 
 pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
     let mut text =
@@ -54,19 +55,11 @@ fn demands(verdict: &Verdict) -> Table {
                 Cell::from(requirement.what.as_str()),
                 Cell::from(requirement.bound.as_str()),
                 Cell::from(requirement.found_text()),
-                Cell::new(requirement.answer.text(), tone(requirement.answer)),
+                Cell::new(requirement.answer.text(), requirement.answer.tone()),
             ]);
         }
     }
     table
-}
-
-fn tone(answer: Fitness) -> Tone {
-    match answer {
-        Fitness::Fit => Tone::Good,
-        Fitness::Unfit => Tone::Bad,
-        Fitness::CouldNotTell => Tone::Warn,
-    }
 }
 
 pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
@@ -116,17 +109,13 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         figures.push(Fact::new("records/s at the knee", rounded(knee.per_second)));
     }
     for puts in document.prediction.iter().flat_map(|prediction| &prediction.puts) {
-        let clients = if puts.clients == 1 {
-            "client".to_owned()
-        } else {
-            format!("{} clients", rounded(puts.clients as f64))
-        };
-        let name =
-            if puts.clients == 1 { "puts/s, 1 client".to_owned() } else { format!("puts/s, {clients}") };
-        figures.push(Fact::new(name, rounded(puts.per_second)));
+        figures.push(Fact::new(
+            format!("puts/s, {}", counted(puts.clients, "client")),
+            rounded(puts.per_second),
+        ));
     }
     PageVerdict {
-        tone: tone(verdict.outcome),
+        tone: verdict.outcome.tone(),
         headline,
         reasons: failed.chain(findings).chain(verdict.doubts.iter().cloned()).collect(),
         figures,

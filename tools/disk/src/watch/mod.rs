@@ -25,8 +25,7 @@ use textfile::TextFile;
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("to").required(true).multiple(true))]
 pub(crate) struct Arguments {
-    /// Directory on the disk to watch, outside the member's data directory. Only a temporary subdirectory is written
-    /// to.
+    /// Directory on the disk to watch, outside the member's data directory. Only a subdirectory is written to.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
     /// Serve the metrics at http://ADDRESS/metrics. ADDRESS is HOST:PORT; port 0 picks a free port and prints it.

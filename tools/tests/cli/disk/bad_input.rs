@@ -139,8 +139,7 @@ fn never_touches_a_foreign_work_directory() {
     assert_eq!(entries(&foreign), ["precious"]);
 }
 
-/// Runs a script in its own mount namespace, so that its mounts disappear with it. `$1` is an empty directory and `$2`
-/// is the binary.
+/// Runs a script in its own mount namespace. `$1` is an empty directory and `$2` is the binary.
 ///
 /// # Panics
 ///

@@ -1,5 +1,4 @@
-//! The power-cut test on a FUSE disk that simulates power loss. An honest disk always passes, and a disk that drops
-//! syncs is reported with the lost writes.
+//! The power-cut test on a FUSE disk: an honest disk always passes, and dropped syncs are reported.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -297,8 +296,7 @@ fn a_rejected_write_keeps_the_earlier_run() {
 #[test]
 fn a_writer_locks_its_run_directory() {
     let fixture = Fixture::new(&[]);
-    // The second writer checks for the run directory, but gets the witness's response only after the first writer has
-    // created it.
+    // The second writer finds no run directory, but its handshake ends only after the first writer has created one.
     let (slow, dialed) = delayed(&fixture.address, fixture.mountpoint.path().join("graven-disk.honesty"));
     let mut late = honesty();
     late.arg("write").arg(fixture.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);

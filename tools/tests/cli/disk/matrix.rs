@@ -1,5 +1,4 @@
-//! The environment, matrix and recipes phases of `graven-disk qualify`, and Ctrl-C during them. No test asserts a
-//! speed.
+//! The environment, matrix and recipes phases of `qualify`, and Ctrl-C during them. No test asserts a speed.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

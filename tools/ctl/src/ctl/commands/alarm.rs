@@ -1,7 +1,7 @@
 //! The `alarm` commands.
 
 use super::super::client::{CallError, Retry};
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::print::Output;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
@@ -26,26 +26,22 @@ static LIST: Command =
     Command { usage: "list", short: "Lists all alarms", action: Action::Run(list), ..Command::EMPTY };
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    if !invocation.args.is_empty() {
-        return Err(Exit::bad_args("alarm list command accepts no arguments"));
-    }
+    invocation.reject_arguments("alarm list command accepts no arguments")?;
     let session = Session::open(&mut invocation)?;
     let response = call_alarm(&session, pb::AlarmRequest::default());
-    session.print(&Output::Alarms(response.map_err(failed)?))
+    session.print(&Output::Alarms(response.map_err(Exit::error)?))
 }
 
 /// Disarms one alarm per request. The combined response has no header.
 fn disarm(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    if !invocation.args.is_empty() {
-        return Err(Exit::bad_args("alarm disarm command accepts no arguments"));
-    }
+    invocation.reject_arguments("alarm disarm command accepts no arguments")?;
     let session = Session::open(&mut invocation)?;
     let mut disarmed = pb::AlarmResponse::default();
     for pb::AlarmMember { member_id, alarm } in
-        call_alarm(&session, pb::AlarmRequest::default()).map_err(failed)?.alarms
+        call_alarm(&session, pb::AlarmRequest::default()).map_err(Exit::error)?.alarms
     {
         let request = pb::AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm };
-        disarmed.alarms.extend(call_alarm(&session, request).map_err(failed)?.alarms);
+        disarmed.alarms.extend(call_alarm(&session, request).map_err(Exit::error)?.alarms);
     }
     session.print(&Output::Alarms(disarmed))
 }
@@ -55,8 +51,4 @@ fn call_alarm(session: &Session, request: pb::AlarmRequest) -> Result<pb::AlarmR
     session.call(Retry::Yes, deadline, async |channel| {
         MaintenanceClient::new(channel).alarm(client.request(request, deadline)).await
     })
-}
-
-fn failed(failure: CallError) -> Exit {
-    Exit::new(Code::Error, failure)
 }

@@ -1,7 +1,7 @@
 //! The `auth` commands, and the calls shared with `user` and `role`.
 
 use super::super::client::{Deadline, Retry};
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::print::{Access, Output, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
@@ -44,7 +44,7 @@ static STATUS: Command = Command {
 };
 
 fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    reject_arguments(&invocation, "auth enable command does not accept any arguments")?;
+    invocation.reject_arguments("auth enable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
     let enable = || {
@@ -52,10 +52,10 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             auth.auth_enable(request).await
         })
     };
-    let role_exists = Exit::new(Code::Error, "etcdserver: role name already exists");
+    let role_exists = Exit::error("etcdserver: role name already exists");
     // The root user must exist already. The root role is created here.
     if let Err(failure) = enable() {
-        if failure != Exit::new(Code::Error, "etcdserver: root user does not have root role") {
+        if failure != Exit::error("etcdserver: root user does not have root role") {
             return Err(failure);
         }
         match role::add(&session, deadline, "root") {
@@ -71,7 +71,7 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn disable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    reject_arguments(&invocation, "auth disable command does not accept any arguments")?;
+    invocation.reject_arguments("auth disable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     call_auth(
         &session,
@@ -85,7 +85,7 @@ fn disable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    reject_arguments(&invocation, "auth status command does not accept any arguments")?;
+    invocation.reject_arguments("auth status command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthStatusRequest {};
     let response =
@@ -93,10 +93,6 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             auth.auth_status(request).await
         })?;
     session.print(&Output::Access(Access::Status(response)))
-}
-
-pub(super) fn reject_arguments(invocation: &Invocation<'_>, why: &str) -> Result<(), Exit> {
-    if invocation.args.is_empty() { Ok(()) } else { Err(Exit::bad_args(why)) }
 }
 
 /// The deadline for user and role requests. etcdctl has none.
@@ -120,14 +116,14 @@ pub(super) fn call_auth<M: Clone, T>(
         let auth = AuthClient::new(channel).max_decoding_message_size(client.limits().1);
         send(auth, client.request(request.clone(), deadline)).await
     });
-    response.map_err(|failure| Exit::new(Code::Error, failure))
+    response.map_err(Exit::error)
 }
 
 /// Converts a user or role name, which the API requires to be UTF-8.
 pub(super) fn name(argument: &[u8], mode: Mode) -> Result<String, Exit> {
     String::from_utf8(argument.to_vec()).map_err(|_| match mode {
         Mode::Native => Exit::bad_args(format!("the name {} is not UTF-8", quote(argument))),
-        Mode::Etcd => Exit::new(Code::Error, NOT_UTF8),
+        Mode::Etcd => Exit::error(NOT_UTF8),
     })
 }
 

@@ -102,7 +102,7 @@ fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         CheckError::NotPassed => Exit::silent(Code::Error),
         CheckError::Interrupted => Exit::new(Code::Interrupted, error),
-        CheckError::Other(why) => Exit::new(Code::Error, why),
+        CheckError::Other(why) => Exit::error(why),
     })
 }
 

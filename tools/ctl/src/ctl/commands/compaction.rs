@@ -1,7 +1,6 @@
 //! The `compaction` command.
 
-use super::super::client::Retry;
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::write_out;
 use super::super::session::Session;
@@ -27,15 +26,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [revision] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("compaction command needs 1 argument"));
     };
-    let revision = parse_int(revision, 10).map_err(|why| Exit::new(Code::Error, why))?;
+    let revision = parse_int(revision, 10).map_err(Exit::error)?;
     let request = pb::CompactionRequest { revision, physical: invocation.flags.bool("physical") };
     let session = Session::open(&mut invocation)?;
-    let (client, deadline) = (&session.client, session.deadline());
-    session
-        .call(Retry::No, deadline, async |channel| {
-            KvClient::new(channel).compact(client.request(request, deadline)).await
-        })
-        .map_err(|failure| Exit::new(Code::Error, failure))?;
+    session.once(&request, async |channel, request| KvClient::new(channel).compact(request).await)?;
     write_out(format!("compacted revision {revision}\n").as_bytes());
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The `elect` command: campaigns in an election, or observes its leader.
 
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::Output;
 use super::super::range::prefix_end;
@@ -147,7 +147,7 @@ fn show(session: &Session, header: pb::ResponseHeader, leader: KeyValue) -> Resu
 /// etcdctl omits the reason.
 fn observer_lost(session: &Session, why: &str) -> Exit {
     match session.style.mode {
-        Mode::Native => Exit::new(Code::Error, format!("elect: observer lost: {why}")),
-        Mode::Etcd => Exit::new(Code::Error, "elect: observer lost"),
+        Mode::Native => Exit::error(format!("elect: observer lost: {why}")),
+        Mode::Etcd => Exit::error("elect: observer lost"),
     }
 }

@@ -70,7 +70,7 @@ fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }));
     let unhealthy = all.iter().any(|health| !health.error.is_empty());
     session.print(&Output::Health(all))?;
-    if unhealthy { Err(Exit::new(Code::Error, "unhealthy cluster")) } else { Ok(()) }
+    if unhealthy { Err(Exit::error("unhealthy cluster")) } else { Ok(()) }
 }
 
 /// An endpoint is healthy if it serves a linearizable read and reports no alarm. A permission error counts as served.
@@ -148,7 +148,7 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the hash of endpoint {endpoint} ({failure})\n"));
-                result = Err(Exit::new(Code::Error, failure));
+                result = Err(Exit::error(failure));
             }
         }
     }
@@ -179,7 +179,7 @@ pub(super) fn endpoints(session: &Session, invocation: &Invocation<'_>) -> Resul
     });
     let members = members.map_err(|failure| {
         let message = format!("failed to fetch endpoints from etcd cluster member list: {failure}");
-        Exit::new(Code::Error, message)
+        Exit::error(message)
     })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }

@@ -54,7 +54,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let deadline = session.deadline();
     let flags = &invocation.flags;
     let response = if flags.bool("stream") {
-        stream(&session, request, deadline).map_err(|failure| Exit::new(Code::Error, failure))?
+        stream(&session, request, deadline).map_err(Exit::error)?
     } else {
         session.kv(Retry::Yes, deadline, &request, async |mut kv, request| kv.range(request).await)?
     };
@@ -65,8 +65,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         if session.style.format != Format::Simple {
             return Err(Exit::bad_args("print-value-only is only for `--write-out=simple`"));
         }
-        // Redirected output gets the exact bytes, so that a stored file comes back unchanged. A terminal gets a final
-        // newline.
+        // Redirected output gets the exact bytes, so a stored file comes back unchanged. A terminal gets a newline.
         let is_raw = is_single && mode == Mode::Native && !std::io::stdout().is_terminal();
         session.style.shown = if is_raw { Shown::Bytes } else { Shown::Values };
     }

@@ -73,7 +73,7 @@ fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = session.call(Retry::Yes, deadline, async |channel| {
         LeaseClient::new(channel).lease_grant(client.request(request, deadline)).await
     });
-    let failed = |failure| Exit::new(Code::Error, format!("failed to grant lease ({failure})"));
+    let failed = |failure| Exit::error(format!("failed to grant lease ({failure})"));
     session.print(&Output::Grant(response.map_err(failed)?))
 }
 
@@ -84,7 +84,7 @@ fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = session.call(Retry::Yes, deadline, async |channel| {
         LeaseClient::new(channel).lease_revoke(client.request(pb::LeaseRevokeRequest { id }, deadline)).await
     });
-    let failed = |failure| Exit::new(Code::Error, format!("failed to revoke lease ({failure})"));
+    let failed = |failure| Exit::error(format!("failed to revoke lease ({failure})"));
     session.print(&Output::Revoke { id, response: response.map_err(failed)? })
 }
 

@@ -1,10 +1,9 @@
 //! The `make-mirror` command: copies keys and all later changes to another cluster, until it is stopped.
 //!
-//! It first copies the keys at one revision, then applies the changes revision by revision. All writes are puts and
-//! deletes that are safe to retry.
+//! It copies the keys at one revision, then applies later revisions in order. All writes are safe to retry.
 
 use super::super::client::{CallError, Client, Retry};
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::password;
 use super::super::print::write_out;
@@ -134,7 +133,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             }
         };
         tokio::select! {
-            end = mirror.follow(since) => end.map_err(|why| Exit::new(Code::Error, why)),
+            end = mirror.follow(since) => end.map_err(Exit::error),
             () = report => Ok(()),
         }
     })
@@ -255,8 +254,7 @@ impl Mirror<'_> {
         [&self.destination_prefix[..], rest].concat().into()
     }
 
-    /// Writes in as few txns as possible. A single operation is sent without a txn, so that the request is no larger
-    /// than the original.
+    /// Writes in as few txns as possible. A single operation needs no txn, so its request keeps its original size.
     async fn store(&self, requests: Vec<Request>) -> Result<(), CallError> {
         let mut requests = requests.into_iter().peekable();
         while requests.peek().is_some() {

@@ -1,7 +1,7 @@
 //! The `member` commands.
 
 use super::super::client::Retry;
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
@@ -74,7 +74,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = session.call(Retry::Yes, deadline, async |channel| {
         ClusterClient::new(channel).member_list(client.request(request, deadline)).await
     });
-    session.print(&Output::MemberList(response.map_err(|failure| Exit::new(Code::Error, failure))?))
+    session.print(&Output::MemberList(response.map_err(Exit::error)?))
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -156,7 +156,7 @@ fn member_id(args: &[Vec<u8>]) -> Result<u64, Exit> {
 fn peer_urls(invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
     let checked = |url: &str| match discovery::Url::parse(url.trim()) {
         Ok(url) => Ok(url.text),
-        Err(why) => Err(Exit::new(Code::Error, why)),
+        Err(why) => Err(Exit::error(why)),
     };
     match invocation.flags.text("peer-urls") {
         "" => Err(Exit::bad_args("member peer urls not provided")),

@@ -1,7 +1,7 @@
 //! The `move-leader` command.
 
 use super::super::client::Client;
-use super::super::exit::{Code, Exit};
+use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
@@ -28,15 +28,14 @@ fn move_leader(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let request = client.request(pb::MoveLeaderRequest { target_id }, deadline);
         MaintenanceClient::new(channel).move_leader(request).await
     })?;
-    let change = ClusterChange::LeaderMoved(response.map_err(|failure| Exit::new(Code::Error, failure))?);
+    let change = ClusterChange::LeaderMoved(response.map_err(Exit::error)?);
     session.print(&Output::Cluster {
         message: format!("Leadership transferred from {leader:x} to {target_id:x}"),
         change,
     })
 }
 
-/// Finds the leader's endpoint and id. etcdctl fails at the first endpoint that is down, even if the next one is the
-/// leader.
+/// Finds the leader's endpoint and id. etcdctl fails at the first endpoint that is down; native mode tries the rest.
 fn leader(session: &Session) -> Result<(&str, u64), Exit> {
     let endpoints = session.client.endpoints();
     let mut error = Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" ")));
@@ -47,9 +46,9 @@ fn leader(session: &Session) -> Result<(&str, u64), Exit> {
             }
             Ok(_) => {}
             Err(failure) if session.style.mode == Mode::Etcd => {
-                return Err(Exit::new(Code::Error, failure));
+                return Err(Exit::error(failure));
             }
-            Err(failure) => error = Exit::new(Code::Error, failure),
+            Err(failure) => error = Exit::error(failure),
         }
     }
     Err(error)

@@ -56,14 +56,14 @@ pub(super) struct LockRequest<'a> {
 pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit> {
     session.run(async {
         let mut stop = StopSignals::listen()?;
-        let lease = grant(session, lock.ttl).await.map_err(failed)?;
+        let lease = grant(session, lock.ttl).await.map_err(Exit::error)?;
         let mut lease_lost = pin!(lease_lost(session, &lease));
         let key = Bytes::from([lock.name, format!("/{:x}", lease.id).as_bytes()].concat());
         let acquired = tokio::select! {
             biased;
-            () = &mut lease_lost => return Err(Exit::new(Code::Error, lock.expired[0])),
-            _ = stop.next() => Err(Exit::new(Code::Error, "context canceled")),
-            acquired = acquire(session, lock, &key, lease.id) => acquired.map_err(failed),
+            () = &mut lease_lost => return Err(Exit::error(lock.expired[0])),
+            _ = stop.next() => Err(Exit::error("context canceled")),
+            acquired = acquire(session, lock, &key, lease.id) => acquired.map_err(Exit::error),
         };
         let result = match acquired {
             Err(exit) => Err(exit),
@@ -73,12 +73,8 @@ pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit
             Ok(revision) => execute(session, lock, &key, revision, &mut stop, lease_lost.as_mut()).await,
         };
         // An error of the command takes precedence over an error of the release.
-        result.and(release(session, &key, lease.id).await.map_err(failed))
+        result.and(release(session, &key, lease.id).await.map_err(Exit::error))
     })
-}
-
-fn failed(failure: CallError) -> Exit {
-    Exit::new(Code::Error, failure)
 }
 
 /// SIGINT and SIGTERM.
@@ -89,7 +85,7 @@ pub(super) struct StopSignals {
 
 impl StopSignals {
     pub(super) fn listen() -> Result<StopSignals, Exit> {
-        let listen = |kind| signal(kind).map_err(|error| Exit::new(Code::Error, error));
+        let listen = |kind| signal(kind).map_err(Exit::error);
         Ok(StopSignals {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
@@ -213,14 +209,14 @@ async fn show_and_wait(
 ) -> Result<(), Exit> {
     let request = pb::RangeRequest { key: key.clone(), ..Default::default() };
     let response = call_kv(session, request, async |mut kv, request| kv.range(request).await).await;
-    let response = response.map_err(failed)?;
+    let response = response.map_err(Exit::error)?;
     if let (true, Some(gone)) = (response.kvs.is_empty(), lock.gone) {
-        return Err(Exit::new(Code::Error, gone));
+        return Err(Exit::error(gone));
     }
     session.print(&Output::Get(response))?;
     tokio::select! {
         _ = stop.next() => Ok(()),
-        () = lease_lost => Err(Exit::new(Code::Error, lock.expired[1])),
+        () = lease_lost => Err(Exit::error(lock.expired[1])),
     }
 }
 
@@ -247,8 +243,7 @@ async fn execute(
         }
     }
     let name = &lock.command[0];
-    let mut child =
-        command.spawn().map_err(|error| Exit::new(Code::Error, child::spawn_error(name, &error)))?;
+    let mut child = command.spawn().map_err(|error| Exit::error(child::spawn_error(name, &error)))?;
     let pid = Pid::from_child(&child);
     let (sender, mut ended) = oneshot::channel();
     std::thread::spawn(move || sender.send(child.wait()));
@@ -272,9 +267,9 @@ async fn execute(
             }
         }
     };
-    let status = status.map_err(|error| Exit::new(Code::Error, error))?;
+    let status = status.map_err(Exit::error)?;
     if is_lost && is_native {
-        return Err(Exit::new(Code::Error, lock.expired[1]));
+        return Err(Exit::error(lock.expired[1]));
     }
     match child::failure(status) {
         None => Ok(()),

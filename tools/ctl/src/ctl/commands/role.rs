@@ -7,7 +7,7 @@ use super::super::print::{Access, Output};
 use super::super::range::{Extent, ZERO, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::auth::{auth_deadline, call_auth, name, reject_arguments};
+use super::auth::{auth_deadline, call_auth, name};
 use super::user::{print_changed, single_name};
 use api::authpb::{Permission, permission::Type};
 use api::etcdserverpb as pb;
@@ -123,7 +123,7 @@ pub(super) fn show(session: &Session, name: String) -> Result<(), Exit> {
 }
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    reject_arguments(&invocation, "role list command requires no arguments")?;
+    invocation.reject_arguments("role list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleListRequest {};
     let response =

@@ -1,5 +1,4 @@
-//! The `txn` command. It reads comparisons, success requests and failure requests, one per line. An empty line ends
-//! each part (see `script.rs`).
+//! The `txn` command. It reads comparisons, success requests and failure requests (see `script.rs`):
 //!
 //! ```text
 //! mod("k") > "0"
@@ -70,9 +69,7 @@ static REQUESTS: Command =
     Command { subcommands: &[&put::PUT, &get::GET, &del::DEL], action: Action::Overview, ..Command::EMPTY };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    if !invocation.args.is_empty() {
-        return Err(Exit::bad_args("txn command does not accept argument"));
-    }
+    invocation.reject_arguments("txn command does not accept argument")?;
     let interactive = invocation.flags.bool("interactive");
     let mode = invocation.mode();
     let session = Session::open(&mut invocation)?;
@@ -104,8 +101,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     session.print(&Output::Txn(response))
 }
 
-/// Parses a script without executing it. Skips lines with flags, which may print the usage, and deletions, which may
-/// sleep.
+/// Parses a script without executing it. Skips lines with flags (may print the usage) and deletions (may sleep).
 #[cfg(feature = "testing")]
 pub(super) fn read(text: &[u8]) {
     for mode in [Mode::Native, Mode::Etcd] {
@@ -145,8 +141,7 @@ fn parse_request(line: &[u8], mode: Mode) -> Result<pb::RequestOp, Exit> {
         }
     };
     let request = match path.command().name() {
-        // Stdin is the script itself. etcdctl still reads the value from it, and gets the input that it has not
-        // buffered yet.
+        // Stdin is the script itself. etcdctl still reads the value from it and gets the unbuffered rest.
         "put" => Request::RequestPut(put::request(&flags, &args, mode, || match mode {
             Mode::Native => None,
             Mode::Etcd => input::rest().ok(),

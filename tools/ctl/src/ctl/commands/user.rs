@@ -7,7 +7,7 @@ use super::super::password;
 use super::super::print::{Access, Format, Output, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::auth::{auth_deadline, call_auth, name, reject_arguments};
+use super::auth::{auth_deadline, call_auth, name};
 use super::role;
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
@@ -147,7 +147,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    reject_arguments(&invocation, "user list command requires no arguments")?;
+    invocation.reject_arguments("user list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserListRequest {};
     let response =

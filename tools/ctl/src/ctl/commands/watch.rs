@@ -1,5 +1,4 @@
-//! The `watch` command: prints events until it is stopped, and optionally runs a command for each. With `-i`, each
-//! input line adds a watcher.
+//! The `watch` command: prints events and may run a command for each. With `-i`, each input line adds a watcher.
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};

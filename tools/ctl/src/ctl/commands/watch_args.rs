@@ -1,7 +1,6 @@
 //! Splits the arguments of `watch` into keys and the command to run, exactly as etcdctl does.
 //!
-//! On the command line, the flag parser has removed `--`, so the command is located in the raw arguments. An
-//! interactive line still contains its `--`.
+//! The flag parser removes `--`, so the command is found in the raw arguments. An interactive line keeps its `--`.
 
 use super::super::exit::Exit;
 use super::super::flags::{FlagError, Flags};

@@ -1,5 +1,4 @@
-//! Multiplexes watchers over one stream. If the stream breaks, each watcher resumes after the last revision that it has
-//! seen.
+//! Multiplexes watchers over one stream. After a reconnect, each watcher resumes after its last revision.
 
 use super::super::client::{CallError, Client};
 use super::super::print::WatchReport;

@@ -118,8 +118,7 @@ impl Style {
         Style { format, hex: false, shown: Shown::KeysAndValues, mode: Mode::Etcd }
     }
 
-    /// Whether to print ids as strings, because JSON readers round numbers above 2^53. etcdctl does so only for `member
-    /// list`.
+    /// Print ids as strings, because JSON readers round numbers above 2^53. etcdctl does so only for `member list`.
     fn has_text_ids(self) -> bool {
         self.hex && self.mode == Mode::Native
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use engine::{Defragment, Options, OsFile, Store};
 
 use super::required;
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::tree::{Action, Command, Invocation};
 use crate::utl::data_dir::{ExclusiveDataDir, path_error};
@@ -30,9 +30,8 @@ const SLICE_PAGES: usize = 4096;
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
-    defragment(Path::new(data_dir), LockTimeout::of(&invocation)).map_err(|error| {
-        Exit::new(Code::Error, format!("Failed to defragment etcd data[{data_dir}] ({error})"))
-    })
+    defragment(Path::new(data_dir), LockTimeout::of(&invocation))
+        .map_err(|error| Exit::error(format!("Failed to defragment etcd data[{data_dir}] ({error})")))
 }
 
 /// Every intermediate checkpoint is consistent, so the process may be killed at any time.

@@ -59,7 +59,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         Some(data_dir) => hash_of_member(data_dir, at, timeout),
         None => hash(&path, at, timeout),
     };
-    let mut hash = hash.map_err(|error| Exit::new(Code::Error, error))?;
+    let mut hash = hash.map_err(Exit::error)?;
     if at < 0 && invocation.mode() == Mode::Etcd {
         // For a negative revision, etcdutl hashes no records.
         (hash.hash, hash.hash_revision) = (crc32c::crc32c(b"key"), at);

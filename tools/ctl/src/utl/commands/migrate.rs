@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::required;
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
@@ -39,14 +39,14 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir", "target-version"])?;
     let target = invocation.flags.text("target-version");
     let version = parse(target).map_err(Exit::bad_args)?;
-    let failed = |error: String| Exit::new(Code::Error, error);
+
     if version < MIN_VERSION {
         return Err(Exit::bad_args(format!("target version \"{target}\" not supported. Minimal \"3.5\"")));
     }
     ExclusiveDataDir::open(Path::new(invocation.flags.text("data-dir")), LockTimeout::of(&invocation))
-        .map_err(failed)?;
+        .map_err(Exit::error)?;
     if version != STORAGE_VERSION {
-        return Err(failed(format!(
+        return Err(Exit::error(format!(
             "Graven's storage version is always 3.7; `gravenutl export` creates a data directory for \
              etcd {target}"
         )));

@@ -4,7 +4,7 @@ use backup::{Archive, Key, Mark, Restored, Stretch, Target};
 use serde_json::json;
 use snapshot::NewMember;
 
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::{write_err, write_out};
 use crate::cli::table;
@@ -44,15 +44,15 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let archive = open(&invocation)?;
-    let plan = archive.plan(target).map_err(failed)?;
+    let plan = archive.plan(target).map_err(Exit::error)?;
     if let Some(time) = plan.open_end().filter(|_| beginning.members.len() > 1) {
         return Err(Exit::bad_args(format_args!(
             "all members must be restored to the same moment, and {target} may still change: give each --to-time {time}"
         )));
     }
-    let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(failed)?;
-    let Restored { revision, only_keys_after } = plan.restore(new.store(), compacted).map_err(failed)?;
-    let raised = new.complete(beginning).map_err(failed)?;
+    let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(Exit::error)?;
+    let Restored { revision, only_keys_after } = plan.restore(new.store(), compacted).map_err(Exit::error)?;
+    let raised = new.complete(beginning).map_err(Exit::error)?;
     if let Some(after) = only_keys_after {
         write_err(&format!(
             "note: around revision {revision} only keys were recorded; users, roles and alarms are those of revision {after}, \
@@ -86,7 +86,7 @@ fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
     let url = given("backup-url").ok_or_else(|| Exit::bad_args("restore needs --backup-url"))?;
     let location = url.parse().map_err(bad_flag("backup-url"))?;
     let key = given("backup-key-file").map(|path| Key::read(path.as_ref())).transpose();
-    Archive::open(location, key.map_err(bad_flag("backup-key-file"))?, given("history")).map_err(failed)
+    Archive::open(location, key.map_err(bad_flag("backup-key-file"))?, given("history")).map_err(Exit::error)
 }
 
 fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
@@ -122,8 +122,4 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
 
 fn bad_flag(flag: &str) -> impl Fn(backup::Error) -> Exit {
     move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
-}
-
-fn failed(error: impl std::fmt::Display) -> Exit {
-    Exit::new(Code::Error, error)
 }

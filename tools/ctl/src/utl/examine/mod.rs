@@ -44,8 +44,7 @@ pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, Str
     Ok(report)
 }
 
-/// An empty database is normal inside a new member's directory. As a standalone file it is an error: most likely the
-/// disk was full when it was copied.
+/// An empty database is normal for a new member. As a standalone file, it was most likely copied to a full disk.
 fn reject_empty_database(path: &Path, report: &mut Report) {
     if let Some(Database { file_bytes, tree: Some(tree), .. }) = &report.database
         && tree.generation == 0

@@ -1,7 +1,6 @@
 //! The `export` command: converts a member's data directory into one that etcd can start on.
 //!
-//! It is the reverse of `import`. The database holds the member's last checkpoint, and etcd applies the later log
-//! entries when it starts.
+//! The database holds the member's last checkpoint, and etcd applies the later log entries when it starts.
 
 pub(super) mod log;
 mod target;
@@ -17,7 +16,7 @@ use self::log::Log;
 use self::target::Target;
 use super::data_dir::{DataDir, path_error};
 use super::finding::Severity;
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Arguments, Command, Invocation};
@@ -59,7 +58,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     let revision = export(&data_dir, path("wal-dir").as_deref(), &to, &format!("{version}.0"), cluster)
-        .map_err(|error| Exit::new(Code::Error, error))?;
+        .map_err(Exit::error)?;
     write_err(&format!(
         "exported {} up to revision {revision}, and what its log has after that, into {}\n",
         data_dir.display(),

@@ -9,8 +9,7 @@ use snapshot::Saving;
 
 use crate::utl::data_dir::path_error;
 
-/// Builds `member.part` and renames it to `member` at the end. Removes everything if dropped before
-/// [`Target::complete`].
+/// Builds `member.part` and finally renames it to `member`. Cleans up if dropped before [`Target::complete`].
 pub(super) struct Target {
     dir: PathBuf,
     part: PathBuf,

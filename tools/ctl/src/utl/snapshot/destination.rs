@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use snapshot::{Beginning, Compacted};
 
 use super::cluster::cluster;
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::tree::{Invocation, Mode};
 
@@ -66,7 +66,7 @@ impl Destination {
         Ok(Destination {
             data_dir: if data_dir.is_empty() { format!("{name}.{ending}").into() } else { data_dir.into() },
             wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),
-            beginning: cluster(name, initial, token, urls).map_err(|error| Exit::new(Code::Error, error))?,
+            beginning: cluster(name, initial, token, urls).map_err(Exit::error)?,
             compacted,
         })
     }

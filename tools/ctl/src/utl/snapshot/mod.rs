@@ -1,5 +1,4 @@
-//! The `snapshot` commands: inspect or restore a file from `snapshot save`. Snapshots of etcd and Graven have the same
-//! format.
+//! The `snapshot` commands: inspect or restore a file from `snapshot save`, which etcd and Graven write alike.
 
 mod cluster;
 pub(super) mod destination;

@@ -14,7 +14,7 @@ use snapshot::{Beginning, Compacted, NewMember, Saving};
 
 use super::destination::{self, Destination};
 use super::{hash_mismatch, hash_offset};
-use crate::cli::exit::{Code, Exit};
+use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
 use crate::cli::tree::{Action, Command, Invocation};
@@ -54,11 +54,10 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
     // A running member overwrites the pages of its older checkpoints.
-    let _lock = lock_database(&snapshot, LockTimeout::of(&invocation))
-        .map_err(|error| Exit::new(Code::Error, error))?;
+    let _lock = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
     let skip_hash_check = flags.bool("skip-hash-check");
     let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
-    let revision = restored.map_err(|error| Exit::new(Code::Error, error))?;
+    let revision = restored.map_err(Exit::error)?;
     write_err(&format!(
         "restored snapshot {} up to revision {revision} into {}\n",
         snapshot.display(),
@@ -84,8 +83,7 @@ fn restore(
     }
     let converted = if skip_hash_check { snapshot_of_database(snapshot, data_dir) } else { Ok(None) };
     let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
-    // Hash and load in parallel. The reader validates its input anyway, and no member can start on an incomplete
-    // directory.
+    // Hash and load in parallel. The reader validates its input anyway, and an incomplete directory is unusable.
     thread::scope(|scope| {
         let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
         let checked = thread::Builder::new().spawn_scoped(scope, check).map_err(|error| failed(&error))?;

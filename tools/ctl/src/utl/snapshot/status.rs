@@ -31,20 +31,20 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let [path] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("snapshot status requires exactly one argument"));
     };
-    let failed = |error: &dyn std::fmt::Display| Exit::new(Code::Error, error);
+
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    let file = opened("stat", &path).map_err(|error| failed(&error))?;
+    let file = opened("stat", &path).map_err(Exit::error)?;
     let print = printer(invocation.flags.text("write-out"))?;
-    LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(|error| failed(&error))?;
+    LockTimeout::of(&invocation).lock(&path, &file, &path, SHARED).map_err(Exit::error)?;
     // etcdutl verifies the hash only on restore.
-    if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(|error| failed(&error))?.is_some() {
-        return Err(failed(&"the snapshot is corrupt: its SHA-256 does not match the stored hash"));
+    if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(Exit::error)?.is_some() {
+        return Err(Exit::error("the snapshot is corrupt: its SHA-256 does not match the stored hash"));
     }
     let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.mode()) {
-        (bolt::Error::Foreign(_), Mode::Etcd) => failed(&"invalid database"),
-        (error, _) => failed(&error),
+        (bolt::Error::Foreign(_), Mode::Etcd) => Exit::error("invalid database"),
+        (error, _) => Exit::error(error),
     })?;
-    let summary = summary(&reader).map_err(|error| failed(&error))?;
+    let summary = summary(&reader).map_err(Exit::error)?;
     write_out(print(&summary).as_bytes());
     Ok(())
 }

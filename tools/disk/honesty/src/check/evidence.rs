@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use measure::disks::{Counts, Disk, Stack};
-use measure::units::{micros, number};
+use measure::units::number;
 use measure::{Mount, Place, Root, virtualization};
 
+use super::judge::micros;
 use super::probe::{IoCounts, Probe};
 
 /// The input of the verdict.
@@ -93,7 +94,6 @@ impl Evidence {
 
     /// Name and value pairs for the terminal.
     pub(super) fn figures(&self) -> Vec<(String, String)> {
-        let micros = |time: Duration| micros(time.as_nanos() as f64 / 1000.0);
         let Probe { copy, direct, sync, syncs } = self.probe;
         let mut figures = vec![
             ("file system".to_owned(), format!("{} ({})", self.file_system, self.options.join(","))),

@@ -39,8 +39,7 @@ impl Intervals {
         self.time += time;
     }
 
-    /// Scales the counts to the duration of `other`. Applied to idle intervals, this estimates the I/O of other
-    /// processes.
+    /// Scales the counts to the duration of `other`. For idle intervals, this estimates the I/O of other processes.
     pub(super) fn scaled_to(&self, other: &Intervals) -> DeviceCounts {
         let times = other.time.as_secs_f64() / self.time.as_secs_f64().max(1e-9);
         let scaled = |count: u64| (count as f64 * times).round() as u64;

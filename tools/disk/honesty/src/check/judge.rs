@@ -281,7 +281,7 @@ fn plausible(evidence: &Evidence) -> String {
     }
 }
 
-fn micros(time: Duration) -> String {
+pub(super) fn micros(time: Duration) -> String {
     units::micros(time.as_nanos() as f64 / 1000.0)
 }
 

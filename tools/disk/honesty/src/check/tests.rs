@@ -161,8 +161,7 @@ fn honest_devices_are_never_suspicious() {
     let off =
         Machine { cache: Some("write through"), reported_cache: Some("write through"), flushes: 0.0, ..SATA };
     off.expect(Plausible, "no volatile write cache");
-    // A battery-backed controller that reports a rotational disk and responds from memory, with or without a volatile
-    // cache.
+    // A battery-backed controller that reports a rotational disk and responds from memory, in either cache mode.
     for cache in ["write back", "write through"] {
         let raid = Machine { cache: Some(cache), reported_cache: None, vendor: Some("AVAGO"), ..SATA };
         Machine { micros: (1.5, Some(40.0), 60.0), ..raid }.expect(CannotTell, "if a battery keeps it");

@@ -153,8 +153,7 @@ impl Lane {
         digits.parse().ok().filter(|_| digits.len() == 10)
     }
 
-    /// The ranges of write `sequence`, counted from 1. Sequence 0 is the initial state: the whole file of an in-place
-    /// lane.
+    /// The ranges of write `sequence`, counted from 1. Sequence 0 is the whole initial file of an in-place lane.
     pub(crate) fn write(&self, seed: u64, sequence: u64) -> Vec<BlockRange> {
         let block = self.block;
         match self.pattern {

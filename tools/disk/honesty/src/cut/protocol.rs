@@ -182,8 +182,7 @@ fn is_newer(version: &str) -> bool {
     version.parse::<u32>().is_ok_and(|version| version > VERSION)
 }
 
-/// Reads one line of at most [`MAX_LINE_BYTES`] bytes, including the newline. The result is empty at EOF, and has no
-/// newline if EOF truncates the line.
+/// Reads a line of at most [`MAX_LINE_BYTES`] with its newline. At EOF the result is empty or has no newline.
 pub(crate) fn read_line(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     from.take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line)?;

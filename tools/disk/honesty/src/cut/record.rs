@@ -10,8 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::protocol::{Ack, Line, MAX_LINE_BYTES, Run, read_line};
 
-/// The number of recent acks kept per lane. Verification needs only the last; the others supply timestamps for
-/// findings.
+/// The acks kept per lane. Verification needs only the last; the others supply timestamps for findings.
 const MAX_RECENT_ACKS: usize = 16_384;
 
 /// The maximum number of runs in a record.
@@ -24,8 +23,7 @@ pub(crate) struct RecordedRun {
     pub(crate) lanes: Vec<LaneRecord>,
     /// The run finished without a power cut.
     pub(crate) ended: bool,
-    /// The position of the run in the record. Timestamps cannot order runs, because the clock may jump after a power
-    /// cut.
+    /// The position in the record. Timestamps cannot order runs, because the clock may jump after a power cut.
     pub(crate) number: usize,
 }
 
@@ -70,8 +68,7 @@ impl Runs {
         self.0.values()
     }
 
-    /// The runs that started at the same location after `than`. Each run durably removes the previous run directory
-    /// before its first write.
+    /// Later runs at the same location. Each durably removes the previous run directory before its first write.
     pub(crate) fn later<'r>(&'r self, than: &'r RecordedRun) -> impl Iterator<Item = &'r RecordedRun> {
         let place = |found: &'r RecordedRun| (&found.run.host, &found.run.dir);
         self.iter().filter(move |other| other.number > than.number && place(other) == place(than))

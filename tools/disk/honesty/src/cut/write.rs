@@ -75,8 +75,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     // Remove the evidence of the previous run only after all checks have passed.
     earlier.map_or(Ok(()), RunDir::remove)?;
     let begun = Instant::now();
-    // The lock is held until this function returns. A directory that cannot be locked belongs to another process and is
-    // left alone.
+    // The lock is held until this function returns. A directory locked by another process is left alone.
     let locked_dir = RunDir::create(&run_dir)?;
     let writers = match prepare(&run_dir, &locked_dir, &plan, &run, begun) {
         Ok(writers) => writers,
