@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 use layer::{Layer, Options};
@@ -72,12 +72,13 @@ impl RunResult {
     }
 }
 
-/// The detectors discard seconds in which `graven-disk` waited for a CPU, so the measurement runs on a thread with the highest
+/// The detectors discard seconds in which `graven-disk` waited for a CPU, so the measurement runs on a thread with real-time
 /// priority, which the FUSE threads and the process inherit. They mostly sleep and do not starve other tests.
 fn measure_with_priority(measure: fn() -> anyhow::Result<()>) {
     let thread = std::thread::spawn(move || {
         // Without permission to do so, the test still passes on an idle machine.
-        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), -20);
+        let thread_id = rustix::thread::gettid().as_raw_nonzero().to_string();
+        let _ = Command::new("chrt").args(["--rr", "--pid", "1", &thread_id]).output();
         repeat_until_plausible(measure);
     });
     thread.join().unwrap();

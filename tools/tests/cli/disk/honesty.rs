@@ -116,17 +116,19 @@ impl Fixture {
     fn write(&self, seed: u64, args: &[&str]) -> Running {
         let (writer, line) = Running::start(self.writer(seed).args(args));
         assert!(line.contains("is writing"), "{line}");
-        self.wait_for_acks(1);
+        let ack = format!("ack {} ", line.split(' ').nth(1).unwrap());
+        self.wait_for_record(&ack, 1);
         writer
     }
 
-    /// Waits until the record has `count` complete acks of its newest run.
-    fn wait_for_acks(&self, count: usize) {
+    /// Waits until `count` complete lines of the record start with `prefix`.
+    fn wait_for_record(&self, prefix: &str, count: usize) {
         wait_until("the witness has recorded the writes", || {
             let record = fs::read_to_string(self.record()).unwrap();
-            let (_, newest) = record.rsplit_once("\nrun ").unwrap();
-            let ack = format!("ack {} ", newest.split(' ').nth(1).unwrap());
-            newest.split_inclusive('\n').filter(|line| line.starts_with(&ack) && line.ends_with('\n')).count()
+            record
+                .split_inclusive('\n')
+                .filter(|line| line.starts_with(prefix) && line.ends_with('\n'))
+                .count()
                 >= count
         });
     }
@@ -395,7 +397,7 @@ fn a_run_survives_witness_restarts() {
         fixture.start_witness();
     }
     fixture.wait_for_syncs(200);
-    fixture.wait_for_acks(401);
+    fixture.wait_for_record("ack ", 401);
     fixture.layer().cut_after(100, Cut::Lost, 8).unwrap();
     let (code, output) = writer.end();
     assert_eq!(code, Some(2), "{output}");
