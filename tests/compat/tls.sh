@@ -85,7 +85,9 @@ member() { # PROGRAM
 	start "$1" --tls-min-version TLS1.3
 	for version in 1.2 1.3; do ask "TLS $version of 1.3 only" "--tlsv$version" --tls-max "$version"; done
 	for name in false true; do
-		address=127.0.0.1:$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0)); print(s.getsockname()[1])')
+		# A connection in TIME_WAIT keeps the kernel from assigning the port to another test.
+		address=127.0.0.1:$(python3 -c 'import socket; s = socket.create_server(("127.0.0.1", 0))
+c = socket.create_connection(s.getsockname()); s.accept()[0].close(); print(s.getsockname()[1])')
 		peers "$1" "$address" "$name"
 		ask "peer good" --http1.1 --cert good.pem --key good.key
 		ask "peer from elsewhere, skipping the check: $name" --http1.1 --cert elsewhere.pem --key elsewhere.key

@@ -18,11 +18,19 @@ PATIENCE = 120
 T = TypeVar("T")
 
 
+_port_holders: list[socket.socket] = []
+
+
 def free_ports(count: int) -> list[int]:
-    """Ports that nobody listens on right now."""
-    with contextlib.ExitStack() as held:
-        sockets = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [each.getsockname()[1] for each in sockets]
+    """Reserves ports until this process exits: a server with SO_REUSEADDR can listen on them, but the kernel assigns
+    them to no other socket.
+    """
+    holders = [socket.socket() for _ in range(count)]
+    for holder in holders:
+        holder.bind(("127.0.0.1", 0))
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    _port_holders.extend(holders)
+    return [holder.getsockname()[1] for holder in holders]
 
 
 class Program:

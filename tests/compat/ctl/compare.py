@@ -26,6 +26,9 @@ import urllib.request
 import certificates
 import terminal
 
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
+from programs import free_ports  # noqa: E402
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 TIME_LIMIT = 20
 TABLES = os.environ.get("TABLES", "cases.txt users.txt cluster.txt").split()
@@ -78,16 +81,6 @@ def cases(name):
             line = line.strip()
             if line and not line.startswith("#"):
                 yield Case(f"{name}:{number}", line)
-
-
-def free_ports():
-    sockets = [socket.socket() for _ in range(3)]
-    for s in sockets:
-        s.bind(("127.0.0.1", 0))
-    ports = [s.getsockname()[1] for s in sockets]
-    for s in sockets:
-        s.close()
-    return ports
 
 
 class Etcd:
@@ -310,7 +303,7 @@ def main():
     directory = tempfile.mkdtemp(prefix="ctl-compare-")
     names = ["etcdctl"] if canary else ["etcdctl", "gravenctl"]
     try:
-        ports = free_ports()
+        ports = free_ports(3)
         pki = certificates.make(os.path.join(directory, "pki"))
         # Bound, and never listening: whoever comes is refused, and nobody else can be there.
         closed = socket.socket()

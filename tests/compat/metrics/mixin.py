@@ -12,7 +12,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,9 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
+from programs import free_ports  # noqa: E402
 
 PATIENCE = 25
 
@@ -97,9 +99,7 @@ def check(address, folder):
 def main():
     prometheus, folder, endpoint = sys.argv[1:]
     member = endpoint.removeprefix("http://")
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    address = f"127.0.0.1:{free_ports(1)[0]}"
     home = tempfile.mkdtemp(prefix="graven-prometheus-")
     try:
         config = os.path.join(home, "config.yml")

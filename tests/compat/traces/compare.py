@@ -7,7 +7,6 @@ usage: compare.py ETCD GRAVEN
 
 import os
 import queue
-import socket
 import subprocess
 import sys
 import tempfile
@@ -16,6 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 from aetcd.rpc import rpc_pb2 as rpc
+
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
+from programs import free_ports  # noqa: E402
 
 SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
@@ -89,11 +91,6 @@ def spans(request):
                 }
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return probe.getsockname()[1]
-
-
 def send(channel):
     """One call of each kind that has a span of its own, some that have none, and one that is refused."""
 
@@ -152,7 +149,7 @@ def told(program):
     address = f"127.0.0.1:{collector.add_insecure_port('127.0.0.1:0')}"
     collector.start()
     with tempfile.TemporaryDirectory() as folder:
-        clients, peers = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+        clients, peers = (f"http://127.0.0.1:{port}" for port in free_ports(2))
         words = ["--data-dir", f"{folder}/data", "--listen-client-urls", clients, "--advertise-client-urls", clients,
                  "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", f"default={peers}",
                  "--enable-distributed-tracing", "--distributed-tracing-address", address,
