@@ -1,0 +1,123 @@
+//! The dependencies between crates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+
+use crate::{members, product_members, read, root};
+
+/// Each crate of the product, and the crates of the workspace that it may depend on (without `graven-`).
+const ALLOWED: &[(&str, &str)] = &[
+    ("bench", "api engine measure tls wal"),
+    ("bench/measure", "files text wal"),
+    ("engine", "mutants"),
+    ("replication", "mutants wal"),
+    (
+        "server",
+        "api backup bolt discovery engine etcd files front mutants peers replication snapshot spans text wal",
+    ),
+    ("server/api", ""),
+    ("server/backup", "api engine files snapshot text"),
+    ("server/formats/bolt", ""),
+    ("server/formats/etcd", "bolt files"),
+    ("server/formats/files", ""),
+    ("server/formats/snapshot", "api bolt engine files replication text wal"),
+    ("server/front", "spans text tls"),
+    ("server/peers", "front replication tls"),
+    ("server/support/discovery", "api tls"),
+    ("server/support/spans", ""),
+    ("server/support/text", ""),
+    ("server/support/tls", ""),
+    ("tests/faults", ""),
+    ("tools", "ctl disk"),
+    // The clients do not depend on the server.
+    ("tools/ctl", "api backup bench bolt discovery engine etcd files replication snapshot text tls wal"),
+    // graven-disk measures a real server under graven-bench's load.
+    ("tools/disk", "bench honesty measure server wal"),
+    ("tools/disk/honesty", "files measure wal"),
+    ("tools/package", "bench ctl disk server"),
+    ("wal", "mutants"),
+];
+
+/// The names in the `[dependencies]` section of a member's manifest.
+fn dependencies(member: &str) -> BTreeSet<String> {
+    let manifest = read(format!("{member}/Cargo.toml"));
+    let section = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let lines = section.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split(['.', ' ']).next()).map(str::to_owned).collect()
+}
+
+#[test]
+fn crates_depend_downwards_only() {
+    for (member, allowed) in ALLOWED {
+        for name in dependencies(member).iter().filter_map(|name| name.strip_prefix("graven-")) {
+            assert!(allowed.split(' ').any(|allowed| allowed == name), "{member} depends on graven-{name}");
+        }
+    }
+}
+
+#[test]
+fn every_crate_of_the_product_is_checked() {
+    assert_eq!(product_members(), ALLOWED.iter().map(|(member, _)| *member).collect::<Vec<_>>());
+}
+
+#[test]
+fn lower_crates_do_not_use_the_libraries_of_upper_ones() {
+    let storage = "raft prost tokio prometheus tonic h2 tracing";
+    for (member, forbidden) in [
+        ("engine", storage),
+        ("wal", storage),
+        ("replication", "tokio prometheus tonic"),
+        ("server/api", "tokio raft h2 tracing"),
+        ("server/front", "raft prometheus"),
+    ] {
+        for name in forbidden.split(' ') {
+            assert!(!dependencies(member).contains(name), "{member} depends on {name}");
+        }
+    }
+}
+
+#[test]
+fn only_dev_dependencies_enable_planted_faults() {
+    for member in members().into_iter().chain([".".to_owned()]) {
+        let manifest = read(format!("{member}/Cargo.toml"));
+        let mut sections = manifest.split("\n[").filter(|section| section.contains("planting\""));
+        assert!(sections.all(|section| section.starts_with("dev-dependencies]")), "{member}");
+    }
+}
+
+#[test]
+fn versions_are_in_the_root_manifest_with_a_reason() {
+    let manifest = read("Cargo.toml");
+    let section = manifest.lines().skip_while(|line| *line != "[workspace.dependencies]").skip(1);
+    // A reason covers the lines that follow it.
+    let mut has_reason = false;
+    for line in section.take_while(|line| !line.starts_with('[')) {
+        has_reason |= line.starts_with('#') && !line.starts_with("# ---");
+        let is_external = !line.is_empty() && !line.starts_with('#') && !line.starts_with("graven-");
+        assert!(has_reason || !is_external, "no reason above: {line}");
+    }
+    for member in members() {
+        let manifest = read(format!("{member}/Cargo.toml"));
+        assert!(!manifest.contains("version = \""), "{member} names a version of its own");
+    }
+}
+
+/// The features of each crate in a build of these packages. Crates for the host are left out.
+fn features(packages: &[&str]) -> BTreeMap<String, String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--frozen", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{f}"]);
+    let output = cargo.args(packages).current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree = String::from_utf8(output.stdout).expect("UTF-8");
+    let crates = tree.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once('|'));
+    crates.map(|(name, features)| (name.to_owned(), features.to_owned())).collect()
+}
+
+/// If a crate's features differ, cargo compiles it again, and everything that depends on it.
+#[test]
+fn building_the_tools_does_not_compile_the_server_again() {
+    let tools = features(&["--package=graven-tools"]);
+    for (name, features) in features(&["--package=graven-server"]) {
+        assert_eq!(tools.get(&name), Some(&features), "{name}");
+    }
+}

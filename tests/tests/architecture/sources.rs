@@ -1,0 +1,79 @@
+//! Things that may appear only in certain files.
+
+use std::path::{Path, PathBuf};
+
+use crate::{code_lines, product_members, production_sources, read, root, rust_files, words};
+
+fn relative(path: &Path) -> String {
+    path.strip_prefix(root()).expect("below the root").display().to_string()
+}
+
+/// The files among `sources` that have a matching line of code.
+fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> Vec<String> {
+    sources.iter().filter(|(_, text)| code_lines(text).any(&matches)).map(|(path, _)| relative(path)).collect()
+}
+
+fn with_tests(dir: &str) -> Vec<(PathBuf, String)> {
+    rust_files(&root().join(dir)).into_iter().map(|path| (path.clone(), read(path))).collect()
+}
+
+fn product() -> Vec<(PathBuf, String)> {
+    product_members().iter().flat_map(|member| production_sources(&root().join(member).join("src"))).collect()
+}
+
+const NO_FILES: [&str; 0] = [];
+
+#[test]
+fn raft_rs_is_used_by_four_files() {
+    let files = files_with(&with_tests("replication/src"), |line| line.contains("raft::"));
+    assert_eq!(files, NO_FILES);
+}
+
+#[test]
+fn h2_is_used_only_in_the_http2_directory() {
+    let sources = production_sources(&root().join("server/front/src"));
+    let mut files = files_with(&sources, |line| line.contains("h2::"));
+    assert!(!files.is_empty());
+    files.retain(|file| !file.starts_with("server/front/src/http2/"));
+    assert_eq!(files, NO_FILES);
+}
+
+#[test]
+fn state_and_rules_do_not_depend_on_rpcs() {
+    let is_rpc = |word| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
+    for module in ["apply", "auth", "cluster", "kv", "lease", "watch"] {
+        let sources = with_tests(&format!("server/src/{module}"));
+        assert!(!sources.is_empty(), "{module}");
+        for (path, text) in &sources {
+            assert_eq!(words(text).find(|word| is_rpc(*word)), None, "{}", relative(path));
+        }
+    }
+}
+
+#[test]
+fn apply_reads_no_clock_and_never_waits() {
+    let sources = production_sources(&root().join("server/src/apply"));
+    for forbidden in [".await", "Instant::now", "SystemTime::now", "use rand", "thread::sleep"] {
+        assert_eq!(files_with(&sources, |line| line.contains(forbidden)), NO_FILES, "{forbidden}");
+    }
+}
+
+#[test]
+fn unsafe_code_is_in_two_files() {
+    let sources: Vec<_> = product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
+    let files = files_with(&sources, |line| ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code)));
+    assert_eq!(files, ["engine/src/mmap.rs", "wal/src/io/uring.rs"]);
+}
+
+#[test]
+fn faults_are_planted_only_by_the_macro() {
+    let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
+    assert_eq!(files_with(&product(), is_woven), ["tests/faults/src/lib.rs"]);
+}
+
+#[test]
+fn deprecated_aliases_are_in_one_file_a_crate() {
+    let mut files = files_with(&product(), |line| line.contains("#[deprecated"));
+    files.retain(|file| !file.ends_with("/src/deprecated.rs"));
+    assert_eq!(files, NO_FILES);
+}
