@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// A log's sync progress, shared by all clones. Pass one in [`crate::Options::monitor`] and keep a clone. It costs an
+/// A log's sync progress, shared by all clones. Pass one in [`crate::Options::watch`] and keep a clone. It costs an
 /// append a few atomic stores, and no system call or lock.
 #[derive(Clone, Debug, Default)]
 pub struct SyncMonitor(Arc<Cells>);
