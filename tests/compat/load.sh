@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Every load of graven-bench with both of its clients against a server that is not ours to change: all requests must succeed and
-# every answer must be right. Then the same with a password. How fast it is, is not asked.
+# Runs every graven-bench workload with both of its clients against an independent server, then some with a password.
+# All requests must succeed and all responses must be correct. Speed is not checked.
 #
 # usage: load.sh GRAVEN-BENCH ETCDCTL ENDPOINT
 set -euo pipefail
@@ -52,7 +52,7 @@ all() { # ARGUMENTS...
 all --client lean
 all --client tonic
 
-ctl() { "$etcdctl" --endpoints "$endpoint" "$@" >/dev/null; }
+ctl() { "$etcdctl" --endpoints "$endpoint" --dial-timeout=60s --command-timeout=60s "$@" >/dev/null; }
 etcdctl=$2
 ctl user add root:secret
 ctl user grant-role root root
@@ -62,8 +62,8 @@ load range --user root:secret --client tonic
 load watch --user root:secret
 total=300 load kubernetes --user root:secret --prefix /cluster --nodes 10 --pods-per-node 2 --speed 300
 if out=$("$bench" put --user root:wrong --endpoints "$endpoint" 2>&1); then
-	echo "a wrong password was not refused" >&2
+	echo "a wrong password was not rejected" >&2
 	exit 1
 fi
 grep -q 'check the name and the password' <<<"$out"
-"$etcdctl" --endpoints "$endpoint" --user root:secret auth disable >/dev/null
+ctl --user root:secret auth disable

@@ -1,4 +1,4 @@
-"""Storage of several kinds, and the programs that measure it. Shared by `predictions` and `planted`."""
+"""Sets up several kinds of storage and runs the tools that measure them. Shared by `predictions` and `planted`."""
 
 import contextlib
 import json
@@ -13,7 +13,7 @@ import threading
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
-# Program, package, profile: what is measured is a release build; the layer only has to be there.
+# Binary -> (package, profile). Measured binaries are release builds; the FUSE layer need not be.
 BUILDS = {
     "graven": ("graven-server", "release"),
     "graven-bench": ("graven-bench", "release"),
@@ -22,12 +22,12 @@ BUILDS = {
 }
 
 
-class Failed(Exception):
-    """A program did not do what it was asked to."""
+class CommandFailed(Exception):
+    """A command failed."""
 
 
 def add_arguments(parser, programs):
-    """Options for where the programs and the plain disk are."""
+    """Adds the options for the binaries and the plain disk."""
     for name in programs:
         parser.add_argument(f"--{name}", metavar="PROGRAM", help="instead of building it")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="a directory on the plain disk (%(default)s)")
@@ -35,9 +35,9 @@ def add_arguments(parser, programs):
 
 
 def find(arguments, programs):
-    """Paths of the programs, built where none was given."""
+    """Returns the paths of the binaries, building those that were not given."""
     if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
-        raise Failed("the layer needs root and /dev/fuse")
+        raise CommandFailed("the layer needs root and /dev/fuse")
     found = {}
     for name in programs:
         given = getattr(arguments, name.replace("-", "_"))
@@ -55,8 +55,8 @@ def build(name):
 
 
 @contextlib.contextmanager
-def folder(parent):
-    """A new directory, removed with all that is in it."""
+def temp_dir(parent):
+    """Creates a temporary directory and removes it with its contents on exit."""
     path = tempfile.mkdtemp(prefix="graven-disk-test-", dir=parent)
     try:
         yield pathlib.Path(path)
@@ -66,21 +66,21 @@ def folder(parent):
 
 @contextlib.contextmanager
 def running(command, ready, **options):
-    """A process that is up once `ready` has found a line of its output; ended afterwards. Yields what `ready` made of the line."""
-    # A group of its own: Ctrl-C reaches this program, which ends the others in their order.
+    """Starts a process, yields the first truthy result of `ready` for an output line, and stops it on exit."""
+    # Use a separate process group, so that Ctrl-C reaches only this script, which stops the processes in order.
     process = subprocess.Popen(command, text=True, start_new_session=True, **options)
     try:
-        said = process.stdout or process.stderr
+        output = process.stdout or process.stderr
         lines = []
-        for line in said:
+        for line in output:
             lines.append(line)
             found = ready(line)
             if found:
                 break
         else:
-            raise Failed(f"{command[0]} ended: {''.join(lines[-3:]).strip()}")
-        # A log that nobody reads would make it wait some day.
-        threading.Thread(target=lambda: list(said), daemon=True).start()
+            raise CommandFailed(f"{command[0]} exited: {''.join(lines[-3:]).strip()}")
+        # Drain the log, or the process would block on a full pipe.
+        threading.Thread(target=lambda: list(output), daemon=True).start()
         yield found
     finally:
         process.send_signal(signal.SIGTERM)
@@ -89,17 +89,17 @@ def running(command, ready, **options):
 
 @contextlib.contextmanager
 def storage(settings, arguments, layer):
-    """A directory on storage: "disk", "tmpfs", or a layer's settings."""
+    """Yields a directory on the given storage: "disk", "tmpfs", or a FUSE layer with these settings."""
     with contextlib.ExitStack() as stack:
         if settings == "disk":
-            yield stack.enter_context(folder(arguments.dir))
+            yield stack.enter_context(temp_dir(arguments.dir))
         elif settings == "tmpfs":
-            yield stack.enter_context(folder("/dev/shm"))
+            yield stack.enter_context(temp_dir("/dev/shm"))
         else:
-            # In memory, and without syncs of its own: what it costs is what was planted.
-            backing, mounted = stack.enter_context(folder("/dev/shm")), stack.enter_context(folder("/tmp"))
-            words = [*priority(arguments), layer, "mount", backing, mounted, "--backing-sync", "no", *settings]
-            stack.enter_context(running(words, lambda line: "mounted" in line, stdout=subprocess.PIPE))
+            # Back the layer with memory and skip its syncs, so that only the injected delays count.
+            backing, mounted = stack.enter_context(temp_dir("/dev/shm")), stack.enter_context(temp_dir("/tmp"))
+            args = [*priority(arguments), layer, "mount", backing, mounted, "--backing-sync", "no", *settings]
+            stack.enter_context(running(args, lambda line: "mounted" in line, stdout=subprocess.PIPE))
             yield mounted
 
 
@@ -108,8 +108,8 @@ def priority(arguments):
 
 
 def run(command, codes=(0,)):
-    """Runs a program to its end and returns what it has printed."""
-    # Not in our group: on Ctrl-C it gets one signal, from us, and the time to tidy up.
+    """Runs a command to completion and returns its stdout."""
+    # Use a separate process group, so that on Ctrl-C it gets a single signal from this script and time to clean up.
     process = subprocess.Popen(
         command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True
     )
@@ -120,26 +120,26 @@ def run(command, codes=(0,)):
         process.communicate()
         raise
     if process.returncode not in codes:
-        last = errors.strip().splitlines()[-1:] or ["it said nothing"]
-        raise Failed(f"{' '.join(map(str, command))}: exit code {process.returncode}: {last[0]}")
+        last = errors.strip().splitlines()[-1:] or ["no error output"]
+        raise CommandFailed(f"{' '.join(map(str, command))}: exit code {process.returncode}: {last[0]}")
     return out
 
 
-def qualify(program, where, words, arguments):
-    """The document of a run, and what it printed."""
-    with folder(tempfile.gettempdir()) as out:
-        command = [*priority(arguments), program, "qualify", where, "--allow-tmpfs", "--json", out / "disk.json", *words]
-        # 1 and 2 are verdicts.
+def qualify(program, directory, args, arguments):
+    """Runs `graven-disk qualify` and returns its JSON report and text output."""
+    with temp_dir(tempfile.gettempdir()) as out:
+        command = [*priority(arguments), program, "qualify", directory, "--allow-tmpfs", "--json", out / "disk.json", *args]
+        # Exit codes 1 and 2 are verdicts, not errors.
         text = run(command, codes=(0, 1, 2))
         return json.loads((out / "disk.json").read_text()), text
 
 
 @contextlib.contextmanager
-def server(program, where, arguments):
-    """A member with its data below a directory; yields where it listens."""
-    anywhere = "http://127.0.0.1:0"
-    words = ["--data-dir", where / "data", "--listen-client-urls", anywhere, "--advertise-client-urls", anywhere]
-    command = [*priority(arguments), program, *words, "--listen-peer-urls", anywhere]
+def server(program, directory, arguments):
+    """Starts a member with its data under a directory and yields its client address."""
+    any_port = "http://127.0.0.1:0"
+    args = ["--data-dir", directory / "data", "--listen-client-urls", any_port, "--advertise-client-urls", any_port]
+    command = [*priority(arguments), program, *args, "--listen-peer-urls", any_port]
 
     def address(line):
         return "serving client traffic" in line and json.loads(line)["address"]
@@ -149,20 +149,20 @@ def server(program, where, arguments):
 
 
 def puts(program, address, clients, seconds, arguments):
-    """Puts a second by `graven-bench put`, with its defaults."""
-    with folder(tempfile.gettempdir()) as out:
-        words = ["--endpoints", address, "--clients", str(clients), "--duration", f"{seconds}s"]
-        run([*priority(arguments), program, "put", *words, "--json", out / "load.json"])
+    """Returns the puts per second of `graven-bench put` with its defaults."""
+    with temp_dir(tempfile.gettempdir()) as out:
+        args = ["--endpoints", address, "--clients", str(clients), "--duration", f"{seconds}s"]
+        run([*priority(arguments), program, "put", *args, "--json", out / "load.json"])
         return json.loads((out / "load.json").read_text())["results"]["per_second"]
 
 
 def main(body):
-    """Runs a program's body; 2 when it could not do its work, 130 after Ctrl-C."""
-    # As Ctrl-C: everything that was begun is ended on the way out.
+    """Runs a script's main function. Exits with 2 if a command failed and with 130 after Ctrl-C."""
+    # Treat SIGTERM like Ctrl-C, so that cleanup runs.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         sys.exit(body())
-    except Failed as error:
+    except CommandFailed as error:
         print(f"{pathlib.Path(sys.argv[0]).name}: {error}", file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:

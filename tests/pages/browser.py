@@ -1,4 +1,4 @@
-"""A browser without a window, spoken to through a pipe: the DevTools protocol, without any package."""
+"""Controls a headless browser with the DevTools protocol over a pipe, using only the standard library."""
 
 import json
 import os
@@ -8,7 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
-# Nothing that would talk to anybody: what a page asks of the network must be the page's own doing.
+# Disable the browser's background traffic, so that every network request comes from the page.
 FLAGS = [
     "--headless",
     "--no-sandbox",
@@ -22,31 +22,31 @@ FLAGS = [
     "--hide-scrollbars",
     "--remote-debugging-pipe",
 ]
-ANSWER_SECONDS = 60
+TIMEOUT_SECONDS = 60
 
 
 class Browser:
     def __init__(self, program):
         self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-")
         requests_read, self.requests = os.pipe()
-        self.answers, answers_write = os.pipe()
+        self.responses, responses_write = os.pipe()
 
-        def wire():
-            # The protocol's pipe is on descriptors 3 and 4; first out of the way of each other.
-            one, two = os.dup(requests_read), os.dup(answers_write)
+        def set_up_pipes():
+            # The protocol uses descriptors 3 and 4. Move both ends away first so that neither overwrites the other.
+            one, two = os.dup(requests_read), os.dup(responses_write)
             high_one, high_two = os.dup2(one, 100), os.dup2(two, 101)
             os.dup2(high_one, 3)
             os.dup2(high_two, 4)
 
         self.process = subprocess.Popen(
             [program, *FLAGS, f"--user-data-dir={self.profile.name}", "about:blank"],
-            preexec_fn=wire,
+            preexec_fn=set_up_pipes,
             close_fds=False,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
         os.close(requests_read)
-        os.close(answers_write)
+        os.close(responses_write)
         self.buffer = b""
         self.number = 0
         self.session = None
@@ -58,16 +58,16 @@ class Browser:
     def __exit__(self, *_):
         try:
             self.call("Browser.close", session=False)
-            self.process.wait(timeout=ANSWER_SECONDS)
+            self.process.wait(timeout=TIMEOUT_SECONDS)
         except (OSError, RuntimeError, subprocess.TimeoutExpired):
             self.process.kill()
             self.process.wait()
         os.close(self.requests)
-        os.close(self.answers)
+        os.close(self.responses)
         self.profile.cleanup()
 
     def call(self, method, session=True, **params):
-        """Asks and waits for the answer; what happens meanwhile is kept in `events`."""
+        """Sends a request and waits for its response. Events received meanwhile are added to `events`."""
         self.number += 1
         request = {"id": self.number, "method": method, "params": params}
         if session and self.session:
@@ -82,13 +82,13 @@ class Browser:
             self.events.append(message)
 
     def receive(self):
-        until = time.monotonic() + ANSWER_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while b"\0" not in self.buffer:
-            if not select.select([self.answers], [], [], max(0, until - time.monotonic()))[0]:
-                raise RuntimeError(f"the browser has said nothing for {ANSWER_SECONDS} s")
-            part = os.read(self.answers, 1 << 20)
+            if not select.select([self.responses], [], [], max(0, deadline - time.monotonic()))[0]:
+                raise RuntimeError(f"the browser sent nothing for {TIMEOUT_SECONDS} s")
+            part = os.read(self.responses, 1 << 20)
             if not part:
-                raise RuntimeError("the browser has ended")
+                raise RuntimeError("the browser has exited")
             self.buffer += part
         message, self.buffer = self.buffer.split(b"\0", 1)
         return json.loads(message)
@@ -101,7 +101,7 @@ class Browser:
             self.events.append(self.receive())
 
     def open(self, page, width, scheme):
-        """A tab of its own with the page in it; returns what it asked of the network and complained of."""
+        """Opens the page in a new tab. Returns the tab's id, and the page's network requests and errors."""
         target = self.call("Target.createTarget", session=False, url="about:blank")["targetId"]
         attached = self.call("Target.attachToTarget", session=False, targetId=target, flatten=True)
         self.session = attached["sessionId"]
@@ -116,11 +116,11 @@ class Browser:
         self.events.clear()
         self.call("Page.navigate", url=Path(page).resolve().as_uri())
         self.wait_for("Page.loadEventFired")
-        # Two frames later everything is laid out and every request of the first layout is on its way.
+        # After two frames, layout is complete and all of its requests have been sent.
         self.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))")
-        return target, self.heard(page)
+        return target, self.page_errors(page)
 
-    def heard(self, page):
+    def page_errors(self, page):
         own = Path(page).resolve().as_uri()
         found = []
         for event in self.events:
@@ -129,7 +129,7 @@ class Browser:
                 case "Network.requestWillBeSent":
                     url = params["request"]["url"]
                     if url != own and not url.startswith("data:"):
-                        found.append(f"asks the network for {url}")
+                        found.append(f"requests from the network: {url}")
                 case "Runtime.exceptionThrown":
                     found.append(f"throws {params['exceptionDetails']['text']}")
                 case "Runtime.consoleAPICalled" if params["type"] in ("error", "warning"):
@@ -139,10 +139,10 @@ class Browser:
         return found
 
     def evaluate(self, expression):
-        answer = self.call("Runtime.evaluate", expression=expression, awaitPromise=True, returnByValue=True)
-        if "exceptionDetails" in answer:
-            raise RuntimeError(answer["exceptionDetails"])
-        return answer["result"].get("value")
+        response = self.call("Runtime.evaluate", expression=expression, awaitPromise=True, returnByValue=True)
+        if "exceptionDetails" in response:
+            raise RuntimeError(response["exceptionDetails"])
+        return response["result"].get("value")
 
     def close(self, target):
         self.session = None

@@ -1,5 +1,5 @@
-"""Programs that a test starts and waits for, without ever sleeping: whatever they log wakes who waits, and so does what else
-the test tells of.
+"""Starts child processes for a test and waits for conditions without sleeping. A waiter rechecks its condition after
+each log line of a process and each call of `notify`.
 """
 
 import collections
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Self, TypeVar
 
 # Bounds every wait, in seconds. Generous: the machine may be busy.
-PATIENCE = 120
+TIMEOUT = 120
 
 T = TypeVar("T")
 
@@ -33,36 +33,36 @@ def free_ports(count: int) -> list[int]:
     return [holder.getsockname()[1] for holder in holders]
 
 
-class Program:
-    """One of them. It can be started again after its end."""
+class Process:
+    """A child process that can be restarted after it stops."""
 
-    def __init__(self, name: str, words: list[str], tell: Callable[[], None], options: dict[str, Any]) -> None:
-        self.name, self.words, self.tell, self.options = name, words, tell, options
+    def __init__(self, name: str, args: list[str], notify: Callable[[], None], options: dict[str, Any]) -> None:
+        self.name, self.args, self.notify, self.options = name, args, notify, options
         self.log: collections.deque[str] = collections.deque(maxlen=40)
-        # Whether it is meant to be there.
-        self.runs = False
+        # Whether the process is expected to be running.
+        self.expected_running = False
         self.start()
 
     def start(self) -> None:
-        self.child = subprocess.Popen(self.words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+        self.child = subprocess.Popen(self.args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                                       stderr=subprocess.STDOUT, **self.options)
-        self.runs = True
-        threading.Thread(target=self.listen, args=(self.child,), daemon=True).start()
+        self.expected_running = True
+        threading.Thread(target=self.read_log, args=(self.child,), daemon=True).start()
 
-    def listen(self, child: subprocess.Popen[bytes]) -> None:
+    def read_log(self, child: subprocess.Popen[bytes]) -> None:
         assert child.stdout
         for line in child.stdout:
             self.log.append(line.decode(errors="replace")[:400])
-            self.tell()
+            self.notify()
         child.wait()
-        self.tell()
+        self.notify()
 
-    def end(self, how: signal.Signals = signal.SIGTERM) -> None:
-        if self.runs:
-            self.runs = False
-            self.child.send_signal(how)
+    def stop(self, signum: signal.Signals = signal.SIGTERM) -> None:
+        if self.expected_running:
+            self.expected_running = False
+            self.child.send_signal(signum)
             try:
-                self.child.wait(PATIENCE)
+                self.child.wait(TIMEOUT)
             except subprocess.TimeoutExpired:
                 self.child.kill()
                 raise
@@ -71,43 +71,43 @@ class Program:
         return f"the end of {self.name}'s log:\n{''.join(self.log)}"
 
 
-class Programs:
-    """All of a test's. They end with it, the last one first."""
+class ProcessGroup:
+    """All child processes of a test. They are stopped on exit, in reverse order."""
 
     def __init__(self) -> None:
-        self.all: list[Program] = []
+        self.processes: list[Process] = []
         self.changes, self.changed = 0, threading.Condition()
 
-    def start(self, name: str, words: list[str], **options: Any) -> Program:
-        self.all.append(Program(name, words, self.tell, options))
-        return self.all[-1]
+    def start(self, name: str, args: list[str], **options: Any) -> Process:
+        self.processes.append(Process(name, args, self.notify, options))
+        return self.processes[-1]
 
-    def tell(self) -> None:
-        """Something has happened: who waits looks again."""
+    def notify(self) -> None:
+        """Wakes the waiters so that they recheck their conditions."""
         with self.changed:
             self.changes += 1
             self.changed.notify_all()
 
     def wait(self, what: str, ready: Callable[[], T]) -> T:
-        """Until `ready` gives something."""
-        deadline = time.monotonic() + PATIENCE
+        """Waits until `ready` returns a truthy value, and returns that value."""
+        deadline = time.monotonic() + TIMEOUT
         while True:
             seen = self.changes
-            if found := ready():
-                return found
-            for program in self.all:
-                assert not program.runs or program.child.poll() is None, f"{program.name} has ended: not so that {what}"
+            if result := ready():
+                return result
+            for process in self.processes:
+                assert not process.expected_running or process.child.poll() is None, f"{process.name} exited before: {what}"
             with self.changed:
-                left = deadline - time.monotonic()
-                assert self.changed.wait_for(lambda seen=seen: self.changes != seen, left), f"not in {PATIENCE} s: {what}"
+                remaining = deadline - time.monotonic()
+                assert self.changed.wait_for(lambda seen=seen: self.changes != seen, remaining), f"{TIMEOUT} s timeout: {what}"
 
     def tails(self) -> str:
-        return "\n".join(program.tail() for program in self.all)
+        return "\n".join(process.tail() for process in self.processes)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        with contextlib.ExitStack() as each:
-            for program in self.all:
-                each.callback(program.end)
+        with contextlib.ExitStack() as stack:
+            for process in self.processes:
+                stack.callback(process.stop)

@@ -24,10 +24,10 @@ import java.util.concurrent.TimeUnit;
  *
  * <p>usage: java -cp ... Tour.java HOST:PORT CERTIFICATES (see tests/compat/secure/serve.py)
  *
- * <p>The expected answers were taken from a real etcd 3.7.1, against which the same program passes.
+ * <p>The expected responses come from etcd 3.7.1, which passes the same program.
  */
 final class Tour {
-    private static final long PATIENCE = 60;
+    private static final long TIMEOUT_SECONDS = 60;
 
     private final String endpoint;
     private final String pki;
@@ -38,18 +38,18 @@ final class Tour {
         this.pki = pki;
     }
 
-    public static void main(String[] words) throws Exception {
-        var tour = new Tour(words[0], words[1]);
+    public static void main(String[] args) throws Exception {
+        var tour = new Tour(args[0], args[1]);
         try (var client = tour.connect("tour", "secret"); var root = tour.connect("root", "secret")) {
             tour.data(client);
             tour.watch(client);
             long lease = tour.lease(client);
             tour.lock(client, lease);
             tour.election(client, lease);
-            tour.rights(client, root);
+            tour.permissions(client, root);
         }
         System.out.println("java tour: " + tour.checks + " checks passed");
-        // Threads of the client's event loops would hold the program for some seconds.
+        // The client's event loop threads would delay the exit by several seconds.
         System.exit(0);
     }
 
@@ -65,15 +65,15 @@ final class Tour {
         var kv = client.getKVClient();
         var a = bytes("tour/a");
         wait(kv.put(a, bytes("1")));
-        same("get", "tour/a=1", text(wait(kv.get(a)).getKvs()));
+        expectEqual("get", "tour/a=1", text(wait(kv.get(a)).getKvs()));
         var swap = new Cmp(a, Cmp.Op.EQUAL, CmpTarget.value(bytes("1")));
         for (boolean first : new boolean[] {true, false}) {
-            var answer = wait(kv.txn().If(swap).Then(Op.put(a, bytes("2"), PutOption.DEFAULT))
+            var response = wait(kv.txn().If(swap).Then(Op.put(a, bytes("2"), PutOption.DEFAULT))
                 .Else(Op.get(a, GetOption.DEFAULT)).commit());
-            same("txn", first, answer.isSucceeded());
+            expectEqual("txn", first, response.isSucceeded());
         }
-        same("prefix", "tour/a=2", text(wait(kv.get(bytes("tour/"), GetOption.builder().isPrefix(true).build())).getKvs()));
-        same("delete", 0L, wait(kv.delete(bytes("tour/absent"))).getDeleted());
+        expectEqual("prefix", "tour/a=2", text(wait(kv.get(bytes("tour/"), GetOption.builder().isPrefix(true).build())).getKvs()));
+        expectEqual("delete", 0L, wait(kv.delete(bytes("tour/absent"))).getDeleted());
     }
 
     private void watch(Client client) throws Exception {
@@ -82,11 +82,11 @@ final class Tour {
         long next = wait(kv.get(bytes("tour/a"))).getHeader().getRevision() + 1;
         var option = WatchOption.builder().isPrefix(true).withRevision(next).build();
         try (Watch.Watcher watcher = client.getWatchClient().watch(bytes("tour/watched/"), option,
-                answer -> events.addAll(answer.getEvents()))) {
+                response -> events.addAll(response.getEvents()))) {
             for (int number = 0; number < 20; number++) {
                 wait(kv.put(bytes("tour/watched/" + number), bytes("" + number)));
-                var event = events.poll(PATIENCE, TimeUnit.SECONDS);
-                same("event", "tour/watched/" + number + "=" + number, text(List.of(event.getKeyValue())));
+                var event = events.poll(TIMEOUT_SECONDS, TimeUnit.SECONDS);
+                expectEqual("event", "tour/watched/" + number + "=" + number, text(List.of(event.getKeyValue())));
             }
         }
     }
@@ -94,11 +94,11 @@ final class Tour {
     private long lease(Client client) throws Exception {
         var leases = client.getLeaseClient();
         long id = wait(leases.grant(60)).getID();
-        same("keep alive", 60L, wait(leases.keepAliveOnce(id)).getTTL());
+        expectEqual("keep alive", 60L, wait(leases.keepAliveOnce(id)).getTTL());
         wait(client.getKVClient().put(bytes("tour/leased"), bytes("1"), PutOption.builder().withLeaseId(id).build()));
         wait(leases.revoke(id));
-        same("a revoked lease takes its keys along", 0L, wait(client.getKVClient().get(bytes("tour/leased"))).getCount());
-        refused("requested lease not found", leases.revoke(id));
+        expectEqual("revoking a lease deletes its keys", 0L, wait(client.getKVClient().get(bytes("tour/leased"))).getCount());
+        expectError("requested lease not found", leases.revoke(id));
         return wait(leases.grant(60)).getID();
     }
 
@@ -116,32 +116,32 @@ final class Tour {
         var elections = client.getElectionClient();
         var name = bytes("tour/election");
         var leader = wait(elections.campaign(name, lease, bytes("me"))).getLeader();
-        same("leader", "me", wait(elections.leader(name)).getKv().getValue().toString(UTF_8));
+        expectEqual("leader", "me", wait(elections.leader(name)).getKv().getValue().toString(UTF_8));
         wait(elections.resign(leader));
-        refused("NoLeaderException", elections.leader(name));
+        expectError("NoLeaderException", elections.leader(name));
     }
 
-    private void rights(Client client, Client root) throws Exception {
+    private void permissions(Client client, Client root) throws Exception {
         var kv = client.getKVClient();
-        refused("permission denied", kv.put(bytes("other"), bytes("1")));
-        refused("permission denied", kv.get(bytes("to"), GetOption.builder().isPrefix(true).build()));
-        // All that jetcd says when a login is refused.
+        expectError("permission denied", kv.put(bytes("other"), bytes("1")));
+        expectError("permission denied", kv.get(bytes("to"), GetOption.builder().isPrefix(true).build()));
+        // jetcd reports only this code for a rejected login.
         var wrong = "UNAUTHENTICATED";
-        try (var stranger = connect("tour", "wrong")) {
-            refused(wrong, stranger.getKVClient().get(bytes("tour/a")));
+        try (var badLogin = connect("tour", "wrong")) {
+            expectError(wrong, badLogin.getKVClient().get(bytes("tour/a")));
         }
-        // A token that holds no longer is replaced by itself, as long as the password is right.
+        // The client replaces an invalidated token automatically while its password is correct.
         wait(root.getAuthClient().userChangePassword(bytes("tour"), bytes("secret")));
-        same("a client logs in again", "tour/a=2", text(wait(kv.get(bytes("tour/a"))).getKvs()));
+        expectEqual("a client logs in again", "tour/a=2", text(wait(kv.get(bytes("tour/a"))).getKvs()));
         wait(root.getAuthClient().userChangePassword(bytes("tour"), bytes("other")));
-        refused(wrong, kv.get(bytes("tour/a")));
+        expectError(wrong, kv.get(bytes("tour/a")));
         try (var again = connect("tour", "other")) {
-            same("the new password", "tour/a=2", text(wait(again.getKVClient().get(bytes("tour/a"))).getKvs()));
+            expectEqual("the new password", "tour/a=2", text(wait(again.getKVClient().get(bytes("tour/a"))).getKvs()));
         }
     }
 
     private static <T> T wait(CompletableFuture<T> call) throws Exception {
-        return call.get(PATIENCE, TimeUnit.SECONDS);
+        return call.get(TIMEOUT_SECONDS, TimeUnit.SECONDS);
     }
 
     private static ByteSequence bytes(String text) {
@@ -152,18 +152,18 @@ final class Tour {
         return String.join(" ", kvs.stream().map(kv -> kv.getKey().toString(UTF_8) + "=" + kv.getValue().toString(UTF_8)).toList());
     }
 
-    private void same(String what, Object expected, Object got) {
+    private void expectEqual(String what, Object expected, Object got) {
         checks++;
         if (!expected.equals(got)) {
             throw new AssertionError(what + ": expected " + expected + ", got " + got);
         }
     }
 
-    private void refused(String text, CompletableFuture<?> call) throws Exception {
+    private void expectError(String text, CompletableFuture<?> call) throws Exception {
         checks++;
         try {
-            var answer = wait(call);
-            throw new AssertionError("expected '" + text + "', got " + answer);
+            var response = wait(call);
+            throw new AssertionError("expected '" + text + "', got " + response);
         } catch (ExecutionException error) {
             if (!String.valueOf(error.getMessage()).contains(text)) {
                 throw error;

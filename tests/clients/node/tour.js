@@ -2,7 +2,7 @@
 //
 // usage: node tour.js HOST:PORT CERTIFICATES        (see tests/compat/secure/serve.py)
 //
-// The expected answers were taken from a real etcd 3.7.1, against which the same program passes.
+// The expected responses come from etcd 3.7.1, which passes the same program.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -16,11 +16,11 @@ const credentials = {
   privateKey: readFileSync(`${pki}/client.key`),
   certChain: readFileSync(`${pki}/client.pem`),
 };
-// An address is no name that TLS could ask for.
+// TLS server name indication needs a host name, not an IP address.
 const hosts = `https://${endpoint.replace('127.0.0.1', 'localhost')}`;
 const connect = (username, password) => new Etcd3({ hosts, credentials, auth: { username, password } });
 
-const refused = (call, text) => assert.rejects(call, (error) => error.message.includes(text) || assert.fail(error));
+const expectError = (call, text) => assert.rejects(call, (error) => error.message.includes(text) || assert.fail(error));
 
 async function data(client) {
   await client.put('tour/a').value('1');
@@ -64,7 +64,7 @@ async function lease(client) {
 
 async function lock(client, other) {
   const held = await client.lock('tour/lock').acquire();
-  await refused(other.lock('tour/lock').acquire(), 'lock');
+  await expectError(other.lock('tour/lock').acquire(), 'lock');
   await held.release();
   await (await other.lock('tour/lock').acquire()).release();
 }
@@ -91,16 +91,16 @@ async function main() {
   await lease(client);
   await lock(client, other);
   await election(client, other);
-  await refused(client.put('other').value('1'), 'permission denied');
-  await refused(client.getAll().strings(), 'permission denied');
+  await expectError(client.put('other').value('1'), 'permission denied');
+  await expectError(client.getAll().strings(), 'permission denied');
   const wrong = connect('tour', 'wrong');
-  await refused(wrong.get('tour/a'), 'authentication failed, invalid user ID or password');
+  await expectError(wrong.get('tour/a'), 'authentication failed, invalid user ID or password');
 
-  // A token that holds no longer is replaced by itself, as long as the password is right.
+  // The client replaces an invalidated token automatically while its password is correct.
   await root.user('tour').setPassword('secret');
   assert.equal(await client.get('tour/a').string(), '2');
   await root.user('tour').setPassword('other');
-  await refused(client.get('tour/a'), 'authentication failed, invalid user ID or password');
+  await expectError(client.get('tour/a'), 'authentication failed, invalid user ID or password');
   const again = connect('tour', 'other');
   assert.equal(await again.get('tour/a').string(), '2');
   for (const each of [client, other, root, wrong, again]) each.close();

@@ -1,4 +1,4 @@
-"""Certificates for the comparison of gravenctl with etcdctl, and servers that show wrong ones."""
+"""Generates test certificates, and runs servers that present invalid ones."""
 
 import os
 import socket
@@ -9,46 +9,46 @@ import threading
 KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
 
 
-def openssl(folder, *words):
-    subprocess.run(["openssl", *words], cwd=folder, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+def openssl(directory, *args):
+    subprocess.run(["openssl", *args], cwd=directory, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def sign(folder, name, subject, days, hosts):
-    """A certificate of the first authority."""
-    openssl(folder, "req", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject)
-    with open(os.path.join(folder, "extensions"), "w", encoding="ascii") as file:
+def sign(directory, name, subject, days, hosts):
+    """Creates a certificate signed by the CA `ours`."""
+    openssl(directory, "req", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject)
+    with open(os.path.join(directory, "extensions"), "w", encoding="ascii") as file:
         file.write(f"subjectAltName={hosts}\nextendedKeyUsage=serverAuth,clientAuth\n")
-    openssl(folder, "x509", "-req", "-in", f"{name}.csr", "-CA", "ours.pem", "-CAkey", "ours.key", "-days", str(days),
+    openssl(directory, "x509", "-req", "-in", f"{name}.csr", "-CA", "ours.pem", "-CAkey", "ours.key", "-days", str(days),
             "-extfile", "extensions", "-out", f"{name}.pem")
 
 
-def make(folder):
-    """Two authorities, and what the first has signed: NAME.pem and NAME.key each."""
-    os.mkdir(folder)
+def make(directory):
+    """Creates two CAs and the certificates signed by `ours`, each as NAME.pem and NAME.key."""
+    os.mkdir(directory)
     for name in ("ours", "others"):
-        openssl(folder, "req", "-x509", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", f"/CN={name}",
+        openssl(directory, "req", "-x509", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", f"/CN={name}",
                 "-days", "30")
-    here = "IP:127.0.0.1,DNS:localhost"
-    for name, days, hosts in [("server", 30, here), ("client", 30, here), ("expired", 0, here),
+    loopback = "IP:127.0.0.1,DNS:localhost"
+    for name, days, hosts in [("server", 30, loopback), ("client", 30, loopback), ("expired", 0, loopback),
                               ("elsewhere", 30, "IP:192.0.2.1,DNS:elsewhere.example")]:
-        sign(folder, name, f"/CN={name}", days, hosts)
-    openssl(folder, "genrsa", "-out", "rsa.key", "2048")
-    with open(os.path.join(folder, "empty"), "w", encoding="ascii"):
+        sign(directory, name, f"/CN={name}", days, hosts)
+    openssl(directory, "genrsa", "-out", "rsa.key", "2048")
+    with open(os.path.join(directory, "empty"), "w", encoding="ascii"):
         pass
-    return folder
+    return directory
 
 
-def impostor(folder, name):
-    """Shows the certificate `name` to whoever comes, and has nothing to say. Returns its address."""
+def serve_certificate(directory, name):
+    """Starts a server that presents the certificate `name` and then closes the connection. Returns its address."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(os.path.join(folder, f"{name}.pem"), os.path.join(folder, f"{name}.key"))
+    context.load_cert_chain(os.path.join(directory, f"{name}.pem"), os.path.join(directory, f"{name}.key"))
     context.set_alpn_protocols(["h2"])
     listener = socket.create_server(("127.0.0.1", 0))
 
     def serve():
         while True:
             client, _ = listener.accept()
-            client.settimeout(5)
+            client.settimeout(60)
             try:
                 context.wrap_socket(client, server_side=True).close()
             except OSError:

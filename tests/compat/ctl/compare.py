@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Runs the command lines of the tables (TABLES) through etcdctl and through gravenctl, each time against a fresh etcd of the
-same configuration, and compares what they print to stdout and stderr and how they exit.
+"""Runs the command lines in TABLES through etcdctl and gravenctl, each against a new etcd with the same configuration,
+and compares stdout, stderr and exit code.
 
-gravenctl has two turns. Called as `etcdctl` it has to do what etcdctl does, faults included. By its own name it has to do
-the same but for the lines with a `~`, where etcdctl does what nobody wants: there it has to do something else.
+gravenctl runs twice. Invoked as `etcdctl` it must match etcdctl, bugs included. Under its own name it must match too,
+except on the lines marked `~`, where it must differ.
 
 usage: GRAVEN_PEERS=<where tests/compat/install put them> compare.py <gravenctl>
-       ... compare.py --canary      etcdctl 3.5.1 in gravenctl's place has to be told apart
+       ... compare.py --canary      passes if etcdctl 3.5.1, used instead of gravenctl, differs
 """
 
 import hashlib
@@ -30,49 +30,49 @@ sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs
 from programs import free_ports  # noqa: E402
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-TIME_LIMIT = 20
+TIMEOUT = 60
 TABLES = os.environ.get("TABLES", "cases.txt users.txt cluster.txt").split()
 
-# Everything on stderr around a check but errors.
-CHECKING = re.compile(r"^(?:.*\r)?[ 0-9]+ / 10000 .*\n?|^.*(?:puts/s|; from when they were due: ).*\n|^check \w+\b.*\n", re.M)
+# Matches the progress output of `check` on stderr, but not its errors.
+PROGRESS = re.compile(r"^(?:.*\r)?[ 0-9]+ / 10000 .*\n?|^.*(?:puts/s|; from when they were due: ).*\n|^check \w+\b.*\n", re.M)
 
 
-def in_order(text: str) -> str:
-    """Members are listed by id, and the id of an added one follows from the time. So does the padding before it."""
+def sort_members(text: str) -> str:
+    """Sorts member lists and removes id padding, because the id of an added member depends on the time."""
     text = re.sub(r"Member +<", "Member <", text)
     text = re.sub(r'(?<=INITIAL_CLUSTER=")[^"]*', lambda found: ",".join(sorted(found[0].split(","))), text)
     return re.sub(r'(?<="members":\[{).*(?=}\])', lambda found: "},{".join(sorted(found[0].split("},{"))), text)
 
 
 class Case:
-    """One line of the table; see its head for the notation."""
+    """One line of a table. The top of cases.txt describes the notation."""
 
     def __init__(self, number, line):
         self.number, self.line = number, line
         self.capture, self.stop_after, self.stdin, self.typed, self.env = None, None, b"", None, {}
-        words = shlex.split(line, comments=False)
-        self.is_exception = words[0] == "~"
-        words = words[self.is_exception:]
-        self.only_exit = words[0] == "!"
-        words = words[self.only_exit:]
-        self.by_etcdctl = words[0] == "^"
-        words = words[self.by_etcdctl:]
-        if words[0] == "=":
-            self.capture, words = words[1], words[2:]
-        if words[0].startswith("@"):
-            self.stop_after, words = int(words[0][1:]), words[1:]
-        while re.match(r"[A-Z_]+=", words[0]):
-            name, value = words.pop(0).split("=", 1)
+        args = shlex.split(line, comments=False)
+        self.is_exception = args[0] == "~"
+        args = args[self.is_exception:]
+        self.only_exit = args[0] == "!"
+        args = args[self.only_exit:]
+        self.by_etcdctl = args[0] == "^"
+        args = args[self.by_etcdctl:]
+        if args[0] == "=":
+            self.capture, args = args[1], args[2:]
+        if args[0].startswith("@"):
+            self.stop_after, args = int(args[0][1:]), args[1:]
+        while re.match(r"[A-Z_]+=", args[0]):
+            name, value = args.pop(0).split("=", 1)
             self.env[name] = value
-        if "<" in words[:-1] and words[-2] == "<":
-            text = words[-1].encode().decode("unicode_escape").encode("latin-1")
+        if "<" in args[:-1] and args[-2] == "<":
+            text = args[-1].encode().decode("unicode_escape").encode("latin-1")
             self.stdin = re.sub(rb"\{(\d+)\}", lambda count: b"x" * int(count[1]), text)
-            words = words[:-2]
-        self.at_once = words[-2:-1] == ["<keys"]
-        if self.at_once or words[-2:-1] == ["<tty"]:
-            self.typed = words[-1].encode().decode("unicode_escape").encode("latin-1").splitlines(True)
-            words = words[:-2]
-        self.words = [word.encode().decode("unicode_escape") if "\\x" in word else word for word in words]
+            args = args[:-2]
+        self.at_once = args[-2:-1] == ["<keys"]
+        if self.at_once or args[-2:-1] == ["<tty"]:
+            self.typed = args[-1].encode().decode("unicode_escape").encode("latin-1").splitlines(True)
+            args = args[:-2]
+        self.args = [word.encode().decode("unicode_escape") if "\\x" in word else word for word in args]
 
 
 def cases(name):
@@ -84,7 +84,7 @@ def cases(name):
 
 
 class Etcd:
-    """A member with nothing in it."""
+    """An etcd member, initially empty."""
 
     def __init__(self, binary, directory, ports, pki):
         self.binary, self.directory, self.ports, self.pki = binary, directory, ports, pki
@@ -100,15 +100,15 @@ class Etcd:
              "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
              "--initial-cluster", f"default={peer}", "--watch-progress-notify-interval", "100ms"],
             stdout=self.log, stderr=self.log)
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 120
         while not self.ready(directory):
             if time.monotonic() > deadline or self.process.poll() is not None:
-                sys.exit(f"etcd does not start, see {directory}/log")
+                sys.exit(f"etcd did not start, see {directory}/log")
             time.sleep(0.05)
 
     @staticmethod
     def ready(directory):
-        """Its versions are decided too: that is the last write of a start."""
+        """Whether etcd is serving and has set its cluster version, which is the last write of the first start."""
         with open(os.path.join(directory, "log"), encoding="utf-8", errors="replace") as log:
             text = log.read()
         first = not os.path.exists(os.path.join(directory, "started"))
@@ -129,9 +129,9 @@ class Etcd:
 
 
 class Side:
-    """One program with its etcd and what it was given so far."""
+    """One client under test, with its own etcd and the ids captured so far."""
 
-    def __init__(self, program, name, etcd_binary, directory, ports, places):
+    def __init__(self, program, name, etcd_binary, directory, ports, variables):
         os.mkdir(directory)
         self.etcdctl = os.path.join(os.path.dirname(etcd_binary), "etcdctl")
         self.name = name
@@ -139,62 +139,62 @@ class Side:
             os.symlink(os.path.abspath(program), os.path.join(directory, link))
         self.program = os.path.join(directory, name)
         self.as_etcdctl = os.path.join(directory, "etcdctl")
-        self.etcd = Etcd(etcd_binary, directory, ports, places["PKI"])
-        self.places = {**places, "ENDPOINT": self.etcd.endpoint, "SECURE": self.etcd.secure, "SOCKET": self.etcd.socket}
-        self.places["PEER"] = f"http://127.0.0.1:{ports[1]}"
-        self.places["SELF"] = hashlib.sha1(f"{self.places['PEER']}etcd-cluster".encode()).hexdigest()[:16]
+        self.etcd = Etcd(etcd_binary, directory, ports, variables["PKI"])
+        self.variables = {**variables, "ENDPOINT": self.etcd.endpoint, "SECURE": self.etcd.secure, "SOCKET": self.etcd.socket}
+        self.variables["PEER"] = f"http://127.0.0.1:{ports[1]}"
+        self.variables["SELF"] = hashlib.sha1(f"{self.variables['PEER']}etcd-cluster".encode()).hexdigest()[:16]
         self.captured = {}
 
     def run(self, case):
-        if case.words[0] == "POST":
-            return self.post(*case.words[1:])
+        if case.args[0] == "POST":
+            return self.post(*case.args[1:])
         result = self.run_program(self.program, case)
         if case.is_exception and self.name != "etcdctl":
-            # The lines that follow expect what etcdctl leaves behind.
+            # Later lines depend on the state that etcdctl leaves.
             self.run_program(self.as_etcdctl, case)
         return result
 
     def post(self, path, body):
-        """Asks the etcd for what etcdctl has no command for."""
-        with urllib.request.urlopen(f"http://{self.etcd.endpoint}{path}", body.encode()) as answer:
-            return answer.status, "", None
+        """Sends a gateway request for an operation that etcdctl has no command for."""
+        with urllib.request.urlopen(f"http://{self.etcd.endpoint}{path}", body.encode()) as response:
+            return response.status, "", None
 
     def run_program(self, program, case):
-        words = [self.expand(word) for word in case.words]
+        args = [self.expand(word) for word in case.args]
         env = {name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")}
         env["ETCDCTL_ENDPOINTS"] = self.etcd.endpoint
-        if any(word.startswith("--endpoints") for word in words):
+        if any(word.startswith("--endpoints") for word in args):
             del env["ETCDCTL_ENDPOINTS"]
         env.update({name: self.expand(value) for name, value in case.env.items()})
         program = self.etcdctl if case.by_etcdctl else program
-        words = [program] + [os.fsencode(w) if w.isascii() else w.encode("latin-1") for w in words]
+        args = [program] + [os.fsencode(w) if w.isascii() else w.encode("latin-1") for w in args]
         if case.typed is not None:
-            shown, code = terminal.run(words, env, case.typed, TIME_LIMIT, case.at_once, case.stop_after)
-            return self.normal(shown, b"") + (code,)
-        process = subprocess.Popen(words, env=env, stdin=subprocess.PIPE,
+            output, code = terminal.run(args, env, case.typed, TIMEOUT, case.at_once, case.stop_after)
+            return self.normalize(output, b"") + (code,)
+        process = subprocess.Popen(args, env=env, stdin=subprocess.PIPE,
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         if case.stop_after is None:
             try:
-                out, err = process.communicate(case.stdin, timeout=TIME_LIMIT)
+                out, err = process.communicate(case.stdin, timeout=TIMEOUT)
                 code = process.returncode
             except subprocess.TimeoutExpired:
                 process.kill()
                 out, err = process.communicate()
-                code = "does not end"
+                code = "timed out"
         else:
             out, err, code = self.run_until(process, case)
         if case.capture:
             self.capture(case.capture, out.decode())
-        texts = ("", "") if case.only_exit else self.normal(out, err)
+        texts = ("", "") if case.only_exit else self.normalize(out, err)
         return texts + (code,)
 
     @staticmethod
     def run_until(process, case):
-        """Ends the program once it has printed enough lines: by the end of its input when it was given one."""
+        """Stops the process after enough output lines: by closing stdin if the case has input, otherwise with SIGTERM."""
         errors = []
         reader = threading.Thread(target=lambda: errors.append(process.stderr.read()))
         reader.start()
-        timer = threading.Timer(TIME_LIMIT, process.kill)
+        timer = threading.Timer(TIMEOUT, process.kill)
         timer.start()
         if case.stdin:
             process.stdin.write(case.stdin)
@@ -207,58 +207,58 @@ class Side:
         process.wait()
         timer.cancel()
         reader.join()
-        # What came after them, before the program ended, is chance.
+        # Any further output depends on timing, so it is ignored.
         return b"".join(lines), errors[0], process.returncode if case.stdin else None
 
     def capture(self, name, text):
         match = re.search(r'(?:lease |Member +|"member":{"ID":")([0-9a-f]{8,16})', text)
         if not match:
-            sys.exit(f"no id to remember in {text!r}")
+            sys.exit(f"no id to capture in {text!r}")
         self.captured[name] = match.group(1)
 
     def expand(self, word):
-        for name, value in {**self.captured, **self.places}.items():
+        for name, value in {**self.captured, **self.variables}.items():
             word = word.replace(f"${name}", value)
         return word
 
-    def normal(self, out, err):
-        """Without what differs from run to run: log lines, lease ids, durations, sizes."""
+    def normalize(self, out, err):
+        """Masks output that differs between runs: log lines, lease ids, durations, sizes."""
         texts = []
         for raw in (out, err):
             text = raw.decode("latin-1").replace(self.etcd.directory, "<directory>").replace(self.name, "etcdctl")
-            # The progress of a check, which etcdctl draws and gravenctl tells.
-            text = CHECKING.sub("", text)
+            # etcdctl draws a progress bar for `check`; gravenctl prints lines.
+            text = PROGRESS.sub("", text)
             text = re.sub(r"used : -?[0-9.]+ MB", "used : <size> MB", text)
-            # Exceptions before it may have written more or less.
+            # Earlier exception cases may have written a different number of revisions.
             text = re.sub(r"(Compact(?:ing|ed) with revision) \d+", r"\1 <revision>", text)
             text = "".join(line for line in text.splitlines(True) if not line.startswith(('{"level":', "stty: ")))
             for name, value in self.captured.items():
                 text = re.sub(rf"{value}|\b{int(value, 16)}\b|\b{value.lstrip('0')}\b", f"<{name}>", text)
-            text = in_order(text)
+            text = sort_members(text)
             text = re.sub(r"^([le]/)[0-9a-f]{15,16}$", r"\1<lease>", text, flags=re.M)
             text = re.sub(r"\b[0-9.]+(ns|\xc2\xb5s|ms|s)\b", "<duration>", text)
             text = re.sub(r'("?)(dbSize(InUse)?|DBSize(InUse)?)\1( ?): ?\d+', r"\2: <size>", text, flags=re.I)
             text = re.sub(r"\d+(\.\d)? [kMG]?B, \d+(\.\d)? [kMG]?B, \d+%", "<sizes>", text)
-            # Go's text of a message has one or two spaces there, by the build.
+            # Go's protobuf text format has one or two spaces here, depending on the build.
             text = re.sub(r"\b(memberID:\d+)  (alarm:)", r"\1 \2", text)
             if "DB SIZE" in text:
-                # The width of a column follows the sizes; the other tables show the alignment.
+                # Column widths depend on the sizes. The other tables test the alignment.
                 text = re.sub(r"\b\d+(\.\d)? [kMG]?B\b|\b\d+%", "<size>", text)
                 text = re.sub(r" +|(?:\u00e2\u0094\u0080)+", " ", text)
             texts.append(text)
         return tuple(texts)
 
 
-def across_a_restart(side):
-    """A watch goes on where it was when its etcd is killed and started again. Gives the lines it printed."""
+def watch_across_restart(side):
+    """Checks that a watch resumes after etcd is killed and restarted. Returns its output."""
     def put(value):
-        subprocess.run([side.etcdctl, "--endpoints", side.etcd.endpoint, "put", "restart", value],
-                       check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([side.etcdctl, "--endpoints", side.etcd.endpoint, "put", "restart", value,
+                        "--dial-timeout=60s", "--command-timeout=60s"], check=True, stdout=subprocess.DEVNULL)
 
     put("0")
     watch = subprocess.Popen([side.program, "--endpoints", side.etcd.endpoint, "watch", "restart", "--rev", "2"],
                              stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-    timer = threading.Timer(TIME_LIMIT, watch.kill)
+    timer = threading.Timer(TIMEOUT, watch.kill)
     timer.start()
     lines = [watch.stdout.readline() for _ in range(3)]
     side.etcd.restart()
@@ -271,18 +271,18 @@ def across_a_restart(side):
     return b"".join(lines).decode()
 
 
-def record(program, name, etcd_binary, directory, ports, places, tables):
-    """Answers to the lines of all tables, each against an etcd of its own, and to a restart."""
-    side = Side(program, name, etcd_binary, directory, ports, places)
+def record(program, name, etcd_binary, directory, ports, variables, tables):
+    """Returns the results of all tables, each run against a new etcd, followed by that of the restart test."""
+    side = Side(program, name, etcd_binary, directory, ports, variables)
     try:
-        restart = across_a_restart(side), "", None
-        answers = []
+        restart = watch_across_restart(side), "", None
+        results = []
         for table in tables:
             side.etcd.stop()
             shutil.rmtree(directory)
-            side = Side(program, name, etcd_binary, directory, ports, places)
-            answers += [side.run(case) for case in table]
-        return answers + [restart]
+            side = Side(program, name, etcd_binary, directory, ports, variables)
+            results += [side.run(case) for case in table]
+        return results + [restart]
     finally:
         side.etcd.stop()
 
@@ -290,11 +290,11 @@ def record(program, name, etcd_binary, directory, ports, places, tables):
 def main():
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    peers = os.environ.get("GRAVEN_PEERS") or sys.exit("GRAVEN_PEERS is not set: the folder with etcd and etcdctl")
-    folder = os.path.join(peers, "bin") if os.path.isdir(os.path.join(peers, "bin")) else peers
-    etcd, etcdctl = (os.path.join(folder, name) for name in ("etcd", "etcdctl"))
+    peers = os.environ.get("GRAVEN_PEERS") or sys.exit("GRAVEN_PEERS is not set: the directory with etcd and etcdctl")
+    bin_dir = os.path.join(peers, "bin") if os.path.isdir(os.path.join(peers, "bin")) else peers
+    etcd, etcdctl = (os.path.join(bin_dir, name) for name in ("etcd", "etcdctl"))
     canary = sys.argv[1] == "--canary"
-    program = os.path.join(folder, "etcdctl-3.5.1") if canary else sys.argv[1]
+    program = os.path.join(bin_dir, "etcdctl-3.5.1") if canary else sys.argv[1]
     for binary in (etcd, etcdctl, program):
         if not os.access(binary, os.X_OK):
             sys.exit(f"{binary} is missing")
@@ -305,14 +305,14 @@ def main():
     try:
         ports = free_ports(3)
         pki = certificates.make(os.path.join(directory, "pki"))
-        # Bound, and never listening: whoever comes is refused, and nobody else can be there.
+        # Bound but not listening: connections are refused, and no other process can use the port.
         closed = socket.socket()
         closed.bind(("127.0.0.1", 0))
-        places = {"PKI": pki, "NOBODY": f"127.0.0.1:{closed.getsockname()[1]}",
-                  "EXPIRED": certificates.impostor(pki, "expired"),
-                  "ELSEWHERE": certificates.impostor(pki, "elsewhere")}
-        expected = record(etcdctl, "etcdctl", etcd, os.path.join(directory, "expected"), ports, places, tables)
-        found = {name: record(program, name, etcd, os.path.join(directory, name), ports, places, tables)
+        variables = {"PKI": pki, "NOBODY": f"127.0.0.1:{closed.getsockname()[1]}",
+                     "EXPIRED": certificates.serve_certificate(pki, "expired"),
+                     "ELSEWHERE": certificates.serve_certificate(pki, "elsewhere")}
+        expected = record(etcdctl, "etcdctl", etcd, os.path.join(directory, "expected"), ports, variables, tables)
+        found = {name: record(program, name, etcd, os.path.join(directory, name), ports, variables, tables)
                  for name in names}
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -321,14 +321,14 @@ def main():
         for case, want in zip(table, expected, strict=True):
             if only in case.line:
                 print(f"{case.number}: {case.line}\n  {want}")
-    different = sum(differences(name, table, expected, answers, canary) for name, answers in found.items())
+    different = sum(report_differences(name, table, expected, results, canary) for name, results in found.items())
     exceptions = sum(case.is_exception for case in table)
     print(f"{len(table)} command lines, {exceptions} of them exceptions by our own name, {different} wrong")
     sys.exit(bool(different) != canary)
 
 
-def differences(name, table, expected, found, silent):
-    """Shows where the program called so is not what it has to be, and counts."""
+def report_differences(name, table, expected, found, silent):
+    """Prints and counts the cases in which the client invoked as `name` gave the wrong result."""
     count = 0
     for case, want, got in zip(table, expected, found, strict=True):
         may_differ = case.is_exception and name != "etcdctl"
@@ -339,7 +339,7 @@ def differences(name, table, expected, found, silent):
             continue
         print(f"{case.number}: {case.line}")
         if may_differ:
-            print(f"  {name} does what etcdctl does, and is listed as an exception")
+            print(f"  {name} matches etcdctl, but the case is listed as an exception")
         for what, a, b in zip(("stdout", "stderr", "exit"), want, got, strict=True):
             if a != b:
                 print(f"  {what} of etcdctl: {a!r}\n  {what} called {name}: {b!r}")

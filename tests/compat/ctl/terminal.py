@@ -1,4 +1,4 @@
-"""Runs a program at a terminal of its own and types at its prompts."""
+"""Runs a command in a pseudo-terminal and types input at its prompts."""
 
 import os
 import pty
@@ -7,44 +7,44 @@ import signal
 import termios
 import time
 
-ECHO_AND_MORE = 3
+LFLAG_INDEX = 3
 
 
-def is_silent(terminal):
-    """Whether what is typed now would not be shown."""
-    return not termios.tcgetattr(terminal)[ECHO_AND_MORE] & termios.ECHO
+def is_echo_off(terminal):
+    """Whether terminal echo is off."""
+    return not termios.tcgetattr(terminal)[LFLAG_INDEX] & termios.ECHO
 
 
-def run(words, env, lines, limit, at_once, stop_after):
-    """Types each of the lines when the program asks for a secret, and gives what the terminal showed and how it ended.
+def run(args, env, lines, timeout, at_once, stop_after):
+    """Types one of `lines` at each password prompt. Returns the terminal output and the exit code.
 
-    `at_once` switches the echo off and waits for no prompt. After `stop_after` lines of output the program is killed.
+    `at_once` turns echo off and types without waiting for prompts. The process is killed after `stop_after` output lines.
     """
     process, terminal = pty.fork()
     if process == 0:
-        # Whoever runs this in the background has it ignored.
+        # Background jobs inherit an ignored SIGINT.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         if at_once:
             modes = termios.tcgetattr(0)
-            modes[ECHO_AND_MORE] &= ~termios.ECHO
+            modes[LFLAG_INDEX] &= ~termios.ECHO
             termios.tcsetattr(0, termios.TCSANOW, modes)
-        os.execve(words[0], words, env)
-    shown, seen, lines = b"", 0, list(lines)
-    deadline = time.monotonic() + limit
-    while time.monotonic() < deadline and not (stop_after and shown.count(b"\n") >= stop_after):
-        # The prompt comes before the echo is switched off: both have to be there.
-        if lines and (at_once or shown[seen:].endswith(b": ")) and is_silent(terminal):
-            seen = len(shown)
+        os.execve(args[0], args, env)
+    output, prompt_start, lines = b"", 0, list(lines)
+    deadline = time.monotonic() + timeout
+    while time.monotonic() < deadline and not (stop_after and output.count(b"\n") >= stop_after):
+        # The prompt appears before echo is turned off, so wait for both.
+        if lines and (at_once or output[prompt_start:].endswith(b": ")) and is_echo_off(terminal):
+            prompt_start = len(output)
             os.write(terminal, lines.pop(0))
         if not select.select([terminal], [], [], 0.01)[0]:
             continue
         try:
-            shown += os.read(terminal, 4096)
+            output += os.read(terminal, 4096)
         except OSError:
-            # Nobody has it open any more.
+            # The child has closed the terminal.
             break
     else:
         os.kill(process, signal.SIGKILL)
     code = os.waitstatus_to_exitcode(os.waitpid(process, 0)[1])
     os.close(terminal)
-    return b"".join(shown.splitlines(True)[:stop_after]), code
+    return b"".join(output.splitlines(True)[:stop_after]), code

@@ -1,10 +1,10 @@
-"""Measures restoring against copying, and what puts suffer while a snapshot is saved. Needs no etcd.
+"""Measures restore time against a file copy, and put latency while a snapshot is saved. Needs no etcd.
 
 GRAVEN_RESTORED_MB   size of the snapshot that is restored, by default 1000
 GRAVEN_SAVED_MB      size of the one that is saved, by default 4000
 GRAVEN_VALUE_BYTES   size of their values, by default 1900
-GRAVEN_PUTS          puts a second, by default 5000
-TMPDIR               where: it takes twice the larger size
+GRAVEN_PUTS          puts per second, by default 5000
+TMPDIR               working directory; needs space for twice the larger size
 """
 
 import json
@@ -15,26 +15,26 @@ import statistics
 import time
 from pathlib import Path
 
-from stage import GRAVEN, GRAVENCTL, GRAVENUTL, Member, member, run, scratch
+from harness import GRAVEN, GRAVENCTL, GRAVENUTL, Member, member, run, temp_dir
 
 RESTORED_MB = int(os.environ.get("GRAVEN_RESTORED_MB", "1000"))
 SAVED_MB = int(os.environ.get("GRAVEN_SAVED_MB", "4000"))
 VALUE_BYTES = int(os.environ.get("GRAVEN_VALUE_BYTES", "1900"))
-TURNS = 3
-PUTS_A_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
+ROUNDS = 3
+PUTS_PER_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
 FLAGS = f"--quota-backend-bytes={1 << 40}"
 
 
-def seconds(*words: object) -> float:
-    begun = time.monotonic()
-    run(*words)
-    return time.monotonic() - begun
+def seconds(*args: object) -> float:
+    start_time = time.monotonic()
+    run(*args)
+    return time.monotonic() - start_time
 
 
-def restoring(saved: Path, target: Path) -> None:
-    """In turns, each until all is durable."""
+def measure_restore(saved: Path, target: Path) -> None:
+    """Times copies and restores alternately, each until the data is durable."""
     copies, restores = [], []
-    for _ in range(TURNS):
+    for _ in range(ROUNDS):
         copies.append(seconds("cp", "--reflink=never", saved, target) + seconds("sync", target))
         target.unlink()
         restores.append(seconds(GRAVENUTL, "snapshot", "restore", saved, "--data-dir", target))
@@ -45,17 +45,17 @@ def restoring(saved: Path, target: Path) -> None:
 
 
 def p99(table: str, row: str) -> float:
-    """In seconds."""
+    """Returns the p99 latency of a row, in seconds."""
     cells = next(line for line in table.splitlines() if line.startswith(f"| {row}")).split("|")
     number, unit = cells[7].split()
     return float(number) * {"us": 1e-6, "ms": 1e-3, "s": 1}[unit]
 
 
-def saving(graven: Member, report: Path) -> None:
-    """Memory is the member's own: pages of the mapped database are the kernel's cache."""
+def measure_save(graven: Member, report: Path) -> None:
+    """Measures a save under load. Only anonymous memory counts, because mapped database pages are kernel cache."""
     pid = graven.program.child.pid
     idle = int(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) << 10
-    table = graven.bench("snapshot", f"--puts={PUTS_A_SECOND}", "--connections=8", "--alone=10s", "--duration=20s",
+    table = graven.bench("snapshot", f"--puts={PUTS_PER_SECOND}", "--connections=8", "--alone=10s", "--duration=20s",
                          f"--pid={pid}", f"--json={report}")
     print(table)
     results = json.loads(report.read_text())["results"]
@@ -68,11 +68,11 @@ def main(work: Path) -> None:
         graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
         graven.fill((SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES, VALUE_BYTES, "--seed=2")
-    restoring(work / "saved", work / "target")
+    measure_restore(work / "saved", work / "target")
     with member(GRAVEN, work / "member", FLAGS) as graven:
-        saving(graven, work / "report.json")
+        measure_save(graven, work / "report.json")
 
 
 if __name__ == "__main__":
-    with scratch() as folder:
-        main(folder)
+    with temp_dir() as directory:
+        main(directory)

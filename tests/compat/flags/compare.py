@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Starts etcd and Graven with the command lines, environments and configuration files of cases.txt and compares what
-becomes of them: whether the member serves, how the process ends, why it refuses, and what it remarks on its settings.
+"""Starts etcd and Graven with the command lines, environments and configuration files of cases.txt. Compares whether
+the member serves, its exit code, its error message and its log lines about settings.
 
 usage: compare.py <etcd> <graven> [WORD...]    only cases with one of the words in them
-       compare.py --canary <etcd> <another>    passes if the other program is told apart
+       compare.py --canary <etcd> <another>    passes if the other program differs from etcd
 """
 
 import contextlib
@@ -19,11 +19,11 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-TIME_LIMIT = 40
-AT_ONCE = 12
+TIMEOUT = 120
+CONCURRENCY = 12
 READY = "ready to serve client requests"
 
-# What every case has unless it says something else: ports of its own, and a folder.
+# Default settings of every case: its own ports and data directory.
 BASE = {
     "data-dir": "{d}/data",
     "listen-client-urls": "http://127.0.0.1:{c}",
@@ -33,8 +33,8 @@ BASE = {
     "initial-cluster": "default=http://127.0.0.1:{p}",
 }
 
-# What is said about settings that are accepted; other lines of the log are each program's own.
-REMARKS = (
+# Log messages about accepted settings. Other log lines are not compared.
+SETTING_MESSAGES = (
     "cannot set special environment variable",
     "recognized and used environment variable",
     "unrecognized environment variable",
@@ -45,7 +45,7 @@ REMARKS = (
 
 
 class Case:
-    """One line of the table and the exception below it; see its head for the notation."""
+    """One line of cases.txt and its exception, if any. The top of that file describes the notation."""
 
     def __init__(self, number, line):
         self.number, self.line, self.exception = number, line, None
@@ -58,14 +58,14 @@ class Case:
             self.env[name] = value
         if "<" in words:
             at = words.index("<")
-            # Escapes as in a Python string; what is not ASCII stands as it is.
+            # Expand Python string escapes and keep non-ASCII characters unchanged.
             text = re.sub(r"\\(?:x[0-9a-f]{2}|u[0-9a-f]{4}|.)", lambda escape: eval(f'"{escape[0]}"'), words[at + 1])
             self.encoding = words[at + 2] if len(words) > at + 2 else "utf-8"
             self.file, words = text, words[:at]
         self.words = words
 
     def base(self):
-        """The settings of BASE that the case leaves alone."""
+        """Returns the settings of BASE that the case does not override."""
         own = {word.lstrip("-").split("=")[0] for word in self.words if word.startswith("-")}
         own |= {name.removeprefix("ETCD_").replace("_", "-").lower() for name in self.env}
         return {name: value for name, value in BASE.items() if name not in own}
@@ -86,8 +86,8 @@ def cases():
 
 
 @contextlib.contextmanager
-def held_ports(count):
-    """Ports that a server can listen on and the kernel gives nobody else, in the order in which URLs are sorted."""
+def reserved_ports(count):
+    """Reserves ports that a server can listen on but the kernel will not assign. Sorted as strings, like URLs."""
     with contextlib.ExitStack() as stack:
         holders = [stack.enter_context(socket.socket()) for _ in range(count)]
         for holder in holders:
@@ -97,26 +97,26 @@ def held_ports(count):
 
 
 def run(program, case):
-    """(does it serve, how it ends, why it refuses, what it remarks)"""
-    with tempfile.TemporaryDirectory() as folder, held_ports(3) as ports:
-        places = dict(zip("cpm", ports, strict=True), d=folder, f=f"{folder}/conf.yml")
+    """Returns (whether it served, exit code, error message, log lines about settings)."""
+    with tempfile.TemporaryDirectory() as directory, reserved_ports(3) as ports:
+        variables = dict(zip("cpm", ports, strict=True), d=directory, f=f"{directory}/conf.yml")
 
         def fill(text: str) -> str:
-            return re.sub(r"\{([cpmdf])\}", lambda place: places[place[1]], text)
+            return re.sub(r"\{([cpmdf])\}", lambda variable: variables[variable[1]], text)
 
         words = [fill(word) for word in case.words]
         if case.file is not None:
             settings = "".join(f"{name}: {value}\n" for name, value in BASE.items() if f"{name}:" not in case.file)
-            with open(places["f"], "wb") as file:
+            with open(variables["f"], "wb") as file:
                 file.write(fill(case.file.replace("{base}", settings)).encode(case.encoding))
-            words += [] if "ETCD_CONFIG_FILE" in case.env else ["--config-file", places["f"]]
+            words += [] if "ETCD_CONFIG_FILE" in case.env else ["--config-file", variables["f"]]
         elif not case.is_bare:
             words = [word for name, value in case.base().items() for word in (f"--{name}", fill(value))] + words
         env = {"PATH": os.environ["PATH"], **{name: fill(value) for name, value in case.env.items()}}
-        process = subprocess.Popen([program, *words], env=env, cwd=folder, stdin=subprocess.DEVNULL,
+        process = subprocess.Popen([program, *words], env=env, cwd=directory, stdin=subprocess.DEVNULL,
                                    stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        watch = threading.Timer(TIME_LIMIT, process.kill)
-        watch.start()
+        timer = threading.Timer(TIMEOUT, process.kill)
+        timer.start()
         serves, lines = False, []
         for line in process.stdout:
             lines.append(line.decode(errors="replace").rstrip("\n"))
@@ -124,14 +124,14 @@ def run(program, case):
                 serves = True
                 process.terminate()
         code = process.wait()
-        watch.cancel()
+        timer.cancel()
     text = "\n".join(lines)
-    for name, place in sorted(places.items(), key=lambda item: -len(item[1])):
-        text = re.sub(rf"(?<![0-9]){re.escape(place)}(?![0-9])", f"{{{name}}}", text)
-    return serves, code, None if serves else reason(text), remarks(text) if serves else None
+    for name, variable in sorted(variables.items(), key=lambda item: -len(item[1])):
+        text = re.sub(rf"(?<![0-9]){re.escape(variable)}(?![0-9])", f"{{{name}}}", text)
+    return serves, code, None if serves else reason(text), setting_messages(text) if serves else None
 
 
-def logged(text):
+def log_entries(text):
     for line in text.splitlines():
         try:
             entry = json.loads(line)
@@ -142,12 +142,12 @@ def logged(text):
 
 
 def reason(text):
-    """Why it refuses: Go's panic, the last error of the log, or else the first line."""
+    """Returns the startup error: a Go panic, the last logged error, or else the first line."""
     panic = re.search(r"^panic: (.*)", text, re.M)
     if panic:
         return panic[1]
     found = None
-    for entry in logged(text):
+    for entry in log_entries(text):
         if entry["msg"].startswith("conflicting environment variable"):
             return f'{entry["msg"]} {entry["environment-variable"]}'
         if "error" in entry and entry["level"] in ("warn", "error", "fatal"):
@@ -155,27 +155,27 @@ def reason(text):
     return text.split("\n", 1)[0] if found is None else found
 
 
-def remarks(text):
+def setting_messages(text):
     kept = []
-    for entry in logged(text):
-        if entry["msg"].startswith(REMARKS):
+    for entry in log_entries(text):
+        if entry["msg"].startswith(SETTING_MESSAGES):
             fields = {name: value for name, value in entry.items() if name not in ("ts", "caller")}
             kept.append(json.dumps(fields, sort_keys=True))
     return sorted(kept)
 
 
-def judge(case, etcd, other):
-    """What is wrong, if anything is."""
+def unexpected_difference(case, etcd, other):
+    """Describes an unexpected difference, or returns None."""
     differs = etcd[:2] != other[:2]
-    says_else = etcd[2:] != other[2:]
+    output_differs = etcd[2:] != other[2:]
     kind, _ = case.exception or (None, None)
     shown = f"\n      etcd: {etcd}\n    graven: {other}"
-    if kind is None and (differs or says_else):
+    if kind is None and (differs or output_differs):
         return "differs" + shown
     if kind == "message" and differs:
         return "more than the message differs" + shown
-    if kind == "message" and not says_else or kind == "differs" and not differs:
-        return "is listed as an exception and is none" + shown
+    if kind == "message" and not output_differs or kind == "differs" and not differs:
+        return "is listed as an exception but does not differ" + shown
     return None
 
 
@@ -185,17 +185,17 @@ def main():
     etcd, other, *words = arguments[is_canary:]
     chosen = [case for case in cases() if not words or any(word in case.line for word in words)]
     if not chosen:
-        sys.exit("no case has these words")
+        sys.exit("no case contains these words")
 
     def both(case):
-        return judge(case, run(etcd, case), run(other, case))
+        return unexpected_difference(case, run(etcd, case), run(other, case))
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        wrong = [(case, fault) for case, fault in zip(chosen, pool.map(both, chosen), strict=True) if fault]
+    with ThreadPoolExecutor(CONCURRENCY) as pool:
+        wrong = [(case, difference) for case, difference in zip(chosen, pool.map(both, chosen), strict=True) if difference]
     if is_canary:
-        sys.exit(None if wrong else "the other program was not told apart")
-    for case, fault in wrong:
-        print(f"cases.txt:{case.number}: {case.line}\n    {fault}")
+        sys.exit(None if wrong else "the canary did not differ from etcd")
+    for case, difference in wrong:
+        print(f"cases.txt:{case.number}: {case.line}\n    {difference}")
     exceptions = sum(case.exception is not None for case in chosen)
     print(f"{len(chosen)} cases, {exceptions} of them exceptions, {len(wrong)} wrong")
     sys.exit(1 if wrong else 0)

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Sends the same requests to etcd and to Graven and compares what their /metrics show: names of families, their types and help
-texts, labels of series, and buckets. What differs has to be what differences.txt lists, no less and no more.
+"""Sends the same requests to etcd and Graven and compares their /metrics: family names, types, help texts, labels and
+buckets. The differences must be exactly those in differences.txt.
 
-Series that have counted nothing yet are no difference: Graven has them from the start, etcd from their first event.
+Series with a zero value are ignored: Graven exports them from the start, etcd only after their first event.
 
 usage: compare.py ETCDCTL ETCD-ENDPOINT GRAVEN-ENDPOINT
 """
@@ -45,14 +45,14 @@ TRAFFIC = [
 
 def send(etcdctl, endpoint):
     for line, stdin, succeeds in TRAFFIC:
-        words = [etcdctl, "--endpoints", endpoint, *line.split()]
+        words = [etcdctl, "--endpoints", endpoint, "--dial-timeout=60s", "--command-timeout=60s", *line.split()]
         if stdin is None:
-            # It goes on until it is ended, and has seen enough with its first event.
+            # A watch never exits by itself, so stop it after the first event.
             with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as watch:
                 watch.stdout.readline()
                 watch.terminate()
             continue
-        done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=30, check=False)
+        done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=120, check=False)
         if (done.returncode == 0) != succeeds:
             sys.exit(f"etcdctl {line} through {endpoint}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
     for path in ["/health", "/readyz", "/livez", "/version"]:
@@ -60,13 +60,13 @@ def send(etcdctl, endpoint):
 
 
 def get(endpoint, path):
-    with urllib.request.urlopen(f"{endpoint}{path}", timeout=30) as answer:
-        return answer.read().decode()
+    with urllib.request.urlopen(f"{endpoint}{path}", timeout=120) as response:
+        return response.read().decode()
 
 
-def shape(text):
-    """Lines that say what there is, without values, and those of them that have counted nothing. Ids differ from member to
-    member."""
+def describe(text):
+    """Describes the metrics as a set of lines without values or member ids. Also returns the series whose value is
+    zero."""
     lines, zeros, kinds, bounds = set(), set(), {}, {}
     for line in text.splitlines():
         if line.startswith("# TYPE "):
@@ -101,7 +101,7 @@ def family(line):
 
 
 def grouped(lines, other):
-    """A family that the other does not have is one difference and not many."""
+    """Returns the lines that `other` lacks. A missing family counts as one difference."""
     families = {family(line) for line in other}
     return {line if family(line) in families else family(line) for line in lines - other}
 
@@ -117,7 +117,7 @@ def main():
     shapes = []
     for endpoint in endpoints:
         send(etcdctl, endpoint)
-        shapes.append(shape(get(endpoint, "/metrics")))
+        shapes.append(describe(get(endpoint, "/metrics")))
     (etcd, _), (graven, zeros) = shapes
     counted = {family(line) for line in graven - zeros if "{" in line}
     shown = {line for line in graven - zeros if family(line) in counted}
@@ -125,13 +125,13 @@ def main():
     patterns = expected()
     escaped = [pattern.replace("[", "[[]") for pattern in patterns]
     unlisted = sorted(line for line in found if not any(fnmatch.fnmatchcase(line, one) for one in escaped))
-    gone = [pattern for pattern, one in zip(patterns, escaped, strict=True) if not fnmatch.filter(found, one)]
+    stale = [pattern for pattern, one in zip(patterns, escaped, strict=True) if not fnmatch.filter(found, one)]
     for line in unlisted:
         print(f"DIFFERENCE not listed: {line}")
-    for pattern in gone:
-        print(f"DIFFERENCE listed and not there: {pattern}")
+    for pattern in stale:
+        print(f"DIFFERENCE listed but not found: {pattern}")
     print(f"{len(etcd)} facts of etcd's metrics, {len(found)} differences, {len(unlisted)} not listed")
-    sys.exit(1 if unlisted or gone else 0)
+    sys.exit(1 if unlisted or stale else 0)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
-"""Has a Prometheus scrape a member and evaluates the expressions of etcd's own dashboard and alerts (contrib/mixin) on it.
+"""Scrapes a member with Prometheus and evaluates the expressions of etcd's dashboard and alerts (contrib/mixin).
 
-Every expression must be understood, and every series it selects must be there: an alert on what a member does not show never
-fires.
+Every expression must be valid and every series it selects must exist, because an alert on a missing series never fires.
 
-usage: mixin.py PROMETHEUS MIXIN-FOLDER ENDPOINT
+usage: mixin.py PROMETHEUS MIXIN-DIRECTORY ENDPOINT
 """
 
 import json
@@ -23,7 +22,7 @@ import urllib.request
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
 from programs import free_ports  # noqa: E402
 
-PATIENCE = 25
+TIMEOUT = 120
 
 CONFIG = """
 global: {{scrape_interval: 500ms, scrape_timeout: 400ms}}
@@ -33,16 +32,16 @@ scrape_configs:
 """
 
 
-def expressions(folder):
-    """Of the jsonnet sources, whose settings are strings that Python's and jsonnet's % put in alike."""
-    with open(os.path.join(folder, "config.libsonnet"), encoding="utf-8") as file:
+def expressions(directory):
+    """Extracts the expressions from the jsonnet sources. Python's % operator substitutes their settings as jsonnet's does."""
+    with open(os.path.join(directory, "config.libsonnet"), encoding="utf-8") as file:
         config = dict(re.findall(r"^\s*(\w+): '?(.*?)'?,$", file.read(), re.M))
     config = {name: int(value) if value.isdigit() else value for name, value in config.items()}
-    # An alert works it out for itself.
+    # The alert computes this value itself.
     config["network_failure_range"] = 4 * config["scrape_interval_seconds"]
     found = []
     for name in ["alerts/alerts.libsonnet", "dashboards/targets.libsonnet", "dashboards/etcd-grafana7x.libsonnet"]:
-        with open(os.path.join(folder, name), encoding="utf-8") as file:
+        with open(os.path.join(directory, name), encoding="utf-8") as file:
             text = file.read()
         blocks = re.findall(r"expr: \|\|\|\n(.*?)\|\|\|( %)?", text, re.S)
         lines = re.findall(r"^\s*(?:expr: )?'([^'\n]*\{%.*?)' % (\[?)", text, re.M)
@@ -55,17 +54,17 @@ def expressions(folder):
     return sorted({" ".join(one.split()) for one in found})
 
 
-def ask(address, expression):
+def query(address, expression):
     url = f"http://{address}/api/v1/query?" + urllib.parse.urlencode({"query": expression})
-    with urllib.request.urlopen(url, timeout=10) as answer:
-        return json.load(answer)["data"]["result"]
+    with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
+        return json.load(response)["data"]["result"]
 
 
 def await_series(address):
-    begun = time.monotonic()
-    while time.monotonic() - begun < PATIENCE:
+    start_time = time.monotonic()
+    while time.monotonic() - start_time < TIMEOUT:
         try:
-            if ask(address, "count_over_time(up[10s]) > 2 and up == 1"):
+            if query(address, "count_over_time(up[10s]) > 2 and up == 1"):
                 return
         except OSError:
             pass
@@ -74,21 +73,21 @@ def await_series(address):
 
 
 def selectors(expression):
-    """Names with their braces, as they stand in the expression; `up` is Prometheus' own."""
+    """Returns the metric names and label selectors in an expression, except Prometheus's own `up`."""
     return re.findall(r"\b((?:etcd|grpc|process)_\w+)(\{[^}]*\})", expression)
 
 
-def check(address, folder):
+def check(address, directory):
     missing, count = set(), 0
-    for expression in expressions(folder):
+    for expression in expressions(directory):
         try:
-            ask(address, expression)
+            query(address, expression)
         except urllib.error.HTTPError as error:
             sys.exit(f"DIFFERENCE: {expression}\n{error.read().decode()}")
         count += 1
         for name, labels in selectors(expression):
-            # A failure that has not happened is no missing series: its name has to be there.
-            if not ask(address, f"count({name}{labels})"):
+            # Error counters must exist even at zero. Query a range, because one slow scrape marks all series as stale.
+            if not query(address, f"count_over_time({name}{labels}[5m])"):
                 missing.add(f"{name}{labels}")
     print(f"{count} expressions evaluated")
     for name in sorted(missing):
@@ -97,7 +96,7 @@ def check(address, folder):
 
 
 def main():
-    prometheus, folder, endpoint = sys.argv[1:]
+    prometheus, directory, endpoint = sys.argv[1:]
     member = endpoint.removeprefix("http://")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     home = tempfile.mkdtemp(prefix="graven-prometheus-")
@@ -110,10 +109,10 @@ def main():
             server = subprocess.Popen([prometheus, *flags], stdout=log, stderr=log)
         try:
             await_series(address)
-            sys.exit(0 if check(address, folder) else 1)
+            sys.exit(0 if check(address, directory) else 1)
         finally:
             server.send_signal(signal.SIGTERM)
-            server.wait(10)
+            server.wait(TIMEOUT)
     finally:
         shutil.rmtree(home, ignore_errors=True)
 

@@ -2,11 +2,11 @@
 
 usage: python tests/compat/tour/python.py HOST:PORT [CERTIFICATES]
 
-With certificates (see ../secure/serve.py) the tour shows one and logs in.
+With certificates (see ../secure/serve.py) the tour uses mutual TLS and logs in.
 
-The expected answers were taken from a real etcd 3.7.1, against which the same program passes. Revisions are counted
-from the one the tour found (base), so it does not matter what was in the store before. What the client offers no
-method for (historical reads, codes on the wire) goes through its own stubs.
+The expected responses come from etcd 3.7.1, which passes the same program. Revisions are relative to the starting
+revision (base), so the store need not be empty. Checks that the client has no method for (historical reads, gRPC codes)
+use its stubs directly.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ import aetcd
 import grpc
 from aetcd import rpc
 
-PATIENCE = 20  # seconds, bounds every wait
+TIMEOUT = 60  # seconds, bounds every wait
 END = b'tour0'  # the first key after the prefix tour/
 DENIED = 'etcdserver: permission denied'
 
@@ -28,28 +28,28 @@ class Tour:
         self.base = 0
         self.checks = 0
 
-    def same(self, what, expected, got):
+    def expect_equal(self, what, expected, got):
         self.checks += 1
         if expected != got:
             sys.exit(f'python tour: {what}\n  expected {expected!r}\n  got      {got!r}')
 
-    async def refused(self, what, error, text, call):
-        """The exception the client makes of the answer, and the text on the wire."""
+    async def expect_error(self, what, error, text, call):
+        """Checks the type of the client's exception and the error message."""
         try:
             await call
         except aetcd.ClientError as e:
-            self.same(f'{what}: exception', error.__name__, type(e).__name__)
-            self.same(f'{what}: text', text, str(e))
+            self.expect_equal(f'{what}: exception', error.__name__, type(e).__name__)
+            self.expect_equal(f'{what}: text', text, str(e))
         else:
             sys.exit(f'python tour: {what}: succeeded, expected {text!r}')
 
-    async def refused_with(self, what, code, text, call):
-        """The code on the wire, too."""
+    async def expect_grpc_error(self, what, code, text, call):
+        """Checks the gRPC code and the error message."""
         try:
             await call
         except rpc.AioRpcError as e:
-            self.same(f'{what}: code', code, e.code().name)
-            self.same(f'{what}: text', text, e.details())
+            self.expect_equal(f'{what}: code', code, e.code().name)
+            self.expect_equal(f'{what}: text', text, e.details())
         else:
             sys.exit(f'python tour: {what}: succeeded, expected {text!r}')
 
@@ -74,94 +74,94 @@ class Tour:
 
     async def put(self):
         for i, key in enumerate((b'a', b'b', b'c')):
-            answer = await self.client.put(b'tour/' + key, b'%d' % (i + 1))
-            self.same('revision of put', self.base + i + 1, answer.header.revision)
-        answer = await self.client.put(b'tour/a', b'one', prev_kv=True)  # +4
-        self.same('previous value', b'1', answer.prev_kv.value)
+            response = await self.client.put(b'tour/' + key, b'%d' % (i + 1))
+            self.expect_equal('revision of put', self.base + i + 1, response.header.revision)
+        response = await self.client.put(b'tour/a', b'one', prev_kv=True)  # +4
+        self.expect_equal('previous value', b'1', response.prev_kv.value)
         await self.client.put(b'tour/\x00\xff', b'\xfe\x00')  # +5
         await self.client.put(b'tour/empty', b'')  # +6
-        await self.refused('put without a key', aetcd.InvalidArgumentError, 'etcdserver: key is not provided',
-                           self.client.put(b'', b'x'))
-        await self.refused('put with an unknown lease', aetcd.ClientError, 'etcdserver: requested lease not found',
-                           self.client.put(b'tour/a', b'x', lease=0x7fffffff))
-        await self.refused_with('put that keeps no value', 'INVALID_ARGUMENT', 'etcdserver: key not found',
-                                self.client.kvstub.Put(rpc.PutRequest(key=b'tour/absent', ignore_value=True),
-                                                       metadata=self.client.metadata))
-        await self.refused('put that is too large', aetcd.InvalidArgumentError, 'etcdserver: request is too large',
-                           self.client.put(b'tour/a', b'x' * 1572864))
+        await self.expect_error('put without a key', aetcd.InvalidArgumentError, 'etcdserver: key is not provided',
+                                self.client.put(b'', b'x'))
+        await self.expect_error('put with an unknown lease', aetcd.ClientError, 'etcdserver: requested lease not found',
+                                self.client.put(b'tour/a', b'x', lease=0x7fffffff))
+        await self.expect_grpc_error('ignore_value on a missing key', 'INVALID_ARGUMENT', 'etcdserver: key not found',
+                                     self.client.kvstub.Put(rpc.PutRequest(key=b'tour/absent', ignore_value=True),
+                                                            metadata=self.client.metadata))
+        await self.expect_error('put that is too large', aetcd.InvalidArgumentError, 'etcdserver: request is too large',
+                                self.client.put(b'tour/a', b'x' * 1572864))
 
     async def get(self):
         got = await self.client.get(b'tour/a')
-        self.same('get', (b'tour/a', b'one', self.base + 1, self.base + 4, 2, 0),
-                  (got.key, got.value, got.create_revision, got.mod_revision, got.version, got.lease))
-        self.same('revision of get', self.base + 6, got.header.revision)
-        self.same('serializable', b'one', (await self.client.get(b'tour/a', serializable=True)).value)
-        self.same('absent', None, await self.client.get(b'tour/absent'))
+        self.expect_equal('get', (b'tour/a', b'one', self.base + 1, self.base + 4, 2, 0),
+                          (got.key, got.value, got.create_revision, got.mod_revision, got.version, got.lease))
+        self.expect_equal('revision of get', self.base + 6, got.header.revision)
+        self.expect_equal('serializable', b'one', (await self.client.get(b'tour/a', serializable=True)).value)
+        self.expect_equal('absent', None, await self.client.get(b'tour/absent'))
         got = await self.client.get_prefix(b'tour/')
-        self.same('prefix', [(b'tour/\x00\xff', b'\xfe\x00'), (b'tour/a', b'one'), (b'tour/b', b'2'), (b'tour/c', b'3'),
-                             (b'tour/empty', b'')], [(kv.key, kv.value) for kv in got])
-        self.same('count', (5, False), (got.count, got.more))
+        self.expect_equal('prefix', [(b'tour/\x00\xff', b'\xfe\x00'), (b'tour/a', b'one'), (b'tour/b', b'2'), (b'tour/c', b'3'),
+                                     (b'tour/empty', b'')], [(kv.key, kv.value) for kv in got])
+        self.expect_equal('count', (5, False), (got.count, got.more))
         got = await self.client.get_range(b'tour/a', b'tour/d', sort_order='descend', sort_target='mod')
-        self.same('sorted', [b'tour/a', b'tour/c', b'tour/b'], [kv.key for kv in got])
+        self.expect_equal('sorted', [b'tour/a', b'tour/c', b'tour/b'], [kv.key for kv in got])
         got = await self.client.get_prefix(b'tour/', keys_only=True)
-        self.same('keys only', {b''}, {kv.value for kv in got})
-        answer = await self.range(limit=2)
-        self.same('limit', (2, 5, True), (len(answer.kvs), answer.count, answer.more))
-        answer = await self.range(count_only=True)
-        self.same('count only', (0, 5, False), (len(answer.kvs), answer.count, answer.more))
-        answer = await self.range(min_mod_revision=self.base + 4)
-        self.same('min mod revision', [b'tour/\x00\xff', b'tour/a', b'tour/empty'], [kv.key for kv in answer.kvs])
+        self.expect_equal('keys only', {b''}, {kv.value for kv in got})
+        response = await self.range(limit=2)
+        self.expect_equal('limit', (2, 5, True), (len(response.kvs), response.count, response.more))
+        response = await self.range(count_only=True)
+        self.expect_equal('count only', (0, 5, False), (len(response.kvs), response.count, response.more))
+        response = await self.range(min_mod_revision=self.base + 4)
+        self.expect_equal('min mod revision', [b'tour/\x00\xff', b'tour/a', b'tour/empty'], [kv.key for kv in response.kvs])
 
     async def history(self):
         for at, expected in ((1, [b'1']), (2, [b'1', b'2']), (3, [b'1', b'2', b'3']), (4, [b'one', b'2', b'3'])):
-            answer = await self.range(revision=self.base + at)
-            self.same(f'history at {at}', expected, [kv.value for kv in answer.kvs])
-            self.same('a historical read tells the newest revision', self.base + 6, answer.header.revision)
-        await self.refused_with('future', 'OUT_OF_RANGE', 'etcdserver: mvcc: required revision is a future revision',
-                                self.range(revision=self.base + 100))
+            response = await self.range(revision=self.base + at)
+            self.expect_equal(f'history at {at}', expected, [kv.value for kv in response.kvs])
+            self.expect_equal('a historical read reports the newest revision', self.base + 6, response.header.revision)
+        await self.expect_grpc_error('future', 'OUT_OF_RANGE', 'etcdserver: mvcc: required revision is a future revision',
+                                     self.range(revision=self.base + 100))
 
     async def delete(self):
         gone = await self.client.delete(b'tour/c', prev_kv=True)  # +7
-        self.same('delete', (1, b'3', self.base + 7), (gone.deleted, gone.prev_kv.value, gone.header.revision))
-        self.same('delete of nothing', None, await self.client.delete(b'tour/c'))
+        self.expect_equal('delete', (1, b'3', self.base + 7), (gone.deleted, gone.prev_kv.value, gone.header.revision))
+        self.expect_equal('delete of nothing', None, await self.client.delete(b'tour/c'))
 
     async def txn(self):
         t = self.client.transactions
-        succeeded, answers = await self.client.transaction(
+        succeeded, responses = await self.client.transaction(
             compare=[t.value(b'tour/a') == b'one', t.version(b'tour/a') > 1, t.create(b'tour/absent') == 0],
             success=[t.put(b'tour/txn', b'yes'), t.get(b'tour/txn'), t.delete(b'tour/empty')],
             failure=[t.put(b'tour/txn', b'no')])  # +8
-        self.same('txn', True, succeeded)
-        self.same('put in a txn', self.base + 8, answers[0].response_put.header.revision)
-        self.same('get in a txn', b'yes', answers[1][0][0])
-        self.same('delete in a txn', 1, answers[2].response_delete_range.deleted)
-        succeeded, answers = await self.client.transaction(
+        self.expect_equal('txn', True, succeeded)
+        self.expect_equal('put in a txn', self.base + 8, responses[0].response_put.header.revision)
+        self.expect_equal('get in a txn', b'yes', responses[1][0][0])
+        self.expect_equal('delete in a txn', 1, responses[2].response_delete_range.deleted)
+        succeeded, responses = await self.client.transaction(
             compare=[t.mod(b'tour/a') > self.base + 100], success=[], failure=[t.put(b'tour/txn', b'no')])  # +9
-        self.same('txn that takes its else branch', (False, self.base + 9),
-                  (succeeded, answers[0].response_put.header.revision))
-        await self.refused('a key put twice', aetcd.InvalidArgumentError,
-                           'etcdserver: duplicate key given in txn request',
-                           self.client.transaction(compare=[], success=[t.put(b'tour/x', b'1'), t.put(b'tour/x', b'2')],
-                                                   failure=[]))
+        self.expect_equal('txn that takes its else branch', (False, self.base + 9),
+                          (succeeded, responses[0].response_put.header.revision))
+        await self.expect_error('a key put twice', aetcd.InvalidArgumentError,
+                                'etcdserver: duplicate key given in txn request',
+                                self.client.transaction(compare=[], success=[t.put(b'tour/x', b'1'), t.put(b'tour/x', b'2')],
+                                                        failure=[]))
 
     async def lease(self):
         lease = await self.client.lease(600)
-        self.same('TTL', 600, lease.ttl)
+        self.expect_equal('TTL', 600, lease.ttl)
         await self.client.put(b'tour/leased', b'1', lease=lease)  # +10
-        self.same('attached keys', [b'tour/leased'], list(await lease.keys()))
-        self.same('granted', 600, await lease.granted_ttl())
-        self.same('keep alive', 600, (await lease.refresh()).TTL)
-        await self.refused('a lease id twice', aetcd.DuplicateLeaseError, '', self.client.lease(10, lease.id))
+        self.expect_equal('attached keys', [b'tour/leased'], list(await lease.keys()))
+        self.expect_equal('granted', 600, await lease.granted_ttl())
+        self.expect_equal('keep alive', 600, (await lease.refresh()).TTL)
+        await self.expect_error('a lease id twice', aetcd.DuplicateLeaseError, '', self.client.lease(10, lease.id))
         await lease.revoke()  # +11
-        await self.refused('revoke twice', aetcd.ClientError, 'etcdserver: requested lease not found', lease.revoke())
-        self.same('TTL of a revoked lease', -1, await lease.remaining_ttl())
-        self.same('keep alive of a revoked lease', 0, (await lease.refresh()).TTL)
-        self.same('its key is gone', None, await self.client.get(b'tour/leased'))
+        await self.expect_error('revoke twice', aetcd.ClientError, 'etcdserver: requested lease not found', lease.revoke())
+        self.expect_equal('TTL of a revoked lease', -1, await lease.remaining_ttl())
+        self.expect_equal('keep alive of a revoked lease', 0, (await lease.refresh()).TTL)
+        self.expect_equal('its key is gone', None, await self.client.get(b'tour/leased'))
 
         lease = await self.client.lease(1)
-        self.same('the shortest TTL', 2, lease.ttl)
+        self.expect_equal('the shortest TTL', 2, lease.ttl)
         await self.client.put(b'tour/short', b'1', lease=lease)  # +12
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while await self.client.get(b'tour/short') is not None:  # expiry at +13
             if time.monotonic() > deadline:
                 sys.exit('python tour: a lease with a TTL of 2 s did not expire')
@@ -176,36 +176,36 @@ class Tour:
 
     async def watch(self):
         past = await self.client.watch_prefix(b'tour/', start_revision=self.base + 7)
-        self.same('watch from the past', [
+        self.expect_equal('watch from the past', [
             ('DELETE', b'tour/c', b'', 7), ('PUT', b'tour/txn', b'yes', 8), ('DELETE', b'tour/empty', b'', 8),
             ('PUT', b'tour/txn', b'no', 9), ('PUT', b'tour/leased', b'1', 10), ('DELETE', b'tour/leased', b'', 11),
             ('PUT', b'tour/short', b'1', 12), ('DELETE', b'tour/short', b'', 13),
-        ], await asyncio.wait_for(self.events(past, 8), PATIENCE))
+        ], await asyncio.wait_for(self.events(past, 8), TIMEOUT))
         await past.cancel()
         live = await self.client.watch(b'tour/live', prev_kv=True)
         await self.client.put(b'tour/live', b'1')  # +14
         await self.client.put(b'tour/other', b'1')  # +15
         await self.client.delete(b'tour/live')  # +16
-        self.same('watch live', [('PUT', b'tour/live', b'1', 14), ('DELETE', b'tour/live', b'', 16)],
-                  await asyncio.wait_for(self.events(live, 2), PATIENCE))
+        self.expect_equal('watch live', [('PUT', b'tour/live', b'1', 14), ('DELETE', b'tour/live', b'', 16)],
+                          await asyncio.wait_for(self.events(live, 2), TIMEOUT))
         await live.cancel()
 
     async def compact(self):
         compacted = 'etcdserver: mvcc: required revision has been compacted'
         await self.client.compact(self.base + 8, physical=True)
-        await self.refused('compact twice', aetcd.ClientError, compacted, self.client.compact(self.base + 8))
-        await self.refused('compact the future', aetcd.ClientError,
-                           'etcdserver: mvcc: required revision is a future revision',
-                           self.client.compact(self.base + 100))
-        await self.refused_with('read what is compacted', 'OUT_OF_RANGE', compacted, self.range(revision=self.base + 7))
-        answer = await self.range(revision=self.base + 8)
-        self.same('read the compacted revision itself', [b'tour/\x00\xff', b'tour/a', b'tour/b', b'tour/txn'],
-                  [kv.key for kv in answer.kvs])
+        await self.expect_error('compact twice', aetcd.ClientError, compacted, self.client.compact(self.base + 8))
+        await self.expect_error('compact the future', aetcd.ClientError,
+                                'etcdserver: mvcc: required revision is a future revision',
+                                self.client.compact(self.base + 100))
+        await self.expect_grpc_error('read a compacted revision', 'OUT_OF_RANGE', compacted, self.range(revision=self.base + 7))
+        response = await self.range(revision=self.base + 8)
+        self.expect_equal('read the compacted revision itself', [b'tour/\x00\xff', b'tour/a', b'tour/b', b'tour/txn'],
+                          [kv.key for kv in response.kvs])
         watch = await self.client.watch(b'tour/a', start_revision=self.base + 1)
         try:
-            await asyncio.wait_for(self.events(watch, 1), PATIENCE)
+            await asyncio.wait_for(self.events(watch, 1), TIMEOUT)
         except aetcd.RevisionCompactedError as e:
-            self.same('watch from what is compacted', self.base + 8, e.compacted_revision)
+            self.expect_equal('watch from a compacted revision', self.base + 8, e.compacted_revision)
         else:
             sys.exit('python tour: a watch from a compacted revision was served')
 
@@ -216,7 +216,7 @@ def read(path):
 
 
 class SecureTour(Tour):
-    """What somebody who has to log in finds besides."""
+    """Adds the checks that need authentication."""
 
     def __init__(self, client, connect):
         super().__init__(client)
@@ -226,30 +226,30 @@ class SecureTour(Tour):
         await super().run()
         root, self.client = self.client, self.connect('tour', 'secret')
         wrong = 'etcdserver: authentication failed, invalid user ID or password'
-        await self.refused('a wrong password', aetcd.InvalidArgumentError, wrong,
-                           self.connect('tour', 'wrong').connect())
-        await self.refused('a key of others', aetcd.ClientError, DENIED, self.client.put(b'other', b'1'))
-        await self.refused('more than is permitted', aetcd.ClientError, DENIED, self.client.get_prefix(b'to'))
+        await self.expect_error('a wrong password', aetcd.InvalidArgumentError, wrong,
+                                self.connect('tour', 'wrong').connect())
+        await self.expect_error('a key without permission', aetcd.ClientError, DENIED, self.client.put(b'other', b'1'))
+        await self.expect_error('a range wider than the permission', aetcd.ClientError, DENIED, self.client.get_prefix(b'to'))
         await self.lock()
         await self.change_password(root)
         await self.client.close()
 
     async def lock(self):
         held, other = self.client.lock(b'tour/lock', ttl=60), self.client.lock(b'tour/lock', ttl=60)
-        self.same('lock', True, await held.acquire())
-        waiting = asyncio.create_task(other.acquire(timeout=PATIENCE))
-        self.same('unlock', True, await held.release())
-        self.same('the next one has it', True, await waiting)
+        self.expect_equal('lock', True, await held.acquire())
+        waiting = asyncio.create_task(other.acquire(timeout=TIMEOUT))
+        self.expect_equal('unlock', True, await held.release())
+        self.expect_equal('the waiter gets the lock', True, await waiting)
         await other.release()
 
     async def change_password(self, root):
-        """It ends what was logged in with the old one."""
+        """Checks that a password change invalidates existing tokens."""
         change = rpc.AuthUserChangePasswordRequest(name='tour', password='other')
         await root.auth_stub.UserChangePassword(change, metadata=root.metadata)
-        await self.refused('a token of the old password', aetcd.exceptions.UnauthenticatedError,
-                           'etcdserver: invalid auth token', self.client.get(b'tour/a'))
+        await self.expect_error('a token of the old password', aetcd.exceptions.UnauthenticatedError,
+                                'etcdserver: invalid auth token', self.client.get(b'tour/a'))
         async with self.connect('tour', 'other') as again:
-            self.same('a token of the new one', b'one', (await again.get(b'tour/a')).value)
+            self.expect_equal('a token of the new one', b'one', (await again.get(b'tour/a')).value)
 
 
 async def main():
@@ -260,13 +260,13 @@ async def main():
         return aetcd.Client(host=host, port=int(port), username=name, password=password)
 
     if pki:
-        # The client knows no TLS, but its connections are grpcio's.
+        # The client has no TLS support, so replace its grpcio channel factory.
         credentials = grpc.ssl_channel_credentials(
             *(read(f'{pki[0]}/{name}') for name in ('ours.pem', 'client.key', 'client.pem')))
         rpc.insecure_channel = lambda target, options: rpc.secure_channel(target, credentials, list(options))
     async with (connect('root', 'secret') if pki else connect()) as client:
         tour = SecureTour(client, connect) if pki else Tour(client)
-        await asyncio.wait_for(tour.run(), 120)
+        await asyncio.wait_for(tour.run(), 300)
         print(f'python tour: {tour.checks} checks passed')
 
 

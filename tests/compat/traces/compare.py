@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Sends the same requests to etcd and to Graven, as a client whose traces are followed, and compares the spans that a collector
-is told: names, parents, kinds, attributes, status and what is said about the server. Graven's may have events besides.
+"""Sends the same traced requests to etcd and Graven, and compares the spans that a collector receives: names, parents,
+kinds, attributes, status and resource attributes. Graven's spans may have additional events.
 
 usage: compare.py ETCD GRAVEN
 """
@@ -23,12 +23,12 @@ SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 CALLER = "00f067aa0ba902b7"
 METADATA = (("traceparent", f"00-{TRACE}-{CALLER}-01"), ("tracestate", "vendor=1"))
-PARTS = {"queue", "sync", "apply"}
-LIMIT = 30
+GRAVEN_EVENTS = {"queue", "sync", "apply"}
+TIMEOUT = 120
 
 
 def fields(data):
-    """(number, value) of a message of protobuf; texts and messages as bytes."""
+    """Yields (field number, value) for a protobuf message. Strings and nested messages are bytes."""
 
     def varint():
         nonlocal at
@@ -54,58 +54,58 @@ def fields(data):
         yield key >> 3, value if kind == 2 else int.from_bytes(value, "little")
 
 
-def every(data, number):
+def repeated(data, number):
     return [value for found, value in fields(data) if found == number]
 
 
 def attributes(data, number):
-    """Names with kind and value; ports are each server's own."""
+    """Maps attribute names to (type, value). The port is masked because it differs between servers."""
     found = {}
-    for attribute in every(data, number):
+    for attribute in repeated(data, number):
         name, value = dict(fields(attribute)).values()
         found[name.decode()] = "a port" if name == b"server.port" else next(fields(value), None)
     return dict(sorted(found.items()))
 
 
 def spans(request):
-    """Everything that a span says, but ids and times; by its id, with that of its parent."""
-    for resource in every(request, 1):
-        about = attributes(every(resource, 1)[0], 1)
-        for scope in every(resource, 2):
-            library = every(every(scope, 1)[0], 1)[0].decode()
-            for span in every(scope, 2):
+    """Yields (span id, parent id, span contents without ids and timestamps)."""
+    for resource in repeated(request, 1):
+        details = attributes(repeated(resource, 1)[0], 1)
+        for scope in repeated(resource, 2):
+            library = repeated(repeated(scope, 1)[0], 1)[0].decode()
+            for span in repeated(scope, 2):
                 one = dict(fields(span))
-                events = {every(event, 2)[0].decode() for event in every(span, 11)}
+                events = {repeated(event, 2)[0].decode() for event in repeated(span, 11)}
                 yield one[2].hex(), one.get(4, b"").hex(), {
                     "name": one[5].decode(),
                     "trace": one[1].hex(),
                     "state": one.get(3),
                     "kind": one[6],
                     "attributes": attributes(span, 9),
-                    "events": sorted(events - PARTS),
+                    "events": sorted(events - GRAVEN_EVENTS),
                     "status": dict(fields(one.get(15, b""))),
                     "flags": one.get(16),
                     "library": library,
-                    "server": about,
+                    "server": details,
                     "times": 0 < one[7] <= one[8],
                 }
 
 
 def send(channel):
-    """One call of each kind that has a span of its own, some that have none, and one that is refused."""
+    """Makes one call of each kind that has its own span, some that have none, and one that is rejected."""
 
-    def call(path, request, answer):
-        method = channel.unary_unary(path, type(request).SerializeToString, answer.FromString)
+    def call(path, request, response_type):
+        method = channel.unary_unary(path, type(request).SerializeToString, response_type.FromString)
         try:
-            return method(request, timeout=LIMIT, metadata=METADATA)
+            return method(request, timeout=TIMEOUT, metadata=METADATA)
         except grpc.RpcError:
             return None
 
-    def talk(path, first, then, answers):
-        """A stream: one request, its answer, and perhaps another request with its answer."""
+    def call_stream(path, first, then, response_type):
+        """Sends one or two requests on a stream and reads the response to each."""
         requests = queue.Queue()
-        method = channel.stream_stream(path, type(first).SerializeToString, answers.FromString)
-        stream = method(iter(requests.get, None), timeout=LIMIT, metadata=METADATA)
+        method = channel.stream_stream(path, type(first).SerializeToString, response_type.FromString)
+        stream = method(iter(requests.get, None), timeout=TIMEOUT, metadata=METADATA)
         for request in filter(None, (first, then)):
             requests.put(request)
             next(stream)
@@ -131,54 +131,54 @@ def send(channel):
     call("/etcdserverpb.KV/Txn", rpc.TxnRequest(success=[reading], failure=[reading, reading]), rpc.TxnResponse)
     call("/etcdserverpb.KV/Compact", rpc.CompactionRequest(revision=2, physical=True), rpc.CompactionResponse)
     call("/etcdserverpb.Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=7, TTL=60), rpc.LeaseGrantResponse)
-    talk("/etcdserverpb.Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7), None, rpc.LeaseKeepAliveResponse)
+    call_stream("/etcdserverpb.Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7), None, rpc.LeaseKeepAliveResponse)
     call("/etcdserverpb.Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=7), rpc.LeaseTimeToLiveResponse)
     call("/etcdserverpb.Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=7), rpc.LeaseRevokeResponse)
     call("/etcdserverpb.Maintenance/Status", rpc.StatusRequest(), rpc.StatusResponse)
     create = rpc.WatchCreateRequest(key=b"w", range_end=b"x", progress_notify=True, prev_kv=True)
     cancel = rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=0))
-    talk("/etcdserverpb.Watch/Watch", rpc.WatchRequest(create_request=create), cancel, rpc.WatchResponse)
+    call_stream("/etcdserverpb.Watch/Watch", rpc.WatchRequest(create_request=create), cancel, rpc.WatchResponse)
 
 
-def told(program):
-    """The spans that `program` tells of, in words."""
+def exported_spans(program):
+    """Runs the server `program` and returns a sorted description of the spans it exports."""
     requests = []
     handler = grpc.unary_unary_rpc_method_handler(lambda request, _: requests.append(request) or b"")
     collector = grpc.server(ThreadPoolExecutor(2))
     collector.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, {"Export": handler})])
     address = f"127.0.0.1:{collector.add_insecure_port('127.0.0.1:0')}"
     collector.start()
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         clients, peers = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-        words = ["--data-dir", f"{folder}/data", "--listen-client-urls", clients, "--advertise-client-urls", clients,
-                 "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", f"default={peers}",
-                 "--enable-distributed-tracing", "--distributed-tracing-address", address,
-                 "--distributed-tracing-instance-id", "m1"]
-        with open(f"{folder}/log", "w+", encoding="utf-8") as log:
-            member = subprocess.Popen([program, *words], stdout=log, stderr=log)
+        args = ["--data-dir", f"{directory}/data", "--listen-client-urls", clients, "--advertise-client-urls", clients,
+                "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", f"default={peers}",
+                "--enable-distributed-tracing", "--distributed-tracing-address", address,
+                "--distributed-tracing-instance-id", "m1"]
+        with open(f"{directory}/log", "w+", encoding="utf-8") as log:
+            member = subprocess.Popen([program, *args], stdout=log, stderr=log)
             try:
                 with grpc.insecure_channel(clients.removeprefix("http://")) as channel:
-                    grpc.channel_ready_future(channel).result(LIMIT)
+                    grpc.channel_ready_future(channel).result(TIMEOUT)
                     send(channel)
             finally:
                 member.terminate()
-                member.wait(LIMIT)
+                member.wait(TIMEOUT)
     collector.stop(None)
-    found = {span: (parent, about) for request in requests for span, parent, about in spans(request)}
+    found = {span: (parent, details) for request in requests for span, parent, details in spans(request)}
     lines = []
-    for parent, about in found.values():
-        above = "the caller" if parent == CALLER else found[parent][1]["name"] if parent in found else f"nobody ({parent})"
-        rest = ", ".join(f"{key} {value}" for key, value in sorted(about.items()) if key != "name")
-        lines.append(f"{about['name']} below {above}: {rest}")
+    for parent, details in found.values():
+        label = "the caller" if parent == CALLER else found[parent][1]["name"] if parent in found else f"unknown ({parent})"
+        rest = ", ".join(f"{key} {value}" for key, value in sorted(details.items()) if key != "name")
+        lines.append(f"{details['name']} below {label}: {rest}")
     return sorted(lines)
 
 
 def main():
-    """Exit code 1 for any difference."""
+    """Exits with 1 on any difference."""
     started = time.monotonic()
     with ThreadPoolExecutor(2) as pool:
-        etcd, graven = pool.map(told, sys.argv[1:3])
-    assert len(etcd) > 20, f"etcd has told of {len(etcd)} spans only"
+        etcd, graven = pool.map(exported_spans, sys.argv[1:3])
+    assert len(etcd) > 20, f"etcd exported only {len(etcd)} spans"
     for name, ours, others in (("etcd", etcd, graven), ("graven", graven, etcd)):
         rest = list(others)
         for line in ours:

@@ -1,7 +1,7 @@
-// Makes, lists and checks files with bbolt itself.
+// Creates, lists and checks files with bbolt itself.
 //
 //	bolt make SEED PAGE_BYTES FILE   a new file, after transactions with random operations
-//	bolt check FILE                  what bbolt's own check finds
+//	bolt check FILE                  runs bbolt's consistency check
 //	bolt list FILE                   all buckets, keys and values, as the example of graven-bolt prints them
 package main
 
@@ -80,19 +80,19 @@ func create(seed int64, pageBytes int, path string) error {
 	if err := db.Close(); err != nil {
 		return err
 	}
-	// Behind the last page there is room for more.
+	// Remove the space preallocated after the last page.
 	return os.Truncate(path, length)
 }
 
-// One operation on a bucket, or on one within it.
+// change applies one random operation to a bucket or to a nested bucket.
 func change(random *rand.Rand, bucket *bbolt.Bucket, pageBytes, depth int) error {
 	if depth < 3 && random.Intn(5) == 0 {
 		name := fmt.Appendf(nil, "within %d", random.Intn(2))
-		within, err := bucket.CreateBucketIfNotExists(name)
+		nested, err := bucket.CreateBucketIfNotExists(name)
 		if err != nil {
 			return err
 		}
-		return change(random, within, pageBytes, depth+1)
+		return change(random, nested, pageBytes, depth+1)
 	}
 	key := fmt.Appendf(nil, "%d", random.Intn(1000))
 	switch random.Intn(20) {
@@ -101,13 +101,13 @@ func change(random *rand.Rand, bucket *bbolt.Bucket, pageBytes, depth int) error
 	case 1, 2, 3:
 		return bucket.Delete(key)
 	case 4:
-		return bucket.Put(key, filled(random, random.Intn(2*pageBytes)))
+		return bucket.Put(key, randomBytes(random, random.Intn(2*pageBytes)))
 	default:
-		return bucket.Put(key, filled(random, random.Intn(60)))
+		return bucket.Put(key, randomBytes(random, random.Intn(60)))
 	}
 }
 
-func filled(random *rand.Rand, length int) []byte {
+func randomBytes(random *rand.Rand, length int) []byte {
 	value := []byte{}
 	for range length {
 		value = append(value, byte(random.Int()))
@@ -115,13 +115,13 @@ func filled(random *rand.Rand, length int) []byte {
 	return value
 }
 
-func view(path string, look func(*bbolt.Tx) error) error {
+func view(path string, read func(*bbolt.Tx) error) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	return db.View(look)
+	return db.View(read)
 }
 
 func check(tx *bbolt.Tx) error {

@@ -1,23 +1,23 @@
-//! What somebody finds who has to show a certificate and to log in.
+//! The checks that need a client certificate and a login.
 
 use std::fs;
 
 use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, Identity, ResignOptions, TlsOptions};
 
-use crate::{Outcome, Tour};
+use crate::{TestResult, Tour};
 
 const WRONG: &str = "etcdserver: authentication failed, invalid user ID or password";
 const DENIED: &str = "etcdserver: permission denied";
 
-/// Where a server is, and with which certificate it lets in.
-pub struct Entrance {
+/// A server's endpoint and the TLS configuration to connect with.
+pub struct Target {
     endpoint: String,
     tls: TlsOptions,
 }
 
-impl Entrance {
+impl Target {
     /// Reads the certificates of `tests/compat/secure/serve.py`.
-    pub fn new(endpoint: &str, folder: &str) -> std::io::Result<Self> {
+    pub fn new(endpoint: &str, directory: &str) -> std::io::Result<Self> {
         let read = |name: &str| fs::read(format!("{folder}/{name}"));
         let tls = TlsOptions::new()
             .ca_certificate(Certificate::from_pem(read("ours.pem")?))
@@ -32,21 +32,21 @@ impl Entrance {
 }
 
 impl Tour {
-    pub async fn secure(&mut self, entrance: &Entrance) -> Outcome {
+    pub async fn secure(&mut self, server: &Target) -> TestResult {
         let mut root = self.client.clone();
-        self.client = entrance.connect("tour", "secret").await?;
-        let got = entrance.connect("tour", "wrong").await.map(|_| ());
-        self.refused("a wrong password", 3, WRONG, got);
+        self.client = server.connect("tour", "secret").await?;
+        let got = server.connect("tour", "wrong").await.map(|_| ());
+        self.rejected("a wrong password", 3, WRONG, got);
         let got = self.client.put("other", "1", None).await;
-        self.refused("a key of others", 7, DENIED, got);
+        self.rejected("a key without permission", 7, DENIED, got);
         let got = self.client.get("to", Some(GetOptions::new().with_prefix())).await;
-        self.refused("more than is permitted", 7, DENIED, got);
+        self.rejected("a range wider than the permission", 7, DENIED, got);
         self.lock().await?;
         self.election().await?;
-        self.password(entrance, &mut root).await
+        self.password(server, &mut root).await
     }
 
-    async fn lock(&mut self) -> Outcome {
+    async fn lock(&mut self) -> TestResult {
         let held = self.client.lock("tour/lock", None).await?;
         let mut other = self.client.clone();
         let waiting = tokio::spawn(async move {
@@ -59,27 +59,27 @@ impl Tour {
         Ok(())
     }
 
-    async fn election(&mut self) -> Outcome {
+    async fn election(&mut self) -> TestResult {
         let lease = self.client.lease_grant(60, None).await?.id();
         let won = self.client.campaign("tour/election", "me", lease).await?;
         let leader = self.client.leader("tour/election").await?;
-        self.same("leader", leader.kv().map(|kv| kv.value().to_vec()), Some(b"me".to_vec()));
+        self.check("leader", leader.kv().map(|kv| kv.value().to_vec()), Some(b"me".to_vec()));
         let key = won.leader().ok_or("a campaign without a leader")?.clone();
         self.client.resign(Some(ResignOptions::new().with_leader(key))).await?;
         let got = self.client.leader("tour/election").await;
-        self.refused("no leader", 2, "election: no leader", got);
+        self.rejected("no leader", 2, "election: no leader", got);
         Ok(())
     }
 
-    /// A new password ends what was logged in with the old one.
-    async fn password(&mut self, entrance: &Entrance, root: &mut Client) -> Outcome {
+    /// Checks that a password change invalidates existing tokens.
+    async fn password(&mut self, server: &Target, root: &mut Client) -> TestResult {
         root.user_change_password("tour", "other").await?;
         let got = self.client.get("tour/a", None).await;
-        self.refused("a token of the old password", 16, "etcdserver: invalid auth token", got);
-        let got = entrance.connect("tour", "secret").await.map(|_| ());
-        self.refused("the old password", 3, WRONG, got);
-        let count = entrance.connect("tour", "other").await?.get("tour/a", None).await?.count();
-        self.same("the new password", count, 1);
+        self.rejected("a token of the old password", 16, "etcdserver: invalid auth token", got);
+        let got = server.connect("tour", "secret").await.map(|_| ());
+        self.rejected("the old password", 3, WRONG, got);
+        let count = server.connect("tour", "other").await?.get("tour/a", None).await?.count();
+        self.check("the new password", count, 1);
         Ok(())
     }
 }
