@@ -1,7 +1,7 @@
-//! Alarms: which stand, as stored and as every thread finds them.
+//! Active alarms: their stored form, and the copy that all threads read.
 //!
-//! Raised and cleared through the log, they are part of the state that all members have. Each is its own key in the
-//! store, with nothing behind it, as in etcd.
+//! Alarms are activated and deactivated through the log, so they are replicated state. As in etcd, each alarm is a key
+//! with an empty value.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,53 +12,49 @@ use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
 
-/// The alarms at one moment, by kind and then by member.
+/// The active alarms, sorted by type and then by member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ActiveAlarms(Vec<AlarmMember>);
 
 impl ActiveAlarms {
-    /// Reads what the store holds.
+    /// Loads the alarms from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<ActiveAlarms, engine::Error> {
         let stored = contents.system_range(SystemBucket::Alarm)?.into_iter();
-        // The page was intact, so the key is what was once written.
+        // The page passed its checksum, so the key decodes.
         let mut alarms: Vec<AlarmMember> =
             stored.filter_map(|(alarm, _)| AlarmMember::decode(alarm).ok()).collect();
         alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
         Ok(ActiveAlarms(alarms))
     }
 
-    /// All of them.
     pub(crate) fn all(&self) -> &[AlarmMember] {
         &self.0
     }
 
-    /// Whether this very one stands.
     pub(crate) fn has(&self, alarm: &AlarmMember) -> bool {
         self.0.contains(alarm)
     }
 
-    /// Whether one of this kind stands, whoever it is about.
+    /// Whether any member has an active alarm of this type.
     pub(crate) fn any(&self, kind: AlarmType) -> bool {
         self.0.iter().any(|alarm| alarm.alarm == kind as i32)
     }
 }
 
-/// Stores an alarm.
 pub(crate) fn store_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Alarm, &alarm.encode_to_vec(), b"")
 }
 
-/// Removes one.
 pub(crate) fn remove_alarm(store: &mut Store, alarm: &AlarmMember) -> Result<(), engine::Error> {
     store.system_delete(SystemBucket::Alarm, &alarm.encode_to_vec()).map(drop)
 }
 
-/// Where every thread finds the newest ones.
+/// A shared handle to the current alarms.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms(Arc<ArcSwap<ActiveAlarms>>);
 
 impl Alarms {
-    /// The newest ones.
+    /// The current alarms.
     pub fn get(&self) -> Arc<ActiveAlarms> {
         self.0.load_full()
     }
@@ -68,7 +64,7 @@ impl Alarms {
     }
 }
 
-/// The name of a kind of alarm, or its number if it has none: anybody may raise what nobody knows.
+/// Displays the name of an alarm type, or its number if it is unknown: clients can activate any number.
 pub(crate) struct AlarmName(pub(crate) i32);
 
 impl fmt::Display for AlarmName {
@@ -80,7 +76,7 @@ impl fmt::Display for AlarmName {
     }
 }
 
-/// An alarm as `Status` tells it: what is 0 is left out.
+/// Displays an alarm as the `Status` RPC does, without a member id of 0.
 pub(crate) struct StatusText<'a>(pub(crate) &'a AlarmMember);
 
 impl fmt::Display for StatusText<'_> {

@@ -1,6 +1,6 @@
-//! Which processors a member runs on without being told to: etcd's, where its users have found out that it works.
+//! The CPU architectures that a member runs on by default: those that etcd supports.
 
-/// Go's name of this processor, if the member is not to run on it: not unless `ETCD_UNSUPPORTED_ARCH` names it.
+/// Returns Go's name of this architecture if it is unsupported and `ETCD_UNSUPPORTED_ARCH` does not allow it.
 pub fn unsupported_arch(allowed: Option<&str>) -> Option<&'static str> {
     check_supported(go_name(std::env::consts::ARCH, cfg!(target_endian = "little")), allowed)
 }

@@ -1,25 +1,24 @@
-//! The data directory: who may use it, and what lies where.
+//! The data directory: its layout, lock and format version.
 //!
 //! ```text
-//! <data-dir>/            0700 when it is made; a volume that others may write to is taken with a warning
-//!   GRAVEN               marker: format version; locked while a member runs on it
+//! <data-dir>/            created with mode 0700; a directory writable by others is accepted with a warning
+//!   GRAVEN               marker with the format version; locked while a member runs
 //!   member/db            the engine's file
-//!   member/wal-method    how the log writes fastest here; may be deleted at any time
-//!   member/quota         whether the default quota holds for this store
-//!   member/first-peers   who the others are, until the database knows
-//!   member/wal/          log segments (unless --wal-dir says otherwise)
+//!   member/wal-method    the fastest WAL write method on this disk; safe to delete
+//!   member/quota         whether the default quota applies to this store
+//!   member/first-peers   the initial peers, until the database has the membership
+//!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!
-//! A directory that is somebody else's (etcd's, another program's, a newer Graven's) or that can't be written is
-//! refused before a byte of it changes.
+//! A directory that belongs to etcd, another program or a newer Graven, or that is not writable, is rejected unchanged.
 //!
 //! | format | |
 //! |---|---|
-//! | 1 | the log's entries hold many requests each, in a form of their own |
-//! | 2 | the log's entries are etcd's (see `replication`); those of format 1 may stand before them |
+//! | 1 | each log entry holds many requests, in Graven's own encoding |
+//! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
 //!
-//! A member writes format 2. It opens both, and raises the number before it writes to the log, so that an older version
-//! refuses the directory by that number.
+//! A member opens both formats and writes format 2. It raises the number before it writes to the log, so that an older
+//! version rejects the directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -29,16 +28,16 @@ use std::path::{Path, PathBuf};
 use files::{FORMAT, FORMAT_AT, MARKER, MarkerError};
 use rustix::fs::{FlockOperation, flock};
 
-/// Why a data directory can't be used. Nothing in it was changed.
+/// Why a data directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// The path exists and is something else.
+    /// The path exists and is not a directory.
     #[error("data directory {path} is not a directory")]
     NotADirectory {
         /// The path given.
         path: PathBuf,
     },
-    /// Another process runs on it.
+    /// Another process uses it.
     #[error("data directory {path} is in use by another process (lock on {file} is held)")]
     Locked {
         /// The path given.
@@ -46,7 +45,7 @@ pub enum DataDirError {
         /// The locked file.
         file: PathBuf,
     },
-    /// It holds files that are not ours.
+    /// It contains files that are not Graven's.
     #[error(
         "data directory {path} holds {found} and no {MARKER} file: it belongs to {owner}; {}",
         hint(path)
@@ -54,17 +53,17 @@ pub enum DataDirError {
     Foreign {
         /// The path given.
         path: PathBuf,
-        /// The entry that gave it away.
+        /// The first foreign entry.
         found: String,
-        /// Whose it looks like.
+        /// The likely owner.
         owner: &'static str,
     },
-    /// The marker can't be understood.
+    /// The marker file is corrupt.
     #[error("{file} is damaged: {reason}")]
     DamagedMarker {
         /// The marker's path.
         file: PathBuf,
-        /// What is wrong with it.
+        /// The reason.
         reason: String,
     },
     /// A newer Graven wrote it.
@@ -75,29 +74,29 @@ pub enum DataDirError {
         /// The format found.
         found: u32,
     },
-    /// The engine's file is there, its log is not.
+    /// The database exists, but its log does not.
     #[error(
         "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory"
     )]
     NoLog {
-        /// The engine's file.
+        /// The database file.
         engine: PathBuf,
-        /// Where the log should be.
+        /// The expected log directory.
         wal: PathBuf,
     },
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On what.
+        /// Its path.
         path: PathBuf,
-        /// What came back.
+        /// The error.
         source: io::Error,
     },
 }
 
-/// What can be done about a directory that isn't ours.
+/// Advice for the user about a foreign directory.
 fn hint(path: &Path) -> String {
     match path.join("member/snap/db").exists() {
         true => {
@@ -112,7 +111,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDi
     move |source| DataDirError::Io { action, path, source }
 }
 
-/// A directory that is ours alone for as long as this value lives.
+/// A data directory, locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -121,7 +120,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Takes `path`, making it if it does not exist.
+    /// Locks `path`, and creates it if it does not exist.
     pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, DataDirError> {
         match fs::metadata(path) {
             Ok(meta) if !meta.is_dir() => return Err(DataDirError::NotADirectory { path: path.to_owned() }),
@@ -150,19 +149,19 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Makes the names of the files in the directory durable: a file that was synced but is not found is lost.
+    /// Syncs the directories. Without this, a synced file can lose its name in a crash.
     pub fn sync_entries(&self) -> Result<(), DataDirError> {
         sync_dir(&self.path.join("member"))?;
         sync_dir(&self.wal)
     }
 
-    /// The engine's file.
+    /// The database file.
     pub fn engine_file(&self) -> PathBuf {
         files::database(&self.path)
     }
 
-    /// From here on only versions that know today's format may open the directory. One byte changes: a crash leaves the
-    /// old number or the new one.
+    /// Sets the marker to the current format, which older versions reject. Only one byte changes, so a crash leaves the
+    /// old or the new number.
     pub fn raise_format(&self) -> Result<(), DataDirError> {
         let file = self.path.join(MARKER);
         let marker = &self._locks[0];
@@ -176,17 +175,17 @@ impl DataDir {
         Ok(())
     }
 
-    /// Where the outcome of measuring the log's durable writes is kept.
+    /// The file that caches the fastest durable-write method of the log.
     pub fn wal_method_file(&self) -> PathBuf {
         self.path.join("member/wal-method")
     }
 
-    /// Where it is kept whether the default quota holds.
+    /// The file that records whether the default quota is enforced.
     pub fn quota_file(&self) -> PathBuf {
         self.path.join("member/quota")
     }
 
-    /// Where a new member of several keeps who they are.
+    /// The file in which a new member keeps its initial peers.
     pub fn first_peers_file(&self) -> PathBuf {
         files::first_peers(&self.path)
     }
@@ -197,13 +196,13 @@ impl DataDir {
     }
 }
 
-/// Whether a member was here before: its log is. Yes where that can't be looked up: opening the directory tells why.
+/// Whether the directory has a log. Also true on an error, so that opening the directory reports it.
 pub(crate) fn has_wal(data_dir: &Path, wal_dir: Option<&Path>) -> bool {
     let wal = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
     wal::exists(&wal, &wal::OsIo::new()).unwrap_or(true)
 }
 
-/// Orchestrators hand out volumes with modes of their own, and set them again at every start: no reason not to serve.
+/// Only a warning: orchestrators give volumes their own modes, and reset them at every start.
 fn warn_if_open_to_others(path: &Path, mode: u32) {
     let mode = mode & 0o7777;
     if mode & 0o077 != 0 {
@@ -215,7 +214,7 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
     }
 }
 
-/// The mode goes with the making: file systems without modes refuse to change one.
+/// Sets the mode at creation, because file systems without modes reject `chmod`.
 fn create_private_dir(path: &Path) -> Result<(), DataDirError> {
     let absent = |p: &&Path| !p.as_os_str().is_empty() && !p.exists();
     let mut missing: Vec<_> = path.ancestors().take_while(absent).collect();
@@ -224,7 +223,7 @@ fn create_private_dir(path: &Path) -> Result<(), DataDirError> {
         .mode(0o700)
         .create(path)
         .map_err(failed("create directory", path))?;
-    // Every directory that was made has to be found again through its parent.
+    // Sync the parent of every new directory.
     while let Some(made) = missing.pop() {
         if let Some(parent) = made.parent().filter(|p| !p.as_os_str().is_empty()) {
             sync_dir(parent)?;
@@ -237,7 +236,7 @@ fn sync_dir(path: &Path) -> Result<(), DataDirError> {
     files::sync_dir(path).map_err(failed("sync directory", path))
 }
 
-/// Logs and sockets are opened before the data directory, and may lie in it.
+/// Log files and sockets are opened before the data directory, and may be inside it.
 fn is_open_in_this_process(file: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(file) else { return false };
     let is_same = |open: io::Result<fs::DirEntry>| {
@@ -247,7 +246,7 @@ fn is_open_in_this_process(file: &Path) -> bool {
     found.file_type().is_socket() || fs::read_dir("/proc/self/fd").is_ok_and(|mut open| open.any(is_same))
 }
 
-/// A directory without a marker: fine when it is empty.
+/// Creates the marker in a directory that has none. The directory must be empty.
 fn initialize(path: &Path) -> Result<File, DataDirError> {
     let entries = fs::read_dir(path).map_err(failed("list", path))?;
     for entry in entries {
@@ -275,7 +274,7 @@ fn initialize(path: &Path) -> Result<File, DataDirError> {
     Ok(marker)
 }
 
-/// A log directory of its own is outside the marker's lock: two members must not append to the same segments.
+/// The marker's lock does not cover a separate log directory, and two members must not append to the same segments.
 fn lock_wal_dir(path: &Path) -> Result<File, DataDirError> {
     let file = path.join(files::WAL_LOCK);
     let taken =
@@ -405,7 +404,7 @@ mod tests {
         }
     }
 
-    /// What Kubernetes makes of an emptyDir and of a volume with fsGroup, and a umask of 0002.
+    /// The modes of a Kubernetes emptyDir, of a volume with fsGroup, and of umask 0002.
     #[test]
     fn accepts_and_keeps_any_directory_mode() {
         for mode in [0o777, 0o1777, 0o2770, 0o2775, 0o775, 0o755] {

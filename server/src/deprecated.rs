@@ -86,3 +86,4 @@ impl crate::AllowList { #[deprecated(note = "use `allows_all`")] pub fn is_every
 impl crate::Server { #[deprecated(note = "use `liveness_probe`")] pub fn pulse(&self) -> crate::LivenessProbe { self.liveness_probe() } }
 impl crate::member::Member { #[deprecated(note = "use `transfer_leadership_before_stop`")] pub fn hand_over(self: &std::sync::Arc<Self>) { self.transfer_leadership_before_stop() } }
 impl crate::watch::Hub { #[deprecated(note = "use `has_watchers`")] pub fn is_wanted(&self) -> bool { self.has_watchers() } }
+impl crate::watch::Hub { #[deprecated(note = "use `drain_posts`")] pub fn on_post(&self, id: front::loops::LoopId, _item: std::sync::Arc<dyn std::any::Any + Send + Sync>) { self.drain_posts(id) } }

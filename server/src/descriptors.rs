@@ -1,17 +1,17 @@
-//! File descriptors: as many as the system allows, and never all of them for connections.
+//! The file descriptor budget: raise the limit, and never spend all of it on connections.
 //!
-//! A member that is out of them can't begin the next segment of its log. That is waited out like a lack of space, but
-//! nobody should have to wait because of clients.
+//! A member without free descriptors cannot create the next log segment. It then waits as on a full disk, and clients
+//! must not be able to cause that.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Not for connections: the log's segments, the database, the loops' own, and connections that are being turned away.
+/// Reserved for log segments, the database, the event loops, and connections that are being rejected.
 const RESERVED: u64 = 64;
 
-/// A peer has a few, and one for each renewal of a lease that it is forwarding.
+/// A peer needs a few connections, plus one for each lease renewal that it forwards.
 const MAX_PEER_CONNECTIONS: usize = 1024;
 
-/// Raises the soft limit to the hard one, as etcd's runtime does at its start.
+/// Raises the soft limit to the hard limit, as Go's runtime does for etcd.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum
@@ -21,17 +21,17 @@ pub fn raise_limit() {
     }
 }
 
-/// How many there may be; `None` is without end.
+/// The soft limit; `None` is unlimited.
 pub(crate) fn limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// How many connections clients may have open at once.
+/// The maximum number of client connections.
 pub(crate) fn for_connections() -> usize {
     for_all() - for_peers()
 }
 
-/// The same for peers. Clients can't take these, so a flood of them does not cut a member off.
+/// The maximum number of peer connections. They have their own budget, so a flood of clients cannot isolate a member.
 pub(crate) fn for_peers() -> usize {
     (for_all() / 8).min(MAX_PEER_CONNECTIONS)
 }
@@ -40,7 +40,7 @@ fn for_all() -> usize {
     limit().map_or(usize::MAX, |limit| of_limit(limit, RESERVED))
 }
 
-/// With few descriptors, half of them.
+/// With a low limit, half of it.
 fn of_limit(limit: u64, reserved: u64) -> usize {
     usize::try_from(limit.saturating_sub(reserved).max(limit / 2)).unwrap_or(usize::MAX)
 }

@@ -1,15 +1,16 @@
-//! A member: etcd's semantics over a replicated log and a store.
+//! A member: etcd's semantics on top of a replicated log and a store.
 //!
 //! ```text
-//!   services   RPCs and pages: decode, check, ask
-//!   gateway    what RPCs look like in JSON
-//!   member     what they share: propose, wait for a read, errands
-//!   apply      deterministic: an entry in, a change of the store out
-//!   upkeep     what is done between batches
-//!   kv  watch  lease  cluster  alarm  compaction  auth     rules and state
+//!   services      gRPC and HTTP handlers: decode, validate, authorize, call the member
+//!   gateway       the JSON form of the RPCs
+//!   tasks         background tasks: lease expiry, auto-compaction, corruption checks, versions
+//!   member        what handlers and tasks share: proposals and linearizable reads
+//!   apply         the deterministic state machine: applies committed entries to the store
+//!   maintenance   storage work between batches: checkpoints, compaction, defragmentation
+//!   kv  watch  lease  cluster  alarm  compaction  auth     etcd's semantics and state
 //! ```
 //!
-//! Each uses what stands below it only. Connections, gRPC and HTTP are the front end's, a crate of its own.
+//! Each layer uses only the layers below it. Connections, gRPC and HTTP are in the crate `front`.
 
 pub mod alarm;
 pub mod apply;

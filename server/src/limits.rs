@@ -1,29 +1,29 @@
-//! Every numeric bound of the server, and what must hold between them.
+//! The numeric limits of the server, and the relations between them.
 
 use std::time::Duration;
 
-/// Largest value of `--max-request-bytes`: a log segment must be able to carry the entry.
+/// The maximum of `--max-request-bytes`: the entry must fit into a log segment.
 pub(crate) const MAX_REQUEST_BYTES: usize = 31 * 1024 * 1024;
 
-/// Length of a log segment unless `--wal-segment-bytes` says otherwise.
+/// The default of `--wal-segment-bytes`.
 pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Longest segment that may be asked for.
+/// The maximum of `--wal-segment-bytes`.
 pub(crate) const MAX_SEGMENT_BYTES: u64 = 1 << 30;
 
-/// Shortest segment that may be asked for.
+/// The minimum of `--wal-segment-bytes`.
 const MIN_SEGMENT_BYTES: u64 = 256 * 1024;
 
-/// What log and replication add to an entry, at most.
+/// The maximum overhead that the log and replication add to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-/// Shortest segment for requests of this size: half of it carries an entry.
+/// The minimum segment size for requests of this size: an entry must fit into half a segment.
 pub(crate) const fn min_segment_bytes(max_request_bytes: usize) -> u64 {
     let bytes = (2 * (max_request_bytes as u64 + ENTRY_OVERHEAD_BYTES)).next_multiple_of(4096);
     if bytes < MIN_SEGMENT_BYTES { MIN_SEGMENT_BYTES } else { bytes }
 }
 
-/// Most bytes that share one entry: a half of the segment carries it, and requests are not made to wait for more.
+/// The maximum size of a batch: it must fit into half a segment, and a larger one would only delay requests.
 pub(crate) fn batch_bytes(segment_bytes: u64) -> usize {
     (segment_bytes / 2 - ENTRY_OVERHEAD_BYTES).min(1 << 20) as usize
 }
@@ -31,41 +31,43 @@ pub(crate) fn batch_bytes(segment_bytes: u64) -> usize {
 /// gRPC messages may exceed `--max-request-bytes` by this much, as in etcd.
 pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// A request of so many times its size in protobuf is read by the gateway: base64 takes a third more, names and numbers of small
-/// operations several times as much.
+/// The gateway accepts a JSON body this many times larger than the protobuf limit. Base64 adds a third, and the names
+/// and numbers of small operations add much more.
 pub(crate) const JSON_PER_BYTE: usize = 4;
 
-/// Defragmentation and the physical part of a compaction move gigabytes at the rate of a checkpoint. The client's own
-/// deadline ends the call, not the work.
+/// Defragmentation and physical compaction move gigabytes at the rate of a checkpoint. The client's own deadline ends
+/// the call, but not the work.
 pub(crate) const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Snapshots that are sent at the same time: each has a thread.
+/// The maximum number of concurrent client snapshots. Each has a thread.
 pub(crate) const MAX_SNAPSHOTS: usize = 64;
 
-/// A client that takes nothing of its snapshot for so long is given up.
+/// A snapshot is aborted if its client reads nothing for this long.
 pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `--quota-backend-bytes` unless it is given.
+/// The default of `--quota-backend-bytes`.
 pub(crate) const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 
-/// Larger quotas are warned about, as in etcd.
+/// A larger quota causes a warning, as in etcd.
 pub(crate) const ADVISED_QUOTA_BYTES: i64 = 8 << 30;
 
-/// Most calls of one connection at once, whatever `--max-concurrent-streams` says: one that is open costs about 2 KiB.
+/// The maximum number of streams on a connection, regardless of `--max-concurrent-streams`. An open stream costs about
+/// 2 KiB.
 pub(crate) const MAX_STREAMS: u32 = 1 << 17;
 
-/// Answers that clients have yet to read: an eighth of the memory, but no more than this, and enough for a large one.
+/// The budget for responses that clients have not read: an eighth of the memory, capped, and enough for one large
+/// response.
 pub(crate) fn unsent_bytes(memory: u64) -> usize {
     (memory / 8).clamp(32 << 20, 256 << 20) as usize
 }
 
-/// Most watchers of a member.
+/// The maximum number of watchers on a member.
 pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
-/// Most network threads.
+/// The maximum number of event loops.
 pub(crate) const MAX_LOOPS: usize = 256;
 
 const _: () = assert!(min_segment_bytes(MAX_REQUEST_BYTES) <= SEGMENT_BYTES);
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES < u32::MAX as usize);
-// Whatever a request may hold can be stored.
+// The engine can store any request.
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES <= engine::MAX_PUT_BYTES);

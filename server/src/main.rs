@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         print(&server::version_text());
         return ExitCode::SUCCESS;
     }
-    // The log first: as with etcd, it is told what is wrong with the rest.
+    // Start logging first: as in etcd, other configuration errors go to the log.
     let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(StartError::from)) {
         Ok(config) => config,
         Err(rejection) => return rejection.report(),
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
         Err(error) if error.is::<Removed>() => ExitCode::SUCCESS,
         Ok(Some(signal)) => {
             if !is_init() {
-                // The shell sees what ended us, as with etcd.
+                // Die by the signal, so that the shell sees it, as with etcd.
                 let _ = signal_hook::low_level::emulate_default_handler(signal);
             }
             ExitCode::SUCCESS
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs until a signal asks to stop, and says which; or until the cluster removes the member.
+/// Runs until a stop signal, which it returns, or until the cluster removes the member.
 fn run(config: &Config) -> Result<Option<i32>> {
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     config.remarks.iter().for_each(server::ConfigNote::log);
@@ -90,8 +90,8 @@ fn run(config: &Config) -> Result<Option<i32>> {
     Ok(signal)
 }
 
-/// The signals that ask a member to stop. One that comes while it starts, or after another, ends the process at once:
-/// everything acknowledged is on disk, and the next start takes it from there.
+/// SIGINT and SIGTERM. A signal during startup, or a second signal, exits immediately. That is safe because all
+/// acknowledged writes are on disk.
 struct StopSignals {
     exit_immediately: Arc<AtomicBool>,
     signals: Signals,
@@ -107,13 +107,13 @@ impl StopSignals {
                 }
                 false => flag::register_conditional_default(signal, Arc::clone(&exit_immediately))?,
             };
-            // After the condition was looked at: the first one only sets it.
+            // Registered after the conditional handler, so the first signal only sets the flag.
             flag::register(signal, Arc::clone(&exit_immediately))?;
         }
         Ok(StopSignals { exit_immediately, signals: Signals::new([SIGINT, SIGTERM])? })
     }
 
-    /// The next signal, of which the member takes care itself; none if it is removed before.
+    /// Waits for the signal that starts a graceful shutdown. `None` if the member is removed first.
     fn wait(&mut self, removal: Removal) -> io::Result<Option<i32>> {
         let waiting = self.signals.handle();
         std::thread::Builder::new().name("graven-removal".into()).spawn(move || {
@@ -125,7 +125,7 @@ impl StopSignals {
     }
 }
 
-/// The first process of a container: signals don't end it unless it ends itself.
+/// PID 1 of a container has no default signal actions, so it must exit by itself.
 fn is_init() -> bool {
     std::process::id() == 1
 }
@@ -145,7 +145,7 @@ fn reject(error: &FlagError) -> ExitCode {
     }
 }
 
-/// Why the member does not even try to start.
+/// A configuration error that prevents the start.
 struct StartError {
     reason: String,
     exit_code: u8,
@@ -159,7 +159,7 @@ impl From<ConfigError> for StartError {
 
 impl StartError {
     fn report(self) -> ExitCode {
-        // Where there is no log yet, its settings are what is wrong.
+        // If logging has not started, its own settings are the error.
         server::start_default_log();
         error!(error = self.reason, "failed to verify flags");
         ExitCode::from(self.exit_code)
@@ -170,12 +170,12 @@ fn start_log(flags: &Flags) -> Result<(), StartError> {
     server::start_log(&Logging::from_flags(flags)?).map_err(|reason| StartError { reason, exit_code: 1 })
 }
 
-/// To standard output. A reader that has gone away has read enough.
+/// Writes to standard output, and ignores a closed pipe.
 fn print(text: &str) {
     let _ = writeln!(io::stdout().lock(), "{}", text.trim_end());
 }
 
-/// To standard error, for the eyes of who has typed it; there is nobody to tell when that fails.
+/// Writes to standard error. A failure cannot be reported.
 fn print_error(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }

@@ -1,16 +1,16 @@
-//! How much memory this process may use.
+//! The memory available to this process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Bytes of memory of the machine, or of the control group this process runs in, if that has less.
+/// The memory of the machine in bytes, or the cgroup limit if that is lower.
 pub(crate) fn bytes() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
     limit(Path::new("/")).map_or(machine, |limit| limit.min(machine))
 }
 
-/// The least limit of the control groups this process is in; `None` where there is none, or nobody says.
+/// The lowest memory limit of this process's cgroups; `None` if there is none or it is unreadable.
 fn limit(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
     let mounted = root.join("sys/fs/cgroup");
@@ -29,8 +29,8 @@ fn limit(root: &Path) -> Option<u64> {
         .min()
 }
 
-/// The least figure in `file` of the group `path` and of those around it. Within a container the path may be the
-/// host's, while only what belongs to the container is mounted: then the innermost that exists is the container's own.
+/// The lowest value of `file` in the cgroup `path` and its ancestors. In a container the path may be the host's while
+/// only the container's cgroup is mounted. The innermost directory that exists is then the container's.
 fn min_limit(mounted: &Path, path: &str, file: &str) -> Option<u64> {
     let group: PathBuf = mounted.join(path);
     group
@@ -68,7 +68,7 @@ mod tests {
                 ],
                 Some(1 << 30),
             ),
-            // A container that sees its own group at the top, under the host's name.
+            // A container that sees its own cgroup at the root, under the host's path.
             (
                 &[("proc/self/cgroup", "0::/kubepods/pod7\n"), ("sys/fs/cgroup/memory.max", "268435456\n")],
                 Some(256 << 20),

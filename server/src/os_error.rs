@@ -1,4 +1,4 @@
-//! Errors of the operating system in Go's words, which etcd's users know from its log.
+//! Formats OS errors as Go does, so that they match etcd's log.
 
 use std::io;
 

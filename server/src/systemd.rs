@@ -1,9 +1,7 @@
-//! What systemd wants to know of a service (`sd_notify`): that clients are served, that it stops and, where the unit
-//! asks for a watchdog, that it still lives.
+//! systemd notifications (`sd_notify`): ready, stopping, and watchdog pings if the unit requests them.
 //!
-//! The member starts no other program, so that nobody inherits the variables this is read from.
+//! The member starts no other program, so no child process inherits these variables.
 
-use std::any::Any;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -13,23 +11,24 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use front::loops::LoopInbox;
+use front::loops::{LoopId, PostQueue};
 use tracing::{info, warn};
 
-/// systemd takes what it is told at once, or has a trouble that must not become the member's.
+use crate::watch::Post;
+
+/// A stuck systemd must not block the member.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The service manager, where one has asked to be told.
+/// The connection to the service manager, if there is one.
 #[derive(Debug)]
 pub struct ServiceManager {
     socket: Option<Arc<UnixDatagram>>,
-    /// The service is ended when it has not been heard of for so long.
+    /// systemd stops the service if it gets no ping for this long.
     watchdog: Option<Duration>,
 }
 
 impl ServiceManager {
-    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`. Nobody is told anything through a socket that can't be
-    /// reached.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`. An unreachable socket disables notifications.
     pub fn from_environment(variable: impl Fn(&str) -> Option<OsString>) -> ServiceManager {
         let name = variable("NOTIFY_SOCKET").filter(|name| !name.is_empty());
         let socket = name.and_then(|name| {
@@ -43,7 +42,7 @@ impl ServiceManager {
         ServiceManager { socket: socket.map(Arc::new), watchdog: watchdog.map(Duration::from_micros) }
     }
 
-    /// Clients are served.
+    /// Reports that the member serves clients.
     pub fn ready(&self) {
         let Some(socket) = &self.socket else { return };
         info!("notifying init daemon");
@@ -52,14 +51,14 @@ impl ServiceManager {
         }
     }
 
-    /// The member is about to end.
+    /// Reports that the member is shutting down.
     pub fn stopping(&self) {
         if let Some(socket) = &self.socket {
             notify(socket, "STOPPING=1");
         }
     }
 
-    /// From now on says that the member lives for as long as it does, if anybody asked.
+    /// Starts a thread that pings the watchdog while the event loops are alive, if the unit has a watchdog.
     pub fn watch(&self, mut liveness_probe: LivenessProbe) -> io::Result<()> {
         let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(()) };
         thread::Builder::new().name("graven-systemd".into()).spawn(move || {
@@ -67,7 +66,7 @@ impl ServiceManager {
                 if liveness_probe.check() && !notify(&socket, "WATCHDOG=1") {
                     return;
                 }
-                // Twice in that time is what systemd advises; one more for a beat that takes a while.
+                // systemd advises two pings in each interval. A third allows for a slow one.
                 thread::sleep(limit / 3);
             }
         })?;
@@ -92,23 +91,25 @@ fn notify(socket: &UnixDatagram, state: &str) -> bool {
     sent.inspect_err(|error| warn!(%error, state, "cannot notify the init daemon")).is_ok()
 }
 
-/// Whether the threads that serve clients still take what they are given.
+/// Checks that the event loops still process their inboxes.
 pub struct LivenessProbe {
-    loops: LoopInbox,
-    /// Let go of by each of them when its turn comes.
-    beat: Arc<dyn Any + Send + Sync>,
+    posts: PostQueue<Post>,
+    loops: usize,
+    /// Each loop drops its reference when it processes the post.
+    probe: Arc<()>,
 }
 
 impl LivenessProbe {
-    pub(crate) fn new(loops: LoopInbox) -> LivenessProbe {
-        LivenessProbe { loops, beat: Arc::new(()) }
+    pub(crate) fn new(posts: PostQueue<Post>, loops: usize) -> LivenessProbe {
+        LivenessProbe { posts, loops, probe: Arc::new(()) }
     }
 
-    /// Whether all of them have taken the last beat; if so, gives them another.
+    /// Whether all loops have processed the last probe. If so, posts another.
     fn check(&mut self) -> bool {
-        let is_alive = Arc::strong_count(&self.beat) == 1;
+        let is_alive = Arc::strong_count(&self.probe) == 1;
         if is_alive {
-            self.loops.broadcast(&self.beat);
+            (0..self.loops)
+                .for_each(|at| self.posts.post(LoopId(at as u16), Post::Probe(self.probe.clone())));
         }
         is_alive
     }
@@ -171,12 +172,12 @@ mod tests {
         }
     }
 
-    /// A loop that never takes its turn ends the service.
+    /// A hung event loop stops the watchdog pings.
     #[test]
     fn a_hung_loop_fails_the_liveness_check() {
         let loops = front::loops::Loops::prepare(1);
-        let mut liveness_probe = LivenessProbe::new(loops.inbox());
+        let mut liveness_probe = LivenessProbe::new(PostQueue::new(&loops.inbox()), 1);
         assert!(liveness_probe.check());
-        assert!(!liveness_probe.check(), "nobody has taken the beat");
+        assert!(!liveness_probe.check(), "no loop has processed the probe");
     }
 }

@@ -1,20 +1,20 @@
-//! Who the program says it is. `--version` prints etcd's four lines, which scripts read, and our own.
+//! The program's version. `--version` prints etcd's four lines, which scripts parse, and one of Graven's.
 
 use std::path::Path;
 
-/// The version of etcd whose API this is.
+/// The version of etcd whose API this server implements.
 pub const ETCD_VERSION: &str = "3.7.1";
 
 /// Whether the program was started through a link named `etcd`.
-fn is_called_etcd() -> bool {
+fn is_invoked_as_etcd() -> bool {
     std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("etcd"))
 }
 
-/// Where a member has its data unless it is told. Called as `etcd`, that is where etcd and etcdutl have it, so that an
-/// etcd's data is never passed over; but a directory that was made under our own name stays in use.
+/// The default data directory. When the program is called `etcd`, it is etcd's default, so that existing etcd data is
+/// never overlooked. An existing directory with Graven's default name stays in use.
 pub(crate) fn default_data_dir(name: &str) -> String {
     let own = format!("{name}.graven");
-    if is_called_etcd() && !Path::new(&own).exists() { format!("{name}.etcd") } else { own }
+    if is_invoked_as_etcd() && !Path::new(&own).exists() { format!("{name}.etcd") } else { own }
 }
 
 /// The text of `--version`.
@@ -26,7 +26,7 @@ pub fn version_text() -> String {
         other => other,
     };
     let own =
-        if is_called_etcd() { "" } else { concat!("Graven Version: ", env!("CARGO_PKG_VERSION"), "\n") };
+        if is_invoked_as_etcd() { "" } else { concat!("Graven Version: ", env!("CARGO_PKG_VERSION"), "\n") };
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none\nGo OS/Arch: {os}/{arch}\n{own}"
     )

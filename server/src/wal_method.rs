@@ -1,7 +1,7 @@
-//! Which durable-write method the log uses: what the flag says, or what was fastest when it was measured on this disk.
+//! Chooses the log's durable-write method: from the flag, or the fastest one measured on this disk.
 //!
-//! A measurement takes a quarter of a second, which is long for a member that was killed and is to serve again. So its outcome is
-//! remembered, in a file that nothing depends on, and holds for the device and the kernel it was found with.
+//! A measurement takes a quarter of a second, which is long for a restart. So the result is cached for the device and
+//! kernel, in a file that may be deleted.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,9 +13,9 @@ use prometheus::GaugeVec;
 use tracing::{info, warn};
 use wal::{Method, Probe};
 
-/// The method of a flag's word. `auto` is what `cache_file`, a file, says for this device and kernel; if it says nothing, `auto` measures
-/// in the log's directory, for a quarter of a second at most. Where direct writes are the fastest, the log gets [`Method::Auto`]: they are
-/// what that is, and it may begin them through a ring to do something else meanwhile.
+/// The method for the flag's value. For `auto` it is the cached result for this device and kernel, or else a new
+/// measurement in the log's directory. If direct writes are fastest this returns [`Method::Auto`], which uses direct
+/// writes and may submit them through io_uring to overlap other work.
 pub(crate) fn choose(
     word: &str,
     wal_dir: &Path,
@@ -68,7 +68,7 @@ pub(crate) fn choose(
     automatic(picked)
 }
 
-/// For the member's own eyes, as all that lies beside it.
+/// The file is private, like the others in its directory.
 fn write_cache(cache_file: &Path, text: &str) -> io::Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(cache_file)?;
@@ -81,19 +81,19 @@ fn automatic(picked: Method) -> Method {
 
 const METHOD: &str = "method ";
 
-/// Where a measurement holds: the device and the kernel.
+/// The key for which a measurement is valid.
 fn device_and_kernel(wal_dir: &Path) -> Option<String> {
     let device = fs::metadata(wal_dir).ok()?.dev();
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
     Some(format!("device {device:x}\nkernel {}\n", kernel.trim()))
 }
 
-/// The method remembered for a place; nothing if the text is of another place, or not whole.
+/// The cached method; `None` if the text is for another device or kernel, or incomplete.
 fn parse_cache(text: &str, device_and_kernel: &str) -> Option<Method> {
     method(text.strip_prefix(device_and_kernel)?.strip_prefix(METHOD)?.strip_suffix('\n')?)
 }
 
-/// A word that leaves nothing to choose.
+/// Parses any method but `auto`.
 fn method(word: &str) -> Option<Method> {
     Method::of_word(word).filter(|&method| method != Method::Auto)
 }
@@ -117,7 +117,10 @@ mod tests {
             "nothing was measured"
         );
         let picked = choose("auto", dir.path(), &cache_file, &io, &medians);
-        assert!(medians.with_label_values(&["fdatasync"]).get() > 0.0, "no file system refuses that one");
+        assert!(
+            medians.with_label_values(&["fdatasync"]).get() > 0.0,
+            "every file system supports fdatasync"
+        );
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "it leaves nothing behind but the memory");
         assert_eq!(
             parse_cache(&fs::read_to_string(&cache_file).unwrap(), &device_and_kernel(dir.path()).unwrap())

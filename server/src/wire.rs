@@ -1,7 +1,7 @@
-//! Writing protobuf by hand, where answers are put together from stored bytes.
+//! Encodes protobuf by hand, for responses that are assembled from stored bytes.
 //!
-//! A length stands before its contents, and here contents are written once and in place: one byte is left for
-//! the length, and only contents of 128 bytes and more are moved up to make room for a longer one.
+//! A length precedes its contents, but contents are written once and in place. One byte is reserved for the length, and
+//! only contents of 128 bytes or more are moved to fit a longer one.
 
 use bytes::{BufMut, BytesMut};
 use front::grpc::Frame;
@@ -28,28 +28,28 @@ pub(crate) fn nested<E>(
     Ok(())
 }
 
-/// A length-delimited field with contents at hand.
+/// A length-delimited field with these contents.
 pub(crate) fn bytes(out: &mut BytesMut, tag: u32, contents: &[u8]) {
     encode_key(tag, WireType::LengthDelimited, out);
     encode_varint(contents.len() as u64, out);
     out.put_slice(contents);
 }
 
-/// A message field; nothing is left out, an empty message is two bytes.
+/// A message field. An empty message is still written, as two bytes.
 pub(crate) fn message(out: &mut BytesMut, tag: u32, message: &impl prost::Message) {
     prost::encoding::message::encode(tag, message, out);
 }
 
-/// An integer field; zero is left out, as proto3 has it.
+/// An integer field. Zero is omitted, as in proto3.
 pub(crate) fn int64(out: &mut BytesMut, tag: u32, value: i64) {
     if value != 0 {
         encode_key(tag, WireType::Varint, out);
-        // Negative numbers travel as their two's complement.
+        // Negative numbers are encoded in two's complement.
         encode_varint(value.cast_unsigned(), out);
     }
 }
 
-/// A boolean field; false is left out.
+/// A boolean field. False is omitted.
 pub(crate) fn bool(out: &mut BytesMut, tag: u32, value: bool) {
     int64(out, tag, i64::from(value));
 }
@@ -59,7 +59,7 @@ pub(crate) fn int64_len(tag: u32, value: i64) -> usize {
     if value == 0 { 0 } else { prost::encoding::key_len(tag) + encoded_len_varint(value.cast_unsigned()) }
 }
 
-/// A frame of what `body` appends. A body that fails leaves nothing behind in the arena.
+/// Frames the message that `body` appends. If `body` fails, the arena is cleared.
 pub(crate) fn build<E>(
     buffer: &mut BytesMut,
     body: impl FnOnce(&mut BytesMut) -> Result<(), E>,

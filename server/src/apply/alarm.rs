@@ -1,7 +1,6 @@
-//! Alarms as the log has them: raised, cleared, looked at; and what they refuse.
+//! Applies alarm requests, and rejects the operations that an active alarm forbids.
 //!
-//! Whether something is refused depends on the state alone, so that every member refuses the same: how full this one is
-//! does not matter here.
+//! The decision depends only on replicated state, so all members agree. The size of the local store plays no part.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use crate::alarm::{ActiveAlarms, AlarmName, Alarms, remove_alarm, store_alarm};
 use crate::kv::{Failure, Operation, Proposal, QuotaCost, Txn};
 use crate::metrics::Metrics;
 
-/// The alarms as apply knows them, and those whom it tells.
+/// Applies alarm changes, and publishes them to other threads and to the metrics.
 pub(super) struct AlarmApplier {
     active: Arc<ActiveAlarms>,
     shared: Alarms,
@@ -29,7 +28,7 @@ impl AlarmApplier {
         Ok(applier)
     }
 
-    /// These stand from here on, and no others.
+    /// Replaces the set of active alarms.
     pub(super) fn replace(&mut self, active: ActiveAlarms) {
         let active = Arc::new(active);
         let before = std::mem::replace(&mut self.active, Arc::clone(&active));
@@ -43,7 +42,7 @@ impl AlarmApplier {
         self.metrics.debugging_server_alarms.with_label_values(&labels.map(String::as_str)).set(is_active);
     }
 
-    /// What a request is told that may not be carried out while an alarm stands.
+    /// Returns an error if an active alarm forbids the proposal.
     pub(super) fn admit(&self, proposal: &Proposal) -> Result<(), Status> {
         if self.active.all().is_empty() {
             return Ok(());
@@ -63,7 +62,7 @@ impl AlarmApplier {
         }
     }
 
-    /// Carries out an `AlarmRequest`, and answers with the alarms that it is about.
+    /// Applies an `AlarmRequest` and responds with the affected alarms.
     pub(super) fn execute(
         &mut self,
         store: &mut Store,
@@ -90,7 +89,7 @@ impl AlarmApplier {
                 self.replace(ActiveAlarms::load(store.contents())?);
                 vec![alarm_member]
             }
-            // What is no action does nothing on any member.
+            // An unknown action does nothing on any member.
             _ => Vec::new(),
         };
         let header = Some(writer.header(store.revision()));
@@ -98,7 +97,7 @@ impl AlarmApplier {
     }
 }
 
-/// What a cluster whose members differ does not do any more.
+/// The operations that the CORRUPT alarm forbids.
 fn touches_data(operation: Operation) -> bool {
     matches!(
         operation,
@@ -153,7 +152,7 @@ mod tests {
         }
         assert_eq!(request_alarm(&mut rig, Activate, 0, 2), [(0, 2)]);
         assert_eq!(request_alarm(&mut rig, Activate, 5, 1), [(5, 1)]);
-        assert_eq!(request_alarm(&mut rig, Activate, 5, 7), [(5, 7)], "nobody knows what that is");
+        assert_eq!(request_alarm(&mut rig, Activate, 5, 7), [(5, 7)], "an unknown alarm type");
         let all = [(5, 1), (OWN, 1), (0, 2), (5, 7)];
         assert_eq!(request_alarm(&mut rig, Get, 99, 0), all, "a look is never for one member");
         assert_eq!(request_alarm(&mut rig, Get, 0, 1), all[..2]);
@@ -184,7 +183,7 @@ mod tests {
         assert_eq!(request_alarm(&mut rig, Get, 0, 0), left);
     }
 
-    /// Automatic compaction hears what a client would.
+    /// Auto-compaction gets the same errors as a client.
     #[test]
     fn reports_the_result_of_an_auto_compaction() {
         let mut rig = Rig::new();
@@ -209,7 +208,7 @@ mod tests {
         TxnRequest { compare: vec![], success: ops(success), failure: ops(failure) }.encode_to_vec()
     }
 
-    /// What etcd refuses while an alarm stands, and what has to go on so that it can be cleared.
+    /// An alarm rejects what it rejects in etcd, and allows what is needed to clear it.
     #[test]
     fn alarms_reject_the_same_operations_as_in_etcd() {
         let delete = DeleteRangeRequest { key: "b".into(), ..Default::default() };
@@ -240,7 +239,7 @@ mod tests {
                 rig.done::<LeaseGrantResponse>(Operation::LeaseGrant, &LeaseGrantRequest { ttl: 60, id: 7 });
                 rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
                 rig.done::<PutResponse>(Operation::Put, &put("b", "1"));
-                // Of whatever member it is.
+                // The alarm of any member counts.
                 kinds.iter().for_each(|kind| _ = request_alarm(&mut rig, AlarmAction::Activate, 5, *kind));
                 let before = (rig.view().revision(), rig.lessor.list());
                 let call = rig.call();

@@ -1,7 +1,7 @@
-//! Users, roles and permissions as the log changes them, and what they refuse.
+//! Applies changes of users, roles and permissions, and authorizes entries.
 //!
-//! Whoever proposed an entry stands in its header, and was let in under rules that may have changed since. So everything
-//! that touches keys or users is decided once more, under the rules as all entries before have left them.
+//! The header of an entry names its user, who was authorized under a policy that may have changed since. So every entry
+//! that touches keys or users is authorized again, under the policy that the preceding entries left.
 
 use std::sync::Arc;
 
@@ -17,22 +17,22 @@ use super::response_writer::{ApplyResult, ResponseWriter};
 use crate::auth::{self, Access, AuthPolicy, Authorizer, Change};
 use crate::kv::{Failure, Operation, Proposal};
 
-/// The rules as apply knows them, and those whom it tells.
+/// Owns the policy during apply, and publishes it to the `Authorizer`.
 pub(super) struct AuthApplier {
     pub(super) policy: Arc<AuthPolicy>,
     changed: bool,
     rights: Arc<Authorizer>,
 }
 
-/// An entry about users, and what it may be answered with.
+/// An auth entry to apply.
 pub(super) struct Entry<'e> {
     pub(super) index: u64,
-    /// With its header, where it matters who asks.
+    /// The entry with its header, if authentication is enabled.
     pub(super) whole: Option<&'e [u8]>,
     pub(super) operation: Operation,
     pub(super) body: Bytes,
     pub(super) ticket: Option<Ticket>,
-    /// Not read from the log at a start: tokens end with the process that knows them.
+    /// False for entries replayed at startup: tokens do not survive a restart.
     pub(super) is_new: bool,
 }
 
@@ -46,9 +46,9 @@ impl AuthApplier {
         Ok(auth)
     }
 
-    /// These rules hold from the next publication on, and no others.
+    /// Replaces the policy. Other threads see it after the next `publish`.
     pub(super) fn replace(&mut self, policy: AuthPolicy) {
-        // Tokens outlast a snapshot, unless the entries that it stands for would have ended them.
+        // Tokens survive a snapshot, unless the entries that it replaces would have invalidated them.
         for name in self.policy.user_names() {
             let password = |policy: &AuthPolicy| policy.user(&name).map(|user| user.record.password.clone());
             if !policy.enabled || password(&policy) != password(&self.policy) {
@@ -59,18 +59,19 @@ impl AuthApplier {
         self.changed = true;
     }
 
-    /// Whether it matters who asks.
+    /// Whether authentication is enabled.
     pub(super) fn is_on(&self) -> bool {
         self.policy.enabled
     }
 
-    /// Shows everybody the rules, before they see what was written under them. True if somebody who reads all the time has
-    /// to be asked again.
+    /// Publishes the policy. Call it before publishing the writes made under it. Returns true if open streams must be
+    /// authorized again.
     pub(super) fn publish(&mut self) -> bool {
         std::mem::take(&mut self.changed) && self.rights.publish(Arc::clone(&self.policy))
     }
 
-    /// Whether the one who proposed an entry may do this. `whole` is the entry, if it matters.
+    /// Authorizes the user who proposed an entry. `whole` is the entry with its header, or `None` if authentication is
+    /// disabled.
     pub(super) fn authorize(
         &self,
         whole: Option<&[u8]>,
@@ -82,7 +83,6 @@ impl AuthApplier {
         auth::authorize(&self.policy, header, access, contents)
     }
 
-    /// Carries out an entry about users.
     pub(super) fn execute(
         &mut self,
         store: &mut Store,
@@ -97,7 +97,7 @@ impl AuthApplier {
                 tracing::info!(name, role, by, "{what}");
             }
         };
-        // These only look, and are open to others than root.
+        // These requests change no users or roles, and do not need the root role.
         match operation {
             Operation::Authenticate => {
                 let token = self.authenticate(index, &decode(body)?, ticket, is_new)?;
@@ -207,7 +207,7 @@ impl AuthApplier {
         })
     }
 
-    /// The password was right when the login was proposed. Every member knows the token from here on.
+    /// Assigns a token on every member. The password was verified before the login was proposed.
     fn authenticate(
         &self,
         index: u64,
@@ -223,18 +223,17 @@ impl AuthApplier {
         if let Some(Ticket::Login { password, .. }) = ticket
             && password != user.password_id()
         {
-            // Another one has taken its place meanwhile.
+            // The password has changed since it was verified.
             return Err(grpc::AUTH_OLD_REVISION);
         }
         Ok(match is_new {
-            // etcd numbers a token with the index applied before its entry, and all members must make the same token.
+            // etcd numbers a token with the index applied before its entry, and all members must assign the same token.
             true => self.rights.assign(&request.simple_token, index - 1, &request.name),
             false => String::new(),
         })
     }
 }
 
-/// Whether an entry is about users.
 pub(super) fn is_auth_operation(operation: Operation) -> bool {
     (Operation::AuthEnable as u32..Operation::ClusterVersionSet as u32).contains(&(operation as u32))
 }
@@ -250,7 +249,7 @@ mod tests {
     use crate::apply::tests::put;
     use crate::kv::Header;
 
-    /// What an entry comes to that somebody proposed under a revision.
+    /// Applies an entry that a user proposed at an auth revision, and returns its result.
     fn by(
         rig: &mut Rig,
         name: &str,
@@ -261,14 +260,14 @@ mod tests {
         let who = Header { id: 0, username: name, auth_revision: revision };
         let call = rig.call();
         rig.apply_by(who, operation, &request.encode_to_vec(), Some(Ticket::Call(call)));
-        rig.end_batch().pop().expect("an answer").1
+        rig.end_batch().pop().expect("a response").1
     }
 
     fn role_of(user: &str, role: &str) -> AuthUserGrantRoleRequest {
         AuthUserGrantRoleRequest { user: user.into(), role: role.into() }
     }
 
-    /// Root, and alice who may write `a`; authentication is on, at revision 7.
+    /// Users root and alice, who may write `a`. Authentication is enabled, at auth revision 7.
     fn rig() -> Rig {
         let mut rig = Rig::new();
         for name in ["root", "alice"] {
@@ -305,7 +304,7 @@ mod tests {
         assert_eq!(is_valid, [true, false]);
     }
 
-    /// Let in, and overtaken by a change of the rules before its turn came.
+    /// The policy changes between the admission of a request and its apply.
     #[test]
     fn s07_apply_rechecks_permissions() {
         let mut rig = rig();
@@ -331,13 +330,13 @@ mod tests {
             assert_eq!(by(&mut rig, name, revision, Operation::DeleteRange, &delete), expected);
         }
         assert_eq!(rig.view().revision(), before, "nothing was written");
-        // Root's rights are looked up, whatever the revision.
+        // The root role is checked against the current policy, at any auth revision.
         by(&mut rig, "root", 3, Operation::AuthUserGrantRole, &role_of("alice", "w")).unwrap();
         by(&mut rig, "alice", 9, Operation::Put, &put).unwrap();
     }
 
-    /// The same for users and roles. Who wants a compaction or an alarm is not asked again by etcd's members either: what
-    /// one of them carries out, all do.
+    /// Changes of users and roles are authorized again too. Compactions and alarms are not, as in etcd: all members
+    /// must apply the same entries.
     #[test]
     fn s07_a_former_root_cannot_change_the_policy() {
         let mut rig = rig();
@@ -345,7 +344,7 @@ mod tests {
         let of_root = AuthUserRevokeRoleRequest { name: "alice".into(), role: "root".into() };
         by(&mut rig, "root", 7, Operation::AuthUserGrantRole, &role_of("alice", "root")).unwrap();
         by(&mut rig, "root", 8, Operation::AuthUserRevokeRole, &of_root).unwrap();
-        // Alice was root when these were let in.
+        // Alice had the root role when these were admitted.
         let disable = by(&mut rig, "alice", 8, Operation::AuthDisable, &AuthDisableRequest {});
         assert_eq!(disable, Err(grpc::PERMISSION_DENIED));
         by(&mut rig, "", 0, Operation::LeaseGrant, &LeaseGrantRequest { id: 7, ttl: 60 }).unwrap();
@@ -379,7 +378,7 @@ mod tests {
         assert_eq!(rig.rights.policy().user_names(), ["alice", "root"]);
     }
 
-    /// Two members that apply the same entries give out the same token, and hold the same bytes.
+    /// Two members that apply the same entries assign the same token and store the same bytes.
     #[test]
     fn every_member_assigns_the_same_token() {
         let login = InternalAuthenticateRequest {

@@ -1,4 +1,4 @@
-//! When the machine's state is brought to disk, and what becomes of it on one that is full.
+//! Tests of when the state machine checkpoints, also on a full disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use super::tests::{put, read};
 use crate::kv::Operation;
 use crate::maintenance::CheckpointPolicy;
 
-/// A compaction changes pages without an entry of the log, and is stored all the same; then there is nothing to write.
+/// A compaction changes pages without a log entry and is checkpointed too. After that there is nothing to write.
 #[test]
 fn an_idle_member_checkpoints_once() {
     let mut rig = Rig::new();
@@ -28,7 +28,7 @@ fn an_idle_member_checkpoints_once() {
     };
     rig.maintain_until(stored);
     let compaction = CompactionRequest { revision: 3, physical: false };
-    rig.propose(Operation::Compaction, &compaction).expect("an answer").expect("success");
+    rig.propose(Operation::Compaction, &compaction).expect("a response").expect("success");
     rig.maintain_until(|rig| !rig.machine.store().compaction_pending() && stored(rig));
     for _ in 0..10 {
         rig.pass(minute);
@@ -37,7 +37,7 @@ fn an_idle_member_checkpoints_once() {
     }
 }
 
-/// The log hears of it, and gives back what it keeps for itself.
+/// The log is notified, so that it releases its reserved space.
 #[test]
 fn a_checkpoint_reports_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -58,16 +58,16 @@ fn a_checkpoint_reports_a_full_disk() {
             break;
         }
         std::thread::yield_now();
-        assert!(started.elapsed() < Duration::from_secs(60), "it is never told");
+        assert!(started.elapsed() < Duration::from_secs(60), "the checkpoint is never reported");
     }
     file.max_bytes.store(u64::MAX, Ordering::Relaxed);
-    // When it is tried again.
+    // Advance to the retry.
     rig.pass(Duration::from_secs(1));
     rig.maintain_until(|rig| rig.machine.store().durable_applied().index == rig.at.index);
 }
 
-/// Packing what is left of extents anew takes pages before it gives any back, and only a checkpoint gives them. On a disk that has fewer
-/// left than all of it takes, it is done in parts.
+/// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
+/// all extents, the compaction proceeds in parts.
 #[test]
 fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
     let dir = tempfile::tempdir().unwrap();
@@ -82,7 +82,7 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
             rig.machine.run_maintenance();
         }
     }
-    // Of each extent a quarter is left: 32 MiB of 128.
+    // A quarter of each extent stays: 32 of 128 MiB.
     for key in (0..32 << 10).filter(|key| key % 4 != 0) {
         let request = DeleteRangeRequest { key: format!("{key:05}").into(), ..Default::default() };
         rig.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
@@ -96,7 +96,7 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
     let revision = rig.view().revision();
     file.max_bytes.store(rig.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
     let response = rig.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
-    response.expect("an answer").expect("success");
+    response.expect("a response").expect("success");
     rig.maintain_until(|rig| {
         rig.pass(Duration::from_millis(10));
         !rig.machine.store().compaction_pending() && rig.machine.store().is_stored()

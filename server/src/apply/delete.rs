@@ -38,7 +38,7 @@ pub(super) fn execute(
         let mut found = write.view_current().range(&range, 0);
         while let Some(item) = found.try_next()? {
             keys.push(item.key.to_vec().into());
-            // What is over the limit can't be sent, and need not be gathered to find that out.
+            // A response over the limit cannot be sent, so stop collecting values.
             if wants_previous && previous.len() <= MAX_MESSAGE_BYTES {
                 append_record(&mut previous, PREV_KVS, item.record()?);
             }

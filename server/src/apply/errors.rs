@@ -1,4 +1,4 @@
-//! Why an entry, a state or a proposal of a client's is not taken.
+//! Errors of apply: undecodable entries, snapshots that cannot be installed, and rejected proposals.
 
 use bytes::Bytes;
 use front::grpc::{self, Code, Status};
@@ -15,7 +15,7 @@ pub(super) fn undecodable() -> Status {
     Status::fixed(Code::Internal, "etcdserver: the entry holds no proposal")
 }
 
-/// An entry that was agreed on and that this member can't apply.
+/// A committed entry that this member cannot apply.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one")]
 pub(super) struct ApplyError {
@@ -23,12 +23,12 @@ pub(super) struct ApplyError {
     pub(super) why: ProposalDecodeError,
 }
 
-/// A state of another member's that can't take the place of this one.
+/// A snapshot that cannot replace this member's state.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InstallError {
     #[error("the received database cannot be put in place")]
     NotPersisted(#[source] std::io::Error),
-    /// With applied indexes and revisions.
+    /// The pairs are (applied index, revision).
     #[error(
         "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
         received.0, received.1, own.0, own.1
@@ -38,7 +38,7 @@ pub(super) enum InstallError {
     Damaged(#[from] engine::Error),
 }
 
-/// What a client is told about a proposal or a read that was not carried out.
+/// The client's error for a rejected proposal or read.
 pub(crate) fn rejection(why: RejectReason) -> Status {
     match why {
         RejectReason::NoLeader | RejectReason::NotLeader => grpc::NO_LEADER,
@@ -48,7 +48,7 @@ pub(crate) fn rejection(why: RejectReason) -> Status {
         RejectReason::TooLarge => grpc::REQUEST_TOO_LARGE,
         RejectReason::TooMany => grpc::REQUEST_TOO_MANY_REQUESTS,
         RejectReason::NoSpace => grpc::NO_SPACE,
-        RejectReason::LogDamaged => grpc::LOG_DAMAGED,
+        RejectReason::LogDamaged => grpc::LOG_CORRUPT,
         RejectReason::Overwritten | RejectReason::LeaderChanged => grpc::TIMEOUT_DUE_TO_LEADER_FAIL,
         RejectReason::Stopped => grpc::STOPPED,
     }

@@ -1,4 +1,4 @@
-//! Leases as the log has them: granted, checkpointed, revoked.
+//! Applies lease grants, checkpoints and revocations.
 
 use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse};
 use api::leasepb;
@@ -12,7 +12,7 @@ use crate::kv::Failure;
 use crate::lease::{Lessor, MAX_TTL_SECONDS};
 use crate::metrics::{Metrics, Operations};
 
-/// Stores a lease and starts its time.
+/// Stores a lease and starts its TTL.
 pub(super) fn grant(
     store: &mut Store,
     lessor: &Lessor,
@@ -39,7 +39,7 @@ pub(super) fn grant(
     Ok(writer.message(&LeaseGrantResponse { header, id, ttl, error: String::new() }))
 }
 
-/// Removes a lease and every key attached to it, all in one revision, in key order.
+/// Removes a lease and deletes its keys in one revision, in key order.
 pub(super) fn revoke(
     store: &mut Store,
     lessor: &Lessor,
@@ -62,7 +62,7 @@ pub(super) fn revoke(
     Ok(())
 }
 
-/// Stores what is left of leases. One that is gone meanwhile is passed over.
+/// Stores the remaining TTLs of leases. Skips leases that no longer exist.
 pub(super) fn checkpoint(
     store: &mut Store,
     lessor: &Lessor,

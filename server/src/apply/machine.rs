@@ -1,4 +1,4 @@
-//! The state machine: dispatches each proposal and keeps the books of a batch.
+//! The state machine: dispatches each committed proposal, and publishes the results of a batch.
 
 use std::sync::Arc;
 
@@ -32,55 +32,56 @@ use crate::lease::{Clock, ExpiredLease, Lessor};
 use crate::maintenance::Maintainer;
 use crate::metrics::{Executed, Metrics, Operations};
 
-/// Arena for answers: a buffer made with room asks for as much again when that is used up, an empty one for every
-/// answer anew. Small, because one frame that a slow client does not take keeps its whole chunk alive.
+/// The chunk size of the response arena. A buffer with a capacity allocates that much again when it is full; an empty
+/// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
+/// chunk alive.
 const ARENA_CHUNK: usize = 4 << 10;
 
-/// A list of changes longer than this is not kept for the next batch.
+/// The list of changes shrinks to this capacity after a batch.
 const MAX_KEPT_CHANGES: usize = 4096;
 
-/// Called once with the reason when storage is damaged. In a server it doesn't return.
+/// Called once, with the cause, when storage is corrupt. In a server it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
-/// What a machine is made of besides its store.
+/// The components of an [`Applier`], apart from its store.
 pub struct Parts {
-    /// The cluster's id, for headers.
+    /// The cluster id, for response headers.
     pub cluster_id: u64,
     /// This member's id.
     pub member_id: u64,
-    /// Where answers go.
+    /// Delivers responses to the event loops.
     pub completions: Completions,
-    /// Where changes go.
+    /// Receives the changes of each batch.
     pub events: Box<dyn EventSink>,
-    /// Counts leases down.
+    /// Tracks lease expiry.
     pub lessor: Arc<Lessor>,
-    /// Where everybody finds the membership.
+    /// Publishes the membership.
     pub members: Members,
-    /// Where the member's own tasks wait.
+    /// Reports results to the member's own tasks.
     pub notices: Arc<TaskNotifier>,
-    /// Where everybody finds the alarms.
+    /// Publishes the alarms.
     pub alarms: Alarms,
-    /// Where everybody finds who may do what.
+    /// Publishes the auth policy.
     pub rights: Arc<Authorizer>,
-    /// Hashes made at compactions, for `HashKV`.
+    /// Hashes computed at compactions, for `HashKV`.
     pub hashes: Arc<CompactionHashes>,
-    /// Where this member finds how its own compactions ended.
+    /// Receives the result of this member's auto-compactions.
     pub compactions: Arc<AutoCompactionResult>,
-    /// Where everybody finds how large the store is.
+    /// Publishes the size of the store.
     pub sizes: Arc<StoreSizes>,
-    /// Is told of added data, and refuses nothing here.
+    /// Is notified of added data. Apply never rejects a request because of the quota.
     pub quota: Arc<Quota>,
-    /// Where everything is counted.
+    /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// Times what is counted; nothing that is applied depends on it.
+    /// For metrics only; no applied state depends on it.
     pub clock: Clock,
-    /// What is done between batches; nothing that is applied depends on it.
+    /// Runs between batches; no applied state depends on it.
     pub upkeep: Maintainer,
-    /// What to do when storage is damaged.
+    /// Called when storage is corrupt.
     pub fail_stop: FailStop,
 }
 
-/// A member's replicated state.
+/// A member's replicated state machine.
 pub struct Applier {
     store: Store,
     header: ResponseHeader,
@@ -88,9 +89,9 @@ pub struct Applier {
     lessor: Arc<Lessor>,
     membership: MembershipApplier,
     notices: Arc<TaskNotifier>,
-    /// Verdicts for tasks, held back until the batch is published.
+    /// Results for tasks, held back until the batch is published.
     results: Vec<(u64, Result<(), Status>)>,
-    /// Somebody may have lost a right in this batch, and the rules are published.
+    /// A policy that may revoke a permission was already published during this batch.
     permissions_revoked: bool,
     alarms: AlarmApplier,
     auth: AuthApplier,
@@ -99,27 +100,27 @@ pub struct Applier {
     sizes: Arc<StoreSizes>,
     quota: Arc<Quota>,
     metrics: Arc<Metrics>,
-    /// By the requests of this batch.
+    /// The operations of this batch.
     executed: Executed,
     stopwatch: Stopwatch,
     upkeep: Maintainer,
     completions: Completions,
-    answers: CompletionBatch,
+    responses: CompletionBatch,
     buffer: BytesMut,
     changes: Vec<Change>,
-    /// Callers that wait for the physical end of compaction.
+    /// Callers that wait for the physical compaction to finish.
     compacting: Vec<Ticket>,
     leadership: Leadership,
-    /// Before it first leads or follows, a member reads what it had.
+    /// False while the member replays its log at startup, before it has known a leader.
     had_leader: bool,
-    /// Becomes the lessor's primary with the first entry of this term.
+    /// The lessor becomes primary when the first entry of this term is applied.
     promotion: Option<u64>,
     fail_stop: FailStop,
     failed: bool,
 }
 
 impl Applier {
-    /// Takes over a store. Reads leases and members, but no keys.
+    /// Takes ownership of a store. Loads leases and members, but no keys.
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         parts.lessor.replace(lease::stored(&store)?);
         let membership = MembershipApplier::new(&store, parts.members)?;
@@ -151,7 +152,7 @@ impl Applier {
             stopwatch: Stopwatch::new(parts.clock, Arc::clone(&parts.metrics)),
             metrics: parts.metrics,
             executed: Executed::default(),
-            answers: parts.completions.batch(),
+            responses: parts.completions.batch(),
             completions: parts.completions,
             buffer: BytesMut::with_capacity(ARENA_CHUNK),
             changes: Vec::new(),
@@ -164,12 +165,12 @@ impl Applier {
         })
     }
 
-    /// What the machine works on, for tests and for closing.
+    /// The store, for tests and for shutdown.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// `whole` is the entry with its header, where it matters who asks.
+    /// `whole` is the entry with its header, if authentication is enabled.
     fn execute(
         &mut self,
         at: Position,
@@ -218,7 +219,8 @@ impl Applier {
                 txn::execute(write, &request, &mut writer, &mut self.executed, &mut self.changes)
             }
             Operation::Compaction => {
-                // Like for alarms and new leases, nobody is asked for again: no member of etcd does, and all have to do the same.
+                // As for alarms and lease grants, permissions are not rechecked: etcd does not recheck them, and all
+                // members must agree.
                 self.compact(&decode(body)?, has_caller)
             }
             Operation::LeaseGrant => {
@@ -238,7 +240,8 @@ impl Applier {
             }
             Operation::LeaseExpire => {
                 let expired = decode::<ExpiredLease>(body)?;
-                // A leader of the past may have found it expired; in this term somebody else counted.
+                // Ignore an expiry that the leader of an earlier term detected: its successor may have renewed the
+                // lease.
                 if expired.term == at.term {
                     self.revoke(expired.id)?;
                 }
@@ -263,7 +266,8 @@ impl Applier {
         }
     }
 
-    /// Rules first: whoever sees what was written under them sees them too. True if somebody may have lost a right.
+    /// Publishes the policy before the store, so that a reader who sees a write also sees its policy. Returns true if a
+    /// permission may have been revoked.
     fn publish(&mut self) -> bool {
         let permissions_revoked = self.auth.publish();
         self.store.publish();
@@ -282,8 +286,8 @@ impl Applier {
         let revision = request.revision;
         let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
         if allowed {
-            // The hash is made over the history as it is before; requests applied earlier in this batch are part
-            // of it. Showing them to readers before their callers are answered breaks no promise.
+            // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
+            // to publish those before their responses are sent.
             self.permissions_revoked |= self.publish();
             self.upkeep.hash(self.store.reader(), revision, self.hashes.clone());
         }
@@ -291,7 +295,7 @@ impl Applier {
             CompactError::Compacted => grpc::COMPACTED,
             CompactError::Future => grpc::FUTURE_REV,
         })?;
-        // etcd reads a key, any key, to learn the revision.
+        // etcd reads an arbitrary key to learn the revision.
         self.executed.add(Operations { ranges: 1, ..Operations::default() });
         if request.physical && has_caller {
             return Ok(ApplyResult::AfterCompaction);
@@ -306,8 +310,8 @@ impl Applier {
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
-            Ticket::Call(id) | Ticket::Login { call: id, .. } => self.answers.push(id, response),
-            Ticket::OverQuota(id) => self.answers.push(id, Err(grpc::NO_SPACE)),
+            Ticket::Call(id) | Ticket::Login { call: id, .. } => self.responses.push(id, response),
+            Ticket::OverQuota(id) => self.responses.push(id, Err(grpc::NO_SPACE)),
             Ticket::Errand(internal) => self.finish_internal(internal, response.map(drop)),
         }
     }
@@ -321,7 +325,7 @@ impl Applier {
         }
     }
 
-    /// Storage is damaged, or an entry can't be applied: nothing may be applied or answered any more.
+    /// Storage is corrupt, or an entry cannot be applied: stop applying and responding.
     fn fail(&mut self, error: &(dyn std::error::Error + 'static)) {
         if !self.failed {
             self.failed = true;
@@ -334,14 +338,14 @@ impl Applier {
         match cluster::conf_state(contents) {
             Ok(state) => state,
             Err(error) => {
-                // Without the membership there is nothing to go on with, or to give to anybody.
+                // Without the membership the member can neither continue nor send a snapshot.
                 (self.fail_stop)(&error);
                 Vec::new()
             }
         }
     }
 
-    /// Shows nothing of the other state before all of it that is kept elsewhere has been read.
+    /// Loads leases, members, alarms and the policy from the snapshot before it publishes any of the new state.
     fn replace_state(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
         let Snapshot { at, conf_state, state: Received { mut store, keep } } = snapshot;
         let place = |store: &Store| (store.applied().index, store.revision());
@@ -409,14 +413,14 @@ impl Apply for Applier {
                 self.stopwatch.applied(started, request, is_success(&result), waiter);
                 result
             }
-            // The others may well know it. Whoever steps over it has another state from here on.
+            // Other members may understand the entry. Skipping it would make this member diverge.
             Err(why) => return self.fail(&ApplyError { index: at.index, why }),
         };
         fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
         match (result, ticket) {
             (Err(Failure::Storage(error)), ticket) => {
                 if let Some(id) = ticket.and_then(Ticket::caller) {
-                    self.answers.push(id, Err(corruption_status(&error)));
+                    self.responses.push(id, Err(corruption_status(&error)));
                 }
                 self.fail(&error);
             }
@@ -432,7 +436,7 @@ impl Apply for Applier {
             (Ok(ApplyResult::Done(Some(frame))), Some(ticket)) => self.response(ticket, Ok(frame)),
             (Ok(ApplyResult::TooLarge(status)), Some(ticket)) => self.response(ticket, Err(status)),
             (Ok(_), Some(Ticket::Errand(internal))) => self.finish_internal(internal, Ok(())),
-            (Ok(_), Some(Ticket::OverQuota(id))) => self.answers.push(id, Err(grpc::NO_SPACE)),
+            (Ok(_), Some(Ticket::OverQuota(id))) => self.responses.push(id, Err(grpc::NO_SPACE)),
             (Ok(_), _) => {}
         }
     }
@@ -467,7 +471,7 @@ impl Apply for Applier {
             matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
         self.stopwatch.rejected(&waiter, agreed);
         match waiter.ticket {
-            // At once, and past the batch: a refusal may come alone, and what the batch holds isn't published yet.
+            // Bypass the batch: a rejection may come without one, and the batch is not published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
                 self.completions.complete(id, Err(rejection(why)));
             }
@@ -480,7 +484,7 @@ impl Apply for Applier {
     fn leadership_changed(&mut self, leadership: Leadership) {
         self.header.raft_term = leadership.term;
         if !leadership.is_leader || leadership != self.leadership {
-            // Also from one term of its own to the next: somebody else may have renewed leases in between.
+            // Also between two of its own terms: another leader may have renewed leases in between.
             self.lessor.demote();
             self.promotion = leadership.is_leader.then_some(leadership.term);
         }
@@ -510,7 +514,7 @@ impl Apply for Applier {
             self.quota.note_added();
         }
         self.executed.report(&self.metrics);
-        self.answers.flush();
+        self.responses.flush();
         self.results.drain(..).for_each(|(id, result)| self.notices.complete(id, result));
         self.stopwatch.responded();
     }
@@ -527,8 +531,9 @@ impl Inspect for Applier {
             .map_or(SpaceEffect::Needs, |proposal| proposal.space_effect())
     }
 
-    /// These change the store and what is kept for the end of the batch. A compaction publishes the store, leases are counted
-    /// elsewhere, and what looks at a range may take so long that the write would be taken for a stall.
+    /// Puts and single-key transactions change only the store and the pending batch. A compaction publishes the store,
+    /// lease operations change the lessor, and a range may take so long that the log write would look like a disk
+    /// stall.
     fn can_apply_early(&self, proposal: &Bytes) -> bool {
         if Proposal::is_put(proposal) {
             return true;
@@ -594,7 +599,7 @@ impl Maintain for Applier {
                 let frame = self.compaction_response();
                 self.response(ticket, Ok(frame));
             }
-            self.answers.flush();
+            self.responses.flush();
         }
         maintenance
     }

@@ -1,4 +1,4 @@
-//! Members, cluster version and downgrade as the log changes them.
+//! Applies changes of the members, the cluster version and the downgrade.
 
 use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use super::errors::{decode, undecodable};
 use crate::cluster::{self, Members, Membership, Version};
 use crate::kv::{Failure, Operation};
 
-/// Changes the membership in the store, and shows it to everybody at the end of a batch.
+/// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
     shared: Members,
     changed: bool,
@@ -26,7 +26,7 @@ impl MembershipApplier {
         self.shared.get().version() <= Some(Version::OLDEST)
     }
 
-    /// Carries out a request about the cluster.
+    /// Applies a version, attribute or downgrade request.
     pub(super) fn execute(
         &mut self,
         store: &mut Store,
@@ -57,7 +57,7 @@ impl MembershipApplier {
         Ok(cluster::validate(&membership, change, self.shared.options().max_learners).is_ok())
     }
 
-    /// Carries out a change of the membership. `conf_state` is raft's after it, whether it is valid or not.
+    /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.
     pub(super) fn change(
         &mut self,
         store: &mut Store,
@@ -78,7 +78,7 @@ impl MembershipApplier {
         Ok(())
     }
 
-    /// This is the membership from here on.
+    /// Publishes a new membership.
     pub(super) fn replace(&self, membership: Membership) {
         assert!(!self.changed, "a membership is replaced between two batches");
         log_differences(&self.shared.get(), &membership);
@@ -86,7 +86,7 @@ impl MembershipApplier {
     }
 }
 
-/// In etcd's words, which runbooks wait for.
+/// Uses etcd's log messages, because runbooks wait for them.
 fn log_differences(before: &Membership, after: &Membership) {
     for member in &after.members {
         let what = match before.member(member.id) {

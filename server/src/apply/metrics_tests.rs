@@ -1,4 +1,4 @@
-//! What the machine counts, against etcd's rules, and what upkeep gives back.
+//! Tests that apply counts operations as etcd does, and that maintenance frees memory.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ fn counts(rig: &Rig) -> [u64; 5] {
 /// What `request` adds to the counts.
 fn added(rig: &mut Rig, operation: Operation, request: &impl Message) -> [u64; 5] {
     let before = counts(rig);
-    let _ = rig.propose(operation, request).expect("an answer");
+    let _ = rig.propose(operation, request).expect("a response");
     let after = counts(rig);
     std::array::from_fn(|at| after[at] - before[at])
 }
@@ -50,12 +50,12 @@ fn operations_are_counted_as_etcds_transactions_do() {
     let mut rig = Rig::new();
     let previous = |request: PutRequest| PutRequest { prev_kv: true, ..request };
     assert_eq!(added(&mut rig, Operation::Put, &put("a", "123")), [0, 1, 0, 0, 4]);
-    // Looking for the previous value makes two operations of it.
+    // Reading the previous value is a second operation.
     assert_eq!(added(&mut rig, Operation::Put, &previous(put("a", "1"))), [1, 1, 0, 1, 2]);
     let keeps = PutRequest { ignore_value: true, ..put("none", "") };
-    assert_eq!(added(&mut rig, Operation::Put, &keeps), [1, 0, 0, 0, 0], "refused after a look");
+    assert_eq!(added(&mut rig, Operation::Put, &keeps), [1, 0, 0, 0, 0], "rejected after the read");
     let unknown_lease = previous(PutRequest { lease: 5, ..put("a", "") });
-    assert_eq!(added(&mut rig, Operation::Put, &unknown_lease), [0; 5], "refused before it");
+    assert_eq!(added(&mut rig, Operation::Put, &unknown_lease), [0; 5], "rejected before the read");
     let delete = DeleteRangeRequest { key: "none".into(), ..DeleteRangeRequest::default() };
     assert_eq!(added(&mut rig, Operation::DeleteRange, &delete), [0, 0, 1, 0, 0]);
     let delete = DeleteRangeRequest { prev_kv: true, ..delete };
@@ -66,7 +66,8 @@ fn operations_are_counted_as_etcds_transactions_do() {
     assert_eq!(added(&mut rig, Operation::Txn, &one), [0, 1, 0, 0, 2], "one operation is no transaction");
     let two = txn(Vec::new(), vec![put_op(put("b", "1")), range("b")]);
     assert_eq!(added(&mut rig, Operation::Txn, &two), [1, 1, 0, 1, 2]);
-    // Two compares are a transaction that reads, two puts one that writes; the third compare isn't reached.
+    // The two compares count as a read transaction, the two puts as a write transaction. The third compare is not
+    // evaluated.
     let fails = |version| Compare {
         key: "b".into(),
         target: compare::CompareTarget::Version as i32,
@@ -79,12 +80,12 @@ fn operations_are_counted_as_etcds_transactions_do() {
         failure: vec![put_op(previous(put("c", "1"))), nested],
         ..TxnRequest::default()
     };
-    // 2 compares and a look ahead of the put; then a look, a put, and what is nested.
+    // Two compares and one read to validate the put; then a read, a put, and the nested transaction.
     assert_eq!(added(&mut rig, Operation::Txn, &both), [5, 2, 0, 2, 4]);
     let compaction = CompactionRequest { revision: 2, physical: false };
     assert_eq!(added(&mut rig, Operation::Compaction, &compaction), [1, 0, 0, 0, 0]);
 
-    // Ranges are left out where nobody waits for the answer.
+    // Ranges are skipped if no caller waits for the response.
     let before = counts(&rig);
     rig.apply(Operation::Txn, &two.encode_to_vec(), None);
     rig.end_batch();
@@ -111,7 +112,7 @@ fn leases_are_counted() {
         (&rig.metrics.debugging_lease_revoked_total, &rig.metrics.debugging_server_lease_expired_total);
     assert_eq!((revoked.get(), expired.get()), (1, 0));
     let (revoked, expired) = (revoked.clone(), expired.clone());
-    // Only the member that found a lease expired counts it as such.
+    // Only the member that detected the expiry counts it.
     let ticket = Ticket::Errand(InternalProposal::ExpireLease);
     rig.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
     rig.apply(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 8 }.encode_to_vec(), Some(ticket));
@@ -119,12 +120,12 @@ fn leases_are_counted() {
     rig.end_batch();
     assert_eq!((revoked.get(), expired.get()), (3, 1));
 
-    // What is there at the start was granted before.
+    // Leases loaded at startup do not count as grants.
     let rig = rig.reopen();
     assert_eq!(rig.metrics.debugging_lease_granted_total.get(), 0);
 }
 
-/// Records that readers' newest view has a page for, useless ones included.
+/// The records in the newest published view, including compacted ones that are not removed yet.
 fn records(rig: &Rig) -> usize {
     rig.view().changes(0).map(Result::unwrap).count()
 }
@@ -138,7 +139,7 @@ fn every_slice_of_a_compaction_is_published_and_counted() {
     rig.end_batch();
     let compaction = CompactionRequest { revision: 2001, physical: false };
     rig.done::<CompactionResponse>(Operation::Compaction, &compaction);
-    // Nothing goes before the hash is made.
+    // No record is removed before the hash is computed.
     rig.maintain_until(|rig| records(rig) < 2000);
     assert!(rig.machine.store().compaction_pending(), "there is more than one slice");
     assert_eq!(rig.metrics.debugging_mvcc_db_compaction_last.get(), 0);
@@ -157,7 +158,7 @@ fn a_checkpoint_is_timed_and_frees_memory() {
         dirty_bytes: usize::MAX,
         interval: Duration::from_secs(60),
     });
-    // More pages than are kept ready for later.
+    // More pages than the engine keeps for reuse.
     let value = "x".repeat(60_000);
     for key in 0..500 {
         rig.apply(Operation::Put, &put(&format!("k{key}"), &value).encode_to_vec(), None);

@@ -1,30 +1,30 @@
-//! The deterministic part of a member: an entry of the log in, a change of the store, an answer and events out.
+//! The deterministic part of a member: turns a log entry into a change of the store, a response and watch events.
 //!
-//! Nothing here waits, asks for the time, or looks at anything that could differ between two members: given the
-//! same entries, two machines end with the same bytes and would give the same answers. What is local hangs on the
-//! ticket: only the member whose client waits has one, and without a ticket no answer is put together.
+//! This module never waits, reads the clock, or uses anything that could differ between members. Given the same
+//! entries, two members end with the same bytes and the same responses. The only local input is the ticket: only the
+//! member whose client waits has one, and no response is built without it.
 //!
 //! # A batch
 //!
 //! ```text
-//!   apply(put a) ─┐ each: decode, check, write, answer into the batch,
-//!   apply(txn b) ─┤       changes into the batch, applied index := entry
-//!   apply(...)   ─┘
-//!   end_batch     ── 1. publish the store     from here on reads see it
-//!                    2. events to the hub     each loop finds them in its inbox before 3
-//!                    3. answers to the loops  so a client that has its answer can read its write, and no
-//!                                             progress notification is ahead of an event
-//!   maintain      ── between batches: a little upkeep (`crate::maintenance`)
+//!   apply_proposal(put a) ─┐ for each entry: decode, check, write, add the response and the changes
+//!   apply_proposal(txn b) ─┤ to the batch, advance the applied index
+//!   ...                   ─┘
+//!   publish_batch   ── 1. publish the store        reads now see the batch
+//!                      2. post events to the hub   each loop receives them before step 3
+//!                      3. send the responses       so a client can read its own write, and no progress
+//!                                                  notification is ahead of an event
+//!   run_maintenance ── one slice between batches (`crate::maintenance`)
 //! ```
 //!
-//! # Why a crash at any point is harmless
+//! # Crash safety
 //!
-//! The applied index moves with every entry, also when the request in it fails, and becomes durable in the same
-//! meta page as the effects. Whatever the newest checkpoint lacks is replayed from the log, which is released only
-//! up to the newest completed checkpoint.
+//! The applied index advances with every entry, even if the request fails, and becomes durable in the same meta page as
+//! the entry's effects. Entries after the newest checkpoint are replayed from the log, which is released only up to the
+//! newest completed checkpoint.
 //!
-//! A failed request changes nothing: everything that can be refused is refused before the first write. After the
-//! first write only damaged storage can stop a request, and that stops the member.
+//! A failed request changes nothing, because all validation happens before the first write. After the first write only
+//! corrupt storage can stop a request, and that stops the member.
 
 mod alarm;
 mod auth;
@@ -65,16 +65,16 @@ pub use received_snapshot::Received;
 pub(crate) use response_writer::corruption_status;
 pub use ticket::{InternalProposal, Ticket, Waiter};
 
-/// Who is told about changes: the watch hub.
+/// Receives the applied changes. In a server this is the watch hub.
 pub trait EventSink: Send {
-    /// All changes of a batch in order of their revisions, never empty. Readers can see them already; callers have
-    /// not been answered yet. What is left in the list is dropped.
+    /// Receives all changes of a batch, in revision order and never empty. Readers already see them; callers have no
+    /// response yet. Changes left in the list are dropped.
     fn publish(&self, changes: &mut Vec<Change>);
 
-    /// Another state has taken the place of this one, and readers see it already. What led to its revision is in its history,
+    /// A snapshot has replaced the state, and readers already see it. The changes up to `revision` are in its history,
     /// and in no batch.
     fn installed(&self, revision: i64);
 
-    /// Somebody may not see any more what they watch.
+    /// A permission may have been revoked, so watchers must be authorized again.
     fn rights_changed(&self) {}
 }

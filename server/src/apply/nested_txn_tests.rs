@@ -1,4 +1,4 @@
-//! Transactions nested as deep as a log may hold them.
+//! Tests of deeply nested transactions.
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutResponse, RequestOp};
@@ -18,7 +18,7 @@ const RESPONSES: u32 = 3;
 const RESPONSE_PUT: u32 = 2;
 const RESPONSE_TXN: u32 = 4;
 
-/// The next field: its number, and the contents of a message.
+/// Decodes the next field into its number and contents.
 fn field(bytes: &mut Bytes) -> (u32, Bytes) {
     let (number, wire_type) = decode_key(bytes).expect("a field");
     let value = decode_varint(bytes).expect("a number") as usize;
@@ -28,7 +28,7 @@ fn field(bytes: &mut Bytes) -> (u32, Bytes) {
     }
 }
 
-/// Unpacks a response level by level, to the put in the middle.
+/// Unpacks a response level by level, down to the innermost put.
 fn unpack(mut response: Bytes, levels: usize) -> PutResponse {
     for level in 0..=levels {
         let (number, header) = field(&mut response);
@@ -52,13 +52,13 @@ fn executes_deep_nesting_on_a_small_stack() {
     let mut rig = Rig::new();
     let put = RequestOp { request: Some(Request::RequestPut(put("a", "1"))) };
     std::thread::scope(|scope| {
-        // A function that called itself for each level would need some hundred bytes a level.
+        // A recursive function would need a few hundred bytes of stack for each level.
         let thread = std::thread::Builder::new().stack_size(256 << 10);
         let work = || {
             for levels in [0, 1, 9, 5000, 20_000] {
                 let call = rig.call();
                 rig.apply(Operation::Txn, &nest(levels, &put), Some(Ticket::Call(call)));
-                let (_, response) = rig.end_batch().pop().expect("an answer");
+                let (_, response) = rig.end_batch().pop().expect("a response");
                 let response = unpack(response.expect("success"), levels);
                 assert_eq!(response.header.map(|header| header.revision), Some(rig.view().revision()));
             }

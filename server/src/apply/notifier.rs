@@ -1,4 +1,4 @@
-//! What the machine tells the member's own tasks: what became of their proposals, and who leads.
+//! Notifies the member's own tasks of the results of their proposals, and of leadership changes.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use tokio::sync::{oneshot, watch};
 
 type ProposalResult = Result<(), Status>;
 
-/// Shared by the machine and the member. Telling never waits.
+/// Shared by the state machine and the member. Notifying never blocks.
 #[derive(Debug, Default)]
 pub struct TaskNotifier {
     pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
@@ -21,17 +21,17 @@ impl TaskNotifier {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the verdict on the proposal with this id will arrive.
+    /// Returns a receiver for the result of the proposal with this id.
     pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
         self.pending().insert(id, sender);
         receiver
     }
 
-    /// The proposal was refused, or its effect is published.
+    /// Reports that the proposal was rejected, or that its effect is published.
     pub(crate) fn complete(&self, id: u64, result: ProposalResult) {
         if let Some(sender) = self.pending().remove(&id) {
-            // Whoever asked may have given up.
+            // The task may have timed out.
             let _ = sender.send(result);
         }
     }

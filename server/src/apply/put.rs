@@ -13,7 +13,7 @@ use crate::wire;
 const HEADER: u32 = 1;
 const PREV_KV: u32 = 2;
 
-/// What is refused before anything is written: an unknown lease, and nothing there to keep a value or lease of.
+/// Validates a put before any write: the lease must exist, and so must the key if its value or lease is to be kept.
 pub(super) fn check(
     contents: Contents<'_>,
     request: &PutRequest,
@@ -29,7 +29,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Whether the put has to know what was there before.
+/// Whether the put reads the previous key-value.
 pub(super) fn needs_previous(request: &PutRequest) -> bool {
     request.ignore_value || request.ignore_lease || request.prev_kv
 }

@@ -1,13 +1,13 @@
-//! Another member's state, ready to take the place of this one's.
+//! A received snapshot that is ready to install.
 
 use std::io;
 
 use engine::Store;
 
-/// A store that is durable under a name which no start looks at. Dropped, it leaves nothing behind.
+/// A store that is durable under a temporary name, which a restart ignores. Dropping it removes the file.
 pub struct Received {
-    /// With the place in the log that it was sent for, and the membership there.
+    /// Has the snapshot's applied index and membership.
     pub store: Store,
-    /// Makes it the one that the next start finds, in one durable step.
+    /// Makes it the member's database, in one durable step.
     pub keep: Box<dyn FnOnce() -> io::Result<()> + Send>,
 }

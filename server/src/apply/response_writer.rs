@@ -1,4 +1,4 @@
-//! What comes out of an applied request.
+//! Builds the response to an applied request.
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::BytesMut;
@@ -7,38 +7,37 @@ use front::grpc::{Frame, Status};
 use crate::kv::Failure;
 use crate::wire::build;
 
-/// How a request ended. Without a waiting caller there is no frame.
+/// The result of applying a request. There is a response frame only if a local caller waits.
 pub(super) enum ApplyResult {
-    /// Executed.
+    /// Applied.
     Done(Option<Frame>),
-    /// Executed, but the caller wants to wait until compaction is done physically.
+    /// Applied, but the caller waits for the physical compaction to finish.
     AfterCompaction,
-    /// Executed, but the answer is larger than a message can be.
+    /// Applied, but the response exceeds the maximum message size.
     TooLarge(Status),
 }
 
-/// What an answer is made with.
+/// Encodes responses.
 pub(super) struct ResponseWriter<'m> {
-    /// The arena of frames; empty between answers.
+    /// The arena for frames; empty between responses.
     pub(super) buffer: &'m mut BytesMut,
-    /// Ids and term of every header.
+    /// The ids and the term for every header.
     pub(super) header: ResponseHeader,
-    /// Whether somebody waits.
+    /// Whether a local caller waits for the response.
     pub(super) has_caller: bool,
 }
 
 impl ResponseWriter<'_> {
-    /// Header of an answer.
     pub(super) fn header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader { revision, ..self.header }
     }
 
-    /// A message made at once.
+    /// Responds with a complete message.
     pub(super) fn message(&mut self, message: &impl prost::Message) -> ApplyResult {
         ApplyResult::Done(self.has_caller.then(|| Frame::encode(message, self.buffer)))
     }
 
-    /// Runs `body`, which appends a message if it is given a buffer, and makes a frame of what it appended.
+    /// Runs `body` and frames the message that it appends. `body` gets no buffer if no caller waits.
     pub(super) fn build(
         &mut self,
         body: impl FnOnce(Option<&mut BytesMut>) -> Result<(), Failure>,
@@ -52,7 +51,7 @@ impl ResponseWriter<'_> {
     }
 }
 
-/// What storage damage looks like to a caller, if it can still be told.
+/// The error that a caller gets for corrupt storage, if the member can still respond.
 pub(crate) fn corruption_status(error: &engine::Error) -> Status {
     Status::new(front::grpc::Code::Internal, format!("etcdserver: storage is damaged: {error}"))
 }

@@ -1,4 +1,4 @@
-//! A machine driven by hand, without log and sockets: for the tests of this folder.
+//! Test harness: a state machine without a log or sockets.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -50,7 +50,7 @@ pub(crate) struct Rig {
     dir: tempfile::TempDir,
 }
 
-/// What a proposal came to: the message, or why not.
+/// The response message or the error of a proposal.
 pub(crate) type ProposalResult = Result<Bytes, Status>;
 
 impl Rig {
@@ -62,13 +62,13 @@ impl Rig {
         Rig::open(tempfile::tempdir().unwrap(), policy)
     }
 
-    /// A rig over whatever the folder holds.
+    /// Opens the store in `dir`.
     pub(crate) fn open(dir: tempfile::TempDir, checkpoints: CheckpointPolicy) -> Rig {
         let file = OsFile::open(&dir.path().join("db")).unwrap();
         Rig::over(Arc::new(file), dir, checkpoints)
     }
 
-    /// A rig whose store is in this file.
+    /// Opens the store in `file`.
     pub(crate) fn over(
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
@@ -77,7 +77,7 @@ impl Rig {
         Rig::with_sink(file, dir, checkpoints, |_, events| Box::new(events))
     }
 
-    /// One whose changes go elsewhere, or to [`Rig::events`] as well.
+    /// Like `over`, with a custom event sink, which may also pass changes on to [`Rig::events`].
     pub(crate) fn with_sink(
         file: Arc<dyn engine::File>,
         dir: tempfile::TempDir,
@@ -109,7 +109,7 @@ impl Rig {
             events: Arc::new(|_| {}),
         });
         let sizes = Arc::<StoreSizes>::default();
-        // Reached from the start, which refuses nothing here.
+        // The quota is always exceeded, which must not affect apply.
         let quota = Arc::new(Quota::new(0, sizes.clone()));
         let parts = Parts {
             cluster_id: 0xc1,
@@ -155,12 +155,12 @@ impl Rig {
         }
     }
 
-    /// Drops the machine and opens its store again.
+    /// Drops the state machine and reopens its store.
     pub(crate) fn reopen(self) -> Rig {
         Rig::open(self.close(), CheckpointPolicy::default())
     }
 
-    /// Drops the machine. Its store is the file `db` in here.
+    /// Drops the state machine. Its store is the file `db` in the returned directory.
     pub(crate) fn close(self) -> tempfile::TempDir {
         let Rig { machine, dir, .. } = self;
         drop(machine);
@@ -177,7 +177,7 @@ impl Rig {
         self.apply_by(Header::default(), operation, request, ticket);
     }
 
-    /// Applies what somebody asked for under a revision of the rights.
+    /// Applies a request with the user and auth revision of this header.
     pub(crate) fn apply_by(
         &mut self,
         who: Header<'_>,
@@ -192,7 +192,7 @@ impl Rig {
         self.machine.apply_proposal(self.at, proposal, waiter);
     }
 
-    /// Somebody who has asked for it just now.
+    /// A waiter whose request arrived just now.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
         Waiter { ticket, kind: operation.kind(), since: *self.clock.lock().unwrap() }
     }
@@ -200,29 +200,29 @@ impl Rig {
     pub(crate) fn end_batch(&mut self) -> Vec<(CallId, ProposalResult)> {
         let Position { index, term } = self.at;
         self.machine.publish_batch(Progress { commit: index, applied: index, term });
-        self.answers()
+        self.responses()
     }
 
-    pub(crate) fn answers(&mut self) -> Vec<(CallId, ProposalResult)> {
-        let taken = front::testing::answers(&self.loops).into_iter();
+    pub(crate) fn responses(&mut self) -> Vec<(CallId, ProposalResult)> {
+        let taken = front::testing::take_completions(&self.loops).into_iter();
         taken.map(|(id, response)| (id, response.map(|frame| frame.message()))).collect()
     }
 
-    /// One proposal as a batch of its own. `None`: not answered yet.
+    /// Applies one proposal as its own batch. `None` if there is no response yet.
     pub(crate) fn propose(&mut self, operation: Operation, request: &impl Message) -> Option<ProposalResult> {
         let call = self.call();
         self.apply(operation, &request.encode_to_vec(), Some(Ticket::Call(call)));
-        let mut answers = self.end_batch();
-        assert!(answers.len() < 2);
-        answers.pop().map(|(id, response)| {
+        let mut responses = self.end_batch();
+        assert!(responses.len() < 2);
+        responses.pop().map(|(id, response)| {
             assert_eq!(id, call);
             response
         })
     }
 
-    /// One proposal that succeeds.
+    /// Applies one proposal that must succeed.
     pub(crate) fn done<R: Message + Default>(&mut self, operation: Operation, request: &impl Message) -> R {
-        let response = self.propose(operation, request).expect("an answer").expect("success");
+        let response = self.propose(operation, request).expect("a response").expect("success");
         R::decode(response).expect("a response")
     }
 
@@ -238,7 +238,7 @@ impl Rig {
         *self.clock.lock().unwrap() += time;
     }
 
-    /// Maintainer until `done`.
+    /// Runs maintenance until `done` returns true.
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Rig) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
         while started.elapsed() < Duration::from_secs(60) {
@@ -248,6 +248,6 @@ impl Rig {
             }
             std::thread::yield_now();
         }
-        panic!("upkeep does not get there");
+        panic!("maintenance does not finish");
     }
 }

@@ -1,7 +1,6 @@
-//! How long requests take to be applied and answered. For the metrics alone: nothing that is stored or answered depends on
-//! it.
+//! Times requests for metrics, traces and slow-request warnings. No stored state or response depends on it.
 //!
-//! A proposal begins when the one before has ended, so that each costs one look at the clock.
+//! A proposal starts when the previous one ends, so each costs one clock read.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,45 +11,45 @@ use crate::lease::Clock;
 use crate::metrics::{Metrics, Request};
 use spans::Span;
 
-/// etcd's event at the end of a proposal.
+/// The name of etcd's trace event at the end of a proposal.
 const RESULT: &str = "Receive raft result";
 
-/// A list of callers longer than this is not kept for the next batch.
+/// The list of waiters shrinks to this capacity after a batch.
 const MAX_KEPT: usize = 4096;
 
 pub(super) struct Stopwatch {
     clock: Clock,
     metrics: Arc<Metrics>,
-    /// When the last proposal ended, if nothing has come between.
+    /// When the last proposal ended; `None` if other work came after it.
     ended: Option<Instant>,
-    /// When the last proposal of this batch ended, whatever has come since.
+    /// When the last proposal of this batch ended.
     applied: Option<Instant>,
     log: LogTimes,
-    /// Of this batch.
+    /// The waiters of this batch.
     waiting: Vec<WaiterGroup>,
-    /// Followed ones that were applied, each at its time, while their entry is written.
+    /// Traced proposals that were applied during their log write, with the time of the apply.
     unwritten: Vec<(Span, Instant)>,
     slowest: Option<SlowRequest>,
 }
 
-/// Of the entries that are applied.
+/// The log write of the entries being applied.
 #[derive(Clone, Copy, Default)]
 struct LogTimes {
-    /// Their write began.
+    /// When the write started.
     started: Option<Instant>,
     is_written: bool,
-    /// It had ended when the first of them was applied.
+    /// When the first entry was applied, if the write had finished by then.
     durable: Option<Instant>,
 }
 
-/// Callers in a row that asked for the same at the same time, as a busy connection does.
+/// Consecutive waiters with the same kind and arrival time, as a busy connection produces them.
 struct WaiterGroup {
     kind: Request,
     since: Instant,
     count: u64,
 }
 
-/// A request that has taken too long already when it is applied.
+/// A request that was already slow when it was applied.
 struct SlowRequest {
     since: Instant,
     ended: Instant,
@@ -63,7 +62,7 @@ impl Stopwatch {
         Stopwatch { clock, metrics, ended: None, applied: None, log, waiting, unwritten, slowest: None }
     }
 
-    /// A proposal is applied from now on.
+    /// Returns the start time of the next proposal.
     pub(super) fn begin(&mut self) -> Instant {
         self.ended.take().unwrap_or_else(|| {
             let now = (self.clock)();
@@ -91,7 +90,7 @@ impl Stopwatch {
         }
     }
 
-    /// One that began then has been applied. Its caller is answered at the end of the batch.
+    /// Records an applied proposal. Its caller gets the response at the end of the batch.
     pub(super) fn applied(
         &mut self,
         started: Instant,
@@ -123,12 +122,12 @@ impl Stopwatch {
         }
     }
 
-    /// The span of whoever waits, if there is one.
+    /// The caller's span, if the call is traced.
     fn traced(&self, ticket: Ticket) -> Option<Span> {
         self.metrics.traced.take(ticket.caller()?)
     }
 
-    /// Tells where the time has gone up to now; what follows is the rest of the batch, and sending.
+    /// Adds the phases so far to the span. The remaining time is the rest of the batch, and sending.
     fn record_span(&mut self, span: Span, since: Instant, now: Instant) {
         let started = self.log.started.unwrap_or(since).max(since);
         span.part("queue", since, started);
@@ -145,7 +144,7 @@ impl Stopwatch {
         }
     }
 
-    /// All callers of the batch have their answers.
+    /// Records that the responses of the batch were sent.
     pub(super) fn responded(&mut self) {
         self.ended = None;
         let applied = self.applied.take();
@@ -169,7 +168,7 @@ impl Stopwatch {
         }
     }
 
-    /// One line for a batch: behind a disk that hung there may be thousands.
+    /// Logs one line for a batch: a stalled disk can make thousands of requests slow.
     fn warn(&self, count: u64, slowest: &SlowRequest, responded: Instant) {
         let Phases { queue, sync, apply, send } =
             Phases::of(slowest.since, self.log, slowest.ended, responded);
@@ -186,7 +185,7 @@ impl Stopwatch {
         );
     }
 
-    /// What this caller asked for is not carried out. `may_have_committed` says whether it might have been agreed on.
+    /// Records a rejected proposal.
     pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
         drop(self.traced(waiter.ticket));
         let took = (self.clock)().duration_since(waiter.since);
@@ -194,16 +193,16 @@ impl Stopwatch {
     }
 }
 
-/// Where the time of a request went; the parts add up to the whole.
+/// The phases of a request, which add up to its total time.
 #[derive(Debug, PartialEq, Eq)]
 struct Phases {
-    /// It waited until its entry was written.
+    /// Waiting for the log write to start.
     queue: Duration,
-    /// The entry was written.
+    /// The log write.
     sync: Duration,
-    /// It was applied, and what came before it in its batch.
+    /// Applying the request and the earlier ones of its batch.
     apply: Duration,
-    /// The rest of the batch was applied, everything published, and the answer handed over.
+    /// Applying the rest of the batch, publishing it, and passing on the response.
     send: Duration,
 }
 
@@ -212,7 +211,7 @@ impl Phases {
         let started = log.started.unwrap_or(since).clamp(since, responded);
         let queue = started.duration_since(since);
         let Some(durable) = log.durable else {
-            // It was applied while its entry was written.
+            // The request was applied during its log write.
             let ended = ended.clamp(started, responded);
             let (apply, sync) = (ended.duration_since(started), responded.duration_since(ended));
             return Phases { queue, sync, apply, send: Duration::ZERO };
@@ -228,7 +227,7 @@ impl Phases {
     }
 }
 
-/// Whether etcd calls this a success.
+/// Whether etcd's metrics count this as a success.
 pub(super) fn is_success<T>(result: &Result<T, Failure>) -> bool {
     match result {
         Ok(_) => true,

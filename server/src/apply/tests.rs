@@ -1,4 +1,4 @@
-//! The machine against what etcd promises.
+//! Tests of the state machine against etcd's semantics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
@@ -91,8 +91,8 @@ fn an_oversized_response_does_not_stop_the_txn() {
         op(Request::RequestTxn(inner)),
     ];
     let response = rig.propose(Operation::Txn, &TxnRequest { success, ..TxnRequest::default() });
-    let refused = response.expect("an answer").expect_err("more than a message holds");
-    assert_eq!(refused.code, grpc::Code::ResourceExhausted);
+    let rejected = response.expect("a response").expect_err("more than a message holds");
+    assert_eq!(rejected.code, grpc::Code::ResourceExhausted);
     assert_eq!(keys(&rig), ["a", "b", "c", "large"]);
     assert_eq!(rig.view().revision(), 3);
     let all = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
@@ -164,8 +164,8 @@ fn rejections_change_only_the_applied_index() {
     for (operation, request, expected) in cases {
         let call = rig.call();
         rig.apply(operation, &request, Some(Ticket::Call(call)));
-        let answers = rig.end_batch();
-        assert_eq!(answers, [(call, Err(expected))], "{operation:?}");
+        let responses = rig.end_batch();
+        assert_eq!(responses, [(call, Err(expected))], "{operation:?}");
         assert_eq!(
             rig.machine.last_applied(),
             rig.at,
@@ -173,7 +173,7 @@ fn rejections_change_only_the_applied_index() {
         );
         assert_eq!((rig.view().revision(), rig.view().applied().index), (1, rig.at.index));
     }
-    // Neither do empty entries hold it up.
+    // Empty entries advance it too.
     rig.at.index += 1;
     rig.machine.apply_empty(rig.at);
     rig.end_batch();
@@ -186,7 +186,7 @@ fn a_txn_sees_the_state_before_it_and_its_own_writes() {
     let mut rig = Rig::new();
     rig.done::<PutResponse>(Operation::Put, &put("a", "1"));
     let nested = TxnRequest {
-        // True of the state before, although the parent puts b first.
+        // True in the state before the txn, although the parent puts `b` first.
         compare: vec![Compare {
             key: "b".into(),
             target: CompareTarget::Create as i32,
@@ -239,7 +239,7 @@ fn rejects_ignore_value_on_a_key_deleted_in_the_same_txn() {
     let txn = TxnRequest { success: vec![delete_op("a", "\0"), keep.clone()], ..TxnRequest::default() };
     assert_eq!(rig.propose(Operation::Txn, &txn), Some(Err(grpc::KEY_NOT_FOUND)));
     assert_eq!(keys(&rig), ["k"]);
-    // The other way round there is something to keep, and then it goes.
+    // In the opposite order the value exists for the put, and is then deleted.
     let txn = TxnRequest { success: vec![keep, delete_op("a", "\0")], ..TxnRequest::default() };
     let response: TxnResponse = rig.done(Operation::Txn, &txn);
     assert_eq!(response.header.unwrap().revision, 3);
@@ -279,7 +279,7 @@ fn revoking_a_lease_deletes_its_keys() {
     for key in ["z", "a", "m"] {
         rig.done::<PutResponse>(Operation::Put, &PutRequest { lease: 7, ..put(key, "") });
     }
-    // Put without lease detaches, deletion too.
+    // A put without a lease detaches the key, as a delete does.
     rig.done::<PutResponse>(Operation::Put, &put("m", ""));
     rig.events();
     rig.done::<LeaseRevokeResponse>(Operation::LeaseRevoke, &LeaseRevokeRequest { id: 7 });
@@ -294,7 +294,7 @@ fn revoking_a_lease_deletes_its_keys() {
     assert_eq!(rig.lessor.remaining(7), None);
 }
 
-/// As logs of the first format have it; today such a proposal is refused before it is one.
+/// Logs of format 1 contain such entries. Today the proposal is rejected before it enters the log.
 #[test]
 fn only_the_leader_of_the_term_expires_leases() {
     let mut rig = Rig::new();
@@ -302,7 +302,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     rig.pass(Duration::from_secs(11));
     let expired = rig.lessor.scan();
     assert_eq!(expired, [ExpiredLease { id: 7, term: 1 }]);
-    // meanwhile somebody else led, and the proposal arrives in a later term.
+    // another member was leader meanwhile, and the proposal arrives in a later term.
     rig.at.term = 3;
     rig.apply(
         Operation::LeaseExpire,
@@ -311,7 +311,7 @@ fn only_the_leader_of_the_term_expires_leases() {
     );
     rig.end_batch();
     assert!(rig.lessor.remaining(7).is_some());
-    // The leader of term 3 counts from the full time on.
+    // The leader of term 3 restarts the full TTL.
     rig.machine.leadership_changed(Leadership { leader: 1, term: 2, is_leader: false });
     rig.machine.leadership_changed(Leadership { leader: 0x3e, term: 3, is_leader: true });
     assert!(!rig.lessor.is_primary(), "not before it has applied an entry of its term");
@@ -352,11 +352,11 @@ fn revocations_in_flight_are_bounded_and_all_complete() {
     assert_eq!(revoked, 40);
 }
 
-/// The others may know what it asks for.
+/// Other members may understand the entry.
 #[test]
 fn an_undecodable_entry_stops_the_member() {
     let cases: [(&'static [u8], &str); 3] = [
-        // A field that no etcd has, with a header.
+        // A header and a field that no etcd has.
         (b"\xba\x51\x00\xa2\x06\x02\x08\x07", "does not know (field 1303 of InternalRaftRequest)"),
         (b"\xa2\x06\x02\x08\x07", "it asks for nothing"),
         (b"\x22\xff", "holds no InternalRaftRequest"),
@@ -374,7 +374,7 @@ fn an_undecodable_entry_stops_the_member() {
     }
 }
 
-/// A replay ends there, so that the rest is applied with checkpoints in between.
+/// Replay pauses at that point, so that checkpoints run before the rest is applied.
 #[test]
 fn memory_is_full_until_a_checkpoint() {
     let mut rig = Rig::with_policy(CheckpointPolicy {
@@ -415,7 +415,7 @@ fn leases_and_members_survive_a_restart() {
     };
     assert!(rig.machine.is_valid_conf_change(&change));
     rig.machine.apply_conf_change(rig.at, change.clone(), b"voters".to_vec(), None);
-    assert!(!rig.machine.is_valid_conf_change(&change), "nobody joins twice");
+    assert!(!rig.machine.is_valid_conf_change(&change), "a member cannot be added twice");
     let attributes = Some(Attributes { name: "n".into(), client_urls: vec!["http://c".into()] });
     let announce = ClusterMemberAttrSetRequest { member_id: 0x3e, member_attributes: attributes };
     rig.apply(
@@ -456,13 +456,13 @@ fn physical_compaction_responds_after_records_are_removed() {
     let mut response = None;
     rig.maintain_until(|rig| {
         response =
-            rig.answers().pop().map(|(_, response)| (response, rig.machine.store().compaction_pending()));
+            rig.responses().pop().map(|(_, response)| (response, rig.machine.store().compaction_pending()));
         response.is_some()
     });
     let (response, pending) = response.unwrap();
     assert!(!pending);
     assert_eq!(CompactionResponse::decode(response.unwrap()).unwrap().header.unwrap().revision, 201);
-    // What HashKV will answer for this revision.
+    // The hash that HashKV returns for this revision.
     assert_eq!(rig.hashes.at(150), Some(before));
     assert_eq!(
         rig.propose(Operation::Compaction, &CompactionRequest { revision: 150, physical: false }),
@@ -483,19 +483,22 @@ fn responses_are_sent_after_the_state_is_published() {
     let calls = [rig.call(), rig.call()];
     for (call, key) in calls.into_iter().zip(["a", "b"]) {
         rig.apply(Operation::Put, &put(key, "1").encode_to_vec(), Some(Ticket::Call(call)));
-        assert!(rig.answers().is_empty() && rig.events().is_empty(), "nothing leaves before the batch ends");
+        assert!(
+            rig.responses().is_empty() && rig.events().is_empty(),
+            "nothing leaves before the batch ends"
+        );
         assert_eq!(rig.view().revision(), 1);
     }
-    // A refusal has nothing to wait for, and takes no answer along.
-    let refused = rig.call();
-    let waiter = rig.waiter(Ticket::Call(refused), Operation::Put);
+    // A rejection is sent immediately, without the pending responses.
+    let rejected = rig.call();
+    let waiter = rig.waiter(Ticket::Call(rejected), Operation::Put);
     rig.machine.reject(waiter, RejectReason::NoLeader);
-    assert_eq!(rig.answers(), [(refused, Err(grpc::NO_LEADER))]);
+    assert_eq!(rig.responses(), [(rejected, Err(grpc::NO_LEADER))]);
     assert_eq!(rig.end_batch().len(), 2);
     assert_eq!((rig.view().revision(), rig.events().len()), (3, 2));
 }
 
-/// What is applied while it is written may be lost with the power: nobody may see anything of it before the batch ends.
+/// An entry applied during its log write may be lost in a power cut, so it must stay invisible until the batch ends.
 #[test]
 fn applies_early_only_what_stays_invisible_until_published() {
     let compaction = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
@@ -504,7 +507,7 @@ fn applies_early_only_what_stays_invisible_until_published() {
     let cases = [
         (Operation::Put, put("b", "2").encode_to_vec(), true),
         (Operation::Txn, txn.encode_to_vec(), true),
-        // This may take long, and would pass for a disk that does.
+        // A range may be slow, which would look like a disk stall.
         (Operation::Txn, range.encode_to_vec(), false),
         (
             Operation::DeleteRange,
@@ -532,7 +535,7 @@ fn applies_early_only_what_stays_invisible_until_published() {
             let call = rig.call();
             rig.apply(operation, &request, Some(Ticket::Call(call)));
             assert_eq!((keys(&rig), rig.view().revision(), rig.lessor.list()), before, "{operation:?}");
-            assert!(rig.answers().is_empty() && rig.events().is_empty(), "{operation:?}");
+            assert!(rig.responses().is_empty() && rig.events().is_empty(), "{operation:?}");
             assert_eq!(rig.end_batch().len(), 1);
         }
     }
@@ -602,7 +605,7 @@ fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>
         }
         5..8 => {
             let request = txn(random, 2, &put, &end);
-            // What the front would have refused never reaches the log.
+            // A request that fails validation never reaches the log.
             match crate::kv::check_message(&request, 128) {
                 Ok(()) => (Operation::Txn, request.encode_to_vec()),
                 Err(_) => (Operation::Txn, TxnRequest::default().encode_to_vec()),
@@ -624,8 +627,8 @@ fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>
     }
 }
 
-/// Two members that get the same entries in different batches, one of them answering clients and compacting at once,
-/// the other neither, end the same.
+/// Members that get the same entries end in the same state, regardless of batching, waiting clients and the timing of
+/// compaction.
 #[test]
 fn same_entries_give_same_state_and_responses() {
     let rounds: u64 = std::env::var("GRAVEN_APPLY_SEEDS").map_or(8, |text| text.parse().unwrap());
@@ -657,7 +660,7 @@ fn same_entries_give_same_state_and_responses() {
             let view = rig.view();
             (view.revision(), view.compact_revision(), view.applied(), view.hash_all().unwrap())
         };
-        // A hash over what is left needs the same left.
+        // The hashes match only after all members have finished compacting.
         b.maintain_until(|rig| !rig.machine.store().compaction_pending());
         silent.maintain_until(|rig| !rig.machine.store().compaction_pending());
         for rig in [&mut a, &mut b, &mut silent] {

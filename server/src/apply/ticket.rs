@@ -1,4 +1,4 @@
-//! Who waits for a proposal.
+//! Identifies the local caller of a proposal.
 
 use std::time::Instant;
 
@@ -6,18 +6,18 @@ use front::grpc::CallId;
 
 use crate::metrics::Request;
 
-/// A local caller.
+/// The local caller of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ticket {
     /// A client's call.
     Call(CallId),
-    /// A client's call that is refused because this member is full, once the alarm about that has been raised.
+    /// A client's call that exceeds the quota. It fails after the NOSPACE alarm is applied.
     OverQuota(CallId),
-    /// A client's call that logs in with a password that was right: [`User::password_id`](crate::auth).
+    /// A client's login whose password was verified.
     Login {
         /// The call.
         call: CallId,
-        /// The password.
+        /// The id of the verified password, to detect a change before the apply.
         password: u64,
     },
     /// The member itself.
@@ -25,7 +25,7 @@ pub enum Ticket {
 }
 
 impl Ticket {
-    /// The call that waits for an answer of its own.
+    /// The call that waits for the response to this proposal.
     pub(crate) fn caller(self) -> Option<CallId> {
         match self {
             Ticket::Call(call) | Ticket::Login { call, .. } => Some(call),
@@ -34,26 +34,26 @@ impl Ticket {
     }
 }
 
-/// Proposals a member makes on its own.
+/// A proposal that the member makes on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InternalProposal {
     /// Revoke an expired lease.
     ExpireLease,
-    /// Whatever a task waits for under this id in [`TaskNotifier`](super::TaskNotifier).
+    /// A proposal that a task awaits under this id in [`TaskNotifier`](super::TaskNotifier).
     Awaited(u64),
-    /// Forget history.
+    /// An auto-compaction.
     Compact,
-    /// Raise the alarm that this member is full.
+    /// Activate the NOSPACE alarm for this member.
     NoSpace,
 }
 
-/// A local caller, with what is needed to say how long it had to wait.
+/// A local caller, with the data for its latency metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Waiter {
-    /// Who.
+    /// The caller.
     pub ticket: Ticket,
-    /// For what.
+    /// The kind of request.
     pub kind: Request,
-    /// Since when.
+    /// When the request arrived.
     pub since: Instant,
 }

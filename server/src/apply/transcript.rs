@@ -1,10 +1,10 @@
-//! Plays the scripts of `testscripts/{range,txn,lease}`: requests as text, and what comes out of them.
+//! Runs the transcripts in `testscripts/{range,txn,lease}`: requests as text, each followed by its result.
 //!
 //! ```text
 //! > txn if create a = 0; value b..c > x then put a 1; get a..; (if version z = 0 then del z) else get a
 //! ```
 //!
-//! `a..c` is a range, `a..` everything from `a` on. With UPDATE_TESTSCRIPTS set the answers are written anew.
+//! `a..c` is a range, `a..` all keys from `a`. Set `UPDATE_TESTSCRIPTS` to rewrite the results.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -25,7 +25,7 @@ use super::rig::{ProposalResult, Rig};
 use super::{InternalProposal, Ticket};
 use crate::kv::{Failure, Operation, append_range, check_delete, check_message, check_put, check_range};
 
-/// The words of a command, read one after the other.
+/// The tokens of a command.
 struct Tokens<'t> {
     words: std::iter::Peekable<std::vec::IntoIter<&'t str>>,
 }
@@ -58,7 +58,7 @@ impl<'t> Tokens<'t> {
         self.words.next_if(|next| *next == word).is_some()
     }
 
-    /// A word of the current operation: not one that ends it.
+    /// The next token, unless it ends the current operation.
     fn option(&mut self) -> Option<&'t str> {
         self.words.next_if(|next| !matches!(*next, ";" | ")" | "then" | "else"))
     }
@@ -196,7 +196,7 @@ fn show_kv(kv: &KeyValue) -> String {
 }
 
 fn revision(header: Option<&ResponseHeader>) -> i64 {
-    header.expect("every answer has a header").revision
+    header.expect("every response has a header").revision
 }
 
 fn show_range(out: &mut String, indent: &str, range: &RangeResponse) {
@@ -246,7 +246,7 @@ impl Player {
         operation: Operation,
         request: &impl Message,
     ) -> Result<R, Status> {
-        let response: ProposalResult = self.rig.propose(operation, request).expect("an answer");
+        let response: ProposalResult = self.rig.propose(operation, request).expect("a response");
         response.map(|message| R::decode(message).unwrap())
     }
 
@@ -353,7 +353,7 @@ impl Player {
     }
 }
 
-fn answers(script: &str) -> String {
+fn run_script(script: &str) -> String {
     let mut player = Player { rig: Rig::new() };
     let mut out = String::new();
     for line in script.lines() {
@@ -379,12 +379,12 @@ fn transcripts_match() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             let script = std::fs::read_to_string(&path).unwrap();
-            let answered = answers(&script);
+            let actual = run_script(&script);
             if update {
-                std::fs::write(&path, &answered).unwrap();
+                std::fs::write(&path, &actual).unwrap();
             }
-            let differs = answered.lines().zip(script.lines()).find(|(now, written)| now != written);
-            assert!(update || answered == script, "{}: (now, written) {differs:?}", path.display());
+            let differs = actual.lines().zip(script.lines()).find(|(now, written)| now != written);
+            assert!(update || actual == script, "{}: (now, written) {differs:?}", path.display());
             played += 1;
         }
         assert!(played > 0, "no scripts in {}", dir.display());

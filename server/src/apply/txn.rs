@@ -1,4 +1,4 @@
-//! Transactions that write.
+//! Applies transactions that write.
 
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
@@ -20,8 +20,8 @@ use crate::wire;
 const RESPONSE_PUT: u32 = 2;
 const RESPONSE_DELETE_RANGE: u32 = 3;
 
-/// Compares, validates the chosen way, then executes it. etcd does so in two transactions, one that reads and one
-/// that writes; both are counted.
+/// Evaluates the compares, validates the chosen branches, then executes them. etcd uses a read transaction and a write
+/// transaction for this, so the metrics count both.
 pub(super) fn execute(
     mut write: Write<'_>,
     txn: &Txn,
@@ -55,10 +55,10 @@ pub(super) fn execute(
     })
 }
 
-/// Everything that could be refused on the way, looked for before the first write.
+/// Finds every error that the chosen branches could return, before the first write.
 fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Result<(), Failure> {
-    // Deletes without an upper end, which the check of the request lets overlap with puts: a put that wants to keep the
-    // value of a key which such a delete removes before it is refused here. (etcd ends in a panic there.)
+    // Request validation lets a delete without an upper end overlap with puts. Reject a put that keeps the value of a
+    // key that such a delete removes first. (etcd panics in this case.)
     let mut open_ended: Vec<&DeleteRangeRequest> = Vec::new();
     for step in path.steps() {
         let Step::Run(op) = step else { continue };
@@ -80,8 +80,8 @@ fn check(start: Contents<'_>, path: &Path<'_>, counted: &mut Operations) -> Resu
     Ok(())
 }
 
-/// Executes all steps. By the first write it must come to its end, so that an answer which can't be sent is no failure:
-/// the status says so.
+/// Executes all steps. After the first write it must finish, so an oversized response is not a failure: it is returned
+/// as a status.
 fn run(
     write: &mut Write<'_>,
     path: &Path<'_>,
@@ -109,7 +109,7 @@ fn run(
             }
         };
         match op {
-            // Reading changes nothing: only for the member whose client waits.
+            // A range changes nothing, so only the member whose client waits runs it.
             Op::Range(range) => {
                 if let Some(out) = out.as_deref_mut() {
                     counted.ranges += 1;
@@ -118,7 +118,7 @@ fn run(
                     let appended =
                         out.response(RESPONSE_RANGE, |out| append_range(contents, range, &header, out));
                     match appended {
-                        // The range was checked before: only its size can be refused now.
+                        // The range was validated, so only its size can be rejected.
                         Err(Failure::Rejected(status)) => too_large = Some(status),
                         other => other?,
                     }
@@ -144,7 +144,7 @@ fn response_too_large() -> Status {
     Status::new(Code::ResourceExhausted, text)
 }
 
-/// Runs `body`, with a place for its response if there is one.
+/// Runs `body`, with a buffer for its response if a caller waits.
 fn response(
     out: Option<&mut Responses>,
     field: u32,

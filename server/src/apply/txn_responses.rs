@@ -1,8 +1,8 @@
-//! The responses of a transaction, put together as they come.
+//! Collects the responses of a transaction's operations.
 //!
-//! A nested transaction's response has its length in front, and so has each one around it. Written in place, every level
-//! would move all that is within it once more. So the responses of operations stand one after the other here, with marks
-//! where nested transactions begin and end, and are put into their envelopes at the end, each copied once.
+//! The response of a nested transaction has a length prefix, and so has each enclosing one. Writing them in place would
+//! move the inner bytes once for each level. So the responses of operations are stored back to back, with marks where
+//! nested transactions begin and end, and are wrapped at the end with one copy each.
 
 use bytes::{BufMut, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
@@ -19,7 +19,7 @@ pub(super) struct Responses {
     marks: Vec<Mark>,
 }
 
-/// The beginning or the end of a nested transaction's responses.
+/// The beginning or end of a nested transaction's responses.
 struct Mark {
     at: usize,
     kind: Kind,
@@ -29,7 +29,7 @@ struct Mark {
 enum Kind {
     Begin {
         succeeded: bool,
-        /// Bytes of the `TxnResponse`, once it is at its end.
+        /// The length of the `TxnResponse`; set by `measure`.
         length: usize,
     },
     End,
@@ -41,7 +41,7 @@ impl Responses {
         self.bytes.len()
     }
 
-    /// One `ResponseOp` around what `body` appends.
+    /// Wraps the message that `body` appends in a `ResponseOp`.
     pub(super) fn response(
         &mut self,
         field: u32,
@@ -50,7 +50,7 @@ impl Responses {
         wire::nested(&mut self.bytes, RESPONSES, |out| wire::nested(out, field, body))
     }
 
-    /// What follows belongs to a nested transaction, until its `end`.
+    /// Starts a nested transaction, which lasts until its `end`.
     pub(super) fn begin(&mut self, succeeded: bool) {
         self.marks.push(Mark { at: self.bytes.len(), kind: Kind::Begin { succeeded, length: 0 } });
     }
@@ -80,7 +80,7 @@ impl Responses {
         out.extend_from_slice(&self.bytes[done..]);
     }
 
-    /// Finds the length of every nested `TxnResponse`.
+    /// Computes the length of every nested `TxnResponse`.
     fn measure(&mut self) {
         let mut open: Vec<(usize, usize)> = Vec::new();
         let mut done = 0;
@@ -96,7 +96,7 @@ impl Responses {
                     open.push((at, EMPTY_HEADER + wire::int64_len(SUCCEEDED, i64::from(succeeded))));
                 }
                 Kind::End => {
-                    let (begin, whole) = open.pop().expect("what ends has begun");
+                    let (begin, whole) = open.pop().expect("the operation has begun");
                     if let Kind::Begin { length, .. } = &mut self.marks[begin].kind {
                         *length = whole;
                     }

@@ -1,47 +1,47 @@
-//! What a request is about to do.
+//! The permission that a request needs.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, DeleteRangeRequest, PutRequest, RangeRequest, WatchCreateRequest};
 
 use crate::kv::Txn;
 
-/// What a request touches.
+/// What a request accesses.
 #[derive(Clone, Copy, Debug)]
 pub enum Access<'r> {
     /// Reads keys.
     Range(&'r RangeRequest),
-    /// Reads keys as they change.
+    /// Watches keys.
     Watch(&'r WatchCreateRequest),
-    /// Writes a key, and reads it if it asks for the previous value.
+    /// Writes a key, and reads it if `prev_kv` is set.
     Put(&'r PutRequest),
-    /// Deletes keys, and reads them if it asks for the previous values.
+    /// Deletes keys, and reads them if `prev_kv` is set.
     DeleteRange(&'r DeleteRangeRequest),
-    /// Everything in both branches, at any depth, and every compare.
+    /// All compares and all operations of both branches, at any depth.
     Txn(&'r Txn),
     /// Writes every key attached to a lease.
     Attached(i64),
-    /// The same, and needs to be somebody though there is no key.
+    /// Like `Attached`, and needs authentication even if the lease has no keys.
     Lease(i64),
-    /// Needs to be somebody, and reads the names of the keys attached to a lease.
+    /// Needs authentication, and reads the keys attached to a lease.
     LeaseKeys(i64),
-    /// The same for every lease there is.
+    /// Like `LeaseKeys`, for every lease.
     AllLeases,
-    /// Needs to be somebody.
+    /// Needs authentication.
     Identity,
     /// Needs the root role.
     Admin,
-    /// Needs to be this user, or the root role.
+    /// Needs to be this user, or to have the root role.
     User(&'r str),
-    /// Needs this role, or that of root.
+    /// Needs this role or the root role.
     Role(&'r str),
-    /// Open to all, but not to a token that is not valid.
+    /// Needs no token, but rejects an invalid one.
     Guest,
-    /// Open to all.
+    /// Needs nothing.
     Open,
 }
 
 impl Access<'_> {
-    /// Anybody may look at alarms.
+    /// Any authenticated user may list alarms.
     pub(crate) fn alarm(request: &AlarmRequest) -> Access<'_> {
         if request.action == AlarmAction::Get as i32 { Access::Identity } else { Access::Admin }
     }

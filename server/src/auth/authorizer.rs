@@ -1,4 +1,4 @@
-//! Whoever sends a request, told by a token or a certificate, and whether they may do it.
+//! Identifies the caller of a request by token or certificate, and authorizes the request.
 
 use std::cell::LazyCell;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use engine::{Contents, Reader};
-use front::LogLimit;
+use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
 use ring::rand::SystemRandom;
@@ -23,36 +23,36 @@ use crate::config::{Auth, AuthTokens};
 use crate::kv::{Failure, Header};
 use crate::lease::Clock;
 
-/// Letters in front of a token's index: 136 bits.
+/// The random letters before a token's index: 136 bits.
 const PREFIX_LETTERS: usize = 24;
 
-/// Letters in etcd's. A shorter word could be guessed.
+/// The length of etcd's prefix. A shorter one could be guessed.
 const MIN_LETTERS: usize = 16;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Who may do what, as every thread finds it. Apply publishes the rules, and only what is behind an atomic pointer is
-/// looked at for a request.
+/// Authenticates and authorizes requests on any thread. Apply publishes the policy, and a request reads it through an
+/// atomic pointer.
 pub struct Authorizer {
     is_on: AtomicBool,
     revocations: AtomicU64,
-    /// Of the rules, and never behind them.
+    /// The policy's auth revision. It is stored first, so it never lags behind the policy.
     revision: AtomicU64,
     policy: ArcSwap<AuthPolicy>,
     kind: Kind,
     tokens: Tokens,
-    rejections: LogLimit,
+    rejections: LogRateLimiter,
     pub(crate) passwords: Passwords,
 }
 
 enum Kind {
     Simple,
     Jwt(Box<Jwt>),
-    /// Nobody can log in, and no token is valid.
+    /// Logins fail, and no token is valid.
     None,
 }
 
-/// What the front end knows of who sends a request.
+/// The token and certificate name that came with a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Credentials<'a> {
     metadata: &'a Metadata,
@@ -62,13 +62,13 @@ pub struct Credentials<'a> {
 }
 
 impl<'a> Credentials<'a> {
-    /// Whoever makes this call.
+    /// The credentials of a call.
     pub fn of(call: &Call<'a>) -> Credentials<'a> {
         let Call { metadata, common_name, id, now, .. } = *call;
         Credentials { metadata, common_name, at: id.loop_id(), now }
     }
 
-    /// Whoever makes calls of their own on behalf of `metadata`.
+    /// Credentials for requests made on behalf of `metadata`.
     pub fn new(
         metadata: &'a Metadata,
         common_name: Option<&'a str>,
@@ -79,7 +79,7 @@ impl<'a> Credentials<'a> {
     }
 }
 
-/// Somebody who was let in. Nobody in particular where it does not matter who they are.
+/// An admitted caller. Anonymous if the request needed no authorization.
 #[derive(Clone, Debug, Default)]
 pub struct Caller(Option<Identified>);
 
@@ -92,9 +92,9 @@ struct Identified {
 #[derive(Clone, Debug)]
 enum Evidence {
     Token(Arc<TokenHandle>),
-    /// That of a certificate, or the member's own.
+    /// The common name of a certificate, or root for the member itself.
     Name(Arc<str>),
-    /// They were asked and showed none, which is enough for an empty transaction.
+    /// The caller presented no credentials, which is enough for an empty transaction.
     Nothing,
 }
 
@@ -109,12 +109,11 @@ impl Caller {
         Principal { name, revision: *revision }
     }
 
-    /// Whether it is known who they are.
     pub(crate) fn is_authenticated(&self) -> bool {
         self.0.as_ref().is_some_and(|known| !matches!(known.by, Evidence::Nothing))
     }
 
-    /// What the log says of them.
+    /// The header of the caller's proposal.
     pub(crate) fn header(&self, id: u64) -> Header<'_> {
         let Principal { name, revision } = self.principal();
         Header { id, username: name, auth_revision: revision }
@@ -122,7 +121,7 @@ impl Caller {
 }
 
 impl Authorizer {
-    /// With authentication off until rules are published. Reads the keys of tokens that are signed.
+    /// Loads the JWT keys, if any. Authentication is disabled until a policy is published.
     pub fn new(config: &Auth, loops: usize, clock: Clock) -> Result<Authorizer, KeyError> {
         let kind = match &config.tokens {
             AuthTokens::Simple => Kind::Simple,
@@ -135,18 +134,19 @@ impl Authorizer {
             revision: AtomicU64::new(AuthPolicy::default().revision),
             policy: ArcSwap::default(),
             kind,
-            rejections: LogLimit::default(),
+            rejections: LogRateLimiter::default(),
             tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
             passwords: Passwords::new(config.bcrypt_cost, clock),
         })
     }
 
-    /// The newest rules.
+    /// The current policy.
     pub(crate) fn policy(&self) -> Arc<AuthPolicy> {
         self.policy.load_full()
     }
 
-    /// From here on these hold. True if somebody may have lost a right: who reads all the time has to be asked again.
+    /// Publishes a policy. Returns true if a permission may have been revoked, so that open streams must be authorized
+    /// again.
     pub(crate) fn publish(&self, policy: Arc<AuthPolicy>) -> bool {
         let (is_on, revocations) = (policy.enabled, policy.revocations);
         self.revision.store(policy.revision, Ordering::Release);
@@ -155,12 +155,12 @@ impl Authorizer {
         self.revocations.swap(revocations, Ordering::Release) != revocations
     }
 
-    /// Changes whenever somebody may have lost a right.
+    /// A counter that changes whenever a permission may have been revoked.
     pub(crate) fn revocations(&self) -> u64 {
         self.revocations.load(Ordering::Acquire)
     }
 
-    /// Lets a request in, or says why not.
+    /// Authenticates and authorizes a request.
     pub(crate) fn admit(
         &self,
         credentials: Credentials<'_>,
@@ -177,7 +177,7 @@ impl Authorizer {
         Ok(caller)
     }
 
-    /// Logs that `admit` has refused a request for good.
+    /// Logs a final rejection by `admit`, with a rate limit.
     pub(crate) fn log_denial(
         &self,
         credentials: Credentials<'_>,
@@ -185,15 +185,15 @@ impl Authorizer {
         from: Option<IpAddr>,
         why: &Status,
     ) {
-        let Some(untold) = self.rejections.line(credentials.now) else { return };
+        let Some(suppressed) = self.rejections.allow_line(credentials.now) else { return };
         let caller = self.identify(&self.policy.load(), credentials).unwrap_or_default();
         let remote_addr = from.map(|from| from.to_string()).unwrap_or_default();
         let cause = why.message.trim_start_matches("etcdserver: ");
-        tracing::warn!(user = caller.principal().name, method, remote_addr, untold, "{cause}");
+        tracing::warn!(user = caller.principal().name, method, remote_addr, untold = suppressed, "{cause}");
     }
 
-    /// Whether what somebody was let in for would be granted again. That a token has grown old meanwhile takes nothing away;
-    /// that it was taken back does.
+    /// Whether an admitted caller still has a permission. A token that has expired since is still accepted, but a
+    /// revoked one is not.
     pub(crate) fn recheck(
         &self,
         caller: &Caller,
@@ -218,20 +218,20 @@ impl Authorizer {
         policy.authorize(principal, access, &|| view.contents())
     }
 
-    /// To be asked when an answer is ready: what was read may be newer than the rules under which it was allowed.
+    /// Call this when a read's response is ready: the data may be newer than the policy that allowed the read.
     pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
         match &caller.0 {
             Some(Identified { by: Evidence::Nothing, .. }) => Ok(()),
             Some(known) if known.revision != self.revision.load(Ordering::Acquire) => {
                 Err(grpc::AUTH_OLD_REVISION)
             }
-            // Let in by a member that had yet to learn that it matters who asks.
+            // The request was admitted before this member had applied the enabling of authentication.
             None if self.is_on.load(Ordering::Acquire) => Err(grpc::USER_EMPTY),
             _ => Ok(()),
         }
     }
 
-    /// The member itself, for what it does on its own.
+    /// The caller for the member's own proposals.
     pub(crate) fn own(&self) -> Caller {
         if !self.is_on.load(Ordering::Acquire) {
             return Caller::default();
@@ -240,7 +240,7 @@ impl Authorizer {
         Caller(Some(Identified { by: Evidence::Name(policy.name(ROOT)), revision: policy.revision }))
     }
 
-    /// A token says who somebody is, and else a certificate: never both.
+    /// Identifies the caller by token, or by certificate if there is no token.
     fn identify(&self, policy: &AuthPolicy, credentials: Credentials<'_>) -> Result<Caller, Status> {
         let Credentials { metadata, common_name, at, now } = credentials;
         if let Some(text) = metadata.token() {
@@ -252,13 +252,13 @@ impl Authorizer {
             let revision = handle.0.revision.unwrap_or(policy.revision);
             return Ok(Caller(Some(Identified { by: Evidence::Token(handle), revision })));
         }
-        // The gateway's own certificate says nothing of whoever sent the request through it.
+        // The gateway's own certificate does not identify the client behind it.
         let name = common_name.filter(|_| !metadata.from_gateway());
         let by = name.map_or(Evidence::Nothing, |name| Evidence::Name(policy.name(name)));
         Ok(Caller(Some(Identified { by, revision: policy.revision })))
     }
 
-    /// What a login begins with, if tokens are given out through the log.
+    /// A random prefix for a simple token; `None` if tokens do not go through the log.
     pub(crate) fn token_prefix(&self) -> Option<String> {
         match self.kind {
             Kind::Simple => Some(random_letters()),
@@ -266,7 +266,7 @@ impl Authorizer {
         }
     }
 
-    /// A token that needs no log: it says everything itself.
+    /// Signs a JWT, which needs no log entry.
     pub(crate) fn sign(&self, user: &str, revision: u64) -> Result<String, Status> {
         match &self.kind {
             Kind::Jwt(jwt) => jwt.sign(user, revision),
@@ -274,7 +274,7 @@ impl Authorizer {
         }
     }
 
-    /// A user has logged in with the entry of this index. All members give out the same token.
+    /// Registers the simple token of a login at this index. All members compute the same token.
     pub(crate) fn assign(&self, prefix: &str, index: u64, user: &str) -> String {
         let token = format!("{prefix}.{index}");
         if matches!(self.kind, Kind::Simple) && prefix.len() >= MIN_LETTERS {
@@ -283,29 +283,27 @@ impl Authorizer {
         token
     }
 
-    /// Takes back the tokens of a user.
     pub(crate) fn invalidate_tokens_of(&self, user: &str) {
         self.tokens.revoke_user(user);
     }
 
-    /// Takes back all tokens.
     pub(crate) fn invalidate_all_tokens(&self) {
         self.tokens.revoke_all();
     }
 
-    /// Forgets what has ended, now and then.
+    /// Removes expired tokens and login failures. Call it periodically.
     pub(crate) fn sweep(&self) {
         self.tokens.sweep();
         self.passwords.sweep();
     }
 }
 
-/// Each letter as likely as any other.
+/// Uniformly distributed letters.
 fn random_letters() -> String {
     let mut letters = String::with_capacity(PREFIX_LETTERS);
     while letters.len() < PREFIX_LETTERS {
         let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
-        let bytes = random.expect("the system has random numbers").expose();
+        let bytes = random.expect("the system provides random bytes").expose();
         let fair = bytes.iter().map(|byte| usize::from(*byte)).filter(|byte| *byte < 4 * LETTERS.len());
         let missing = PREFIX_LETTERS - letters.len();
         letters.extend(fair.take(missing).map(|byte| char::from(LETTERS[byte % LETTERS.len()])));
@@ -313,7 +311,7 @@ fn random_letters() -> String {
     letters
 }
 
-/// Decides for the state machine, on a store that nobody sees yet.
+/// Authorizes an entry during apply, against the unpublished store.
 pub(crate) fn authorize(
     policy: &AuthPolicy,
     header: Header<'_>,

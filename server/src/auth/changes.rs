@@ -1,6 +1,6 @@
-//! Users and roles as the log changes them: what etcd refuses, what it stores, and when the revision rises.
+//! Changes of users and roles, with etcd's errors, stored records and auth revisions.
 //!
-//! Everything that can be refused is refused before the first write. The store holds etcd's records under etcd's keys.
+//! All validation happens before the first write. The store has etcd's records under etcd's keys.
 
 use std::sync::Arc;
 
@@ -21,22 +21,21 @@ use super::passwords::NO_PASSWORD_USER;
 use super::policy::{AuthPolicy, ENABLED, REVISION, ROOT, User};
 use crate::kv::{Failure, go_sort};
 
-/// Longest name of a user or a role: etcd's file takes no longer keys, and its members end where one is tried.
+/// The maximum length of a user or role name. bbolt accepts no longer key, and an etcd member crashes on one.
 const MAX_NAME_BYTES: usize = 32 << 10;
 
-/// Most bytes of what belongs to one name.
+/// The maximum size of a user's or role's record.
 const MAX_RECORD_BYTES: usize = 32 << 20;
 
 const _: () = assert!(MAX_RECORD_BYTES < engine::MAX_PUT_BYTES);
 
-/// The rules and the store that they are kept in, for one change.
+/// One change of the policy and of its stored form.
 pub(crate) struct Change<'s> {
     pub(crate) policy: &'s mut AuthPolicy,
     pub(crate) store: &'s mut Store,
 }
 
 impl Change<'_> {
-    /// Requests have to say who they are from here on.
     pub(crate) fn enable(&mut self) -> Result<(), Failure> {
         if self.policy.enabled {
             return Ok(());
@@ -51,7 +50,7 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Everybody may do everything. True if that was not so.
+    /// Returns whether authentication was enabled before.
     pub(crate) fn disable(&mut self) -> Result<bool, Failure> {
         if !self.policy.enabled {
             return Ok(false);
@@ -140,7 +139,7 @@ impl Change<'_> {
         self.bump_revision()
     }
 
-    /// Takes it from whoever holds it, too.
+    /// Also revokes the role from all users.
     pub(crate) fn delete_role(&mut self, name: &str) -> Result<(), Failure> {
         if self.policy.enabled && name == ROOT {
             return Err(grpc::INVALID_AUTH_MGMT.into());
@@ -165,7 +164,8 @@ impl Change<'_> {
             return Err(grpc::INVALID_AUTH_MGMT.into());
         }
         let mut role = self.role(&request.name)?;
-        // etcd looks only at the first permission of that key, so that a range may be held twice. Members must agree on it.
+        // etcd checks only the first permission with this key, so a range can appear twice. All members must do the
+        // same.
         match role.key_permission.iter_mut().find(|held| held.key == granted.key) {
             Some(held) if held.range_end == granted.range_end => held.perm_type = granted.perm_type,
             _ => {
@@ -193,7 +193,7 @@ impl Change<'_> {
         self.policy.roles.get(name).map(|role| authpb::Role::clone(role)).ok_or(grpc::ROLE_NOT_FOUND)
     }
 
-    /// Whoever holds it may do something else from here on.
+    /// Stores a role, and clears the merged permissions of its users.
     fn change_role(&mut self, role: authpb::Role) -> Result<(), Failure> {
         let name = String::from_utf8_lossy(&role.name).into_owned();
         self.put_role(role)?;
@@ -223,14 +223,14 @@ impl Change<'_> {
         Ok(self.store.system_put(bucket, &name_key(name), &record.encode_to_vec())?)
     }
 
-    /// What was decided under the revision before has to be decided again.
+    /// Requests that were authorized at the previous revision must be authorized again.
     fn bump_revision(&mut self) -> Result<(), Failure> {
         self.policy.revision += 1;
         self.store.system_put(SystemBucket::Auth, REVISION, &self.policy.revision.to_be_bytes())?;
         Ok(())
     }
 
-    /// The same, and somebody may have lost a right.
+    /// Like `bump_revision`, for a change that may revoke a permission.
     fn bump_revision_and_revocations(&mut self) -> Result<(), Failure> {
         self.policy.revocations += 1;
         self.bump_revision()
@@ -242,7 +242,7 @@ fn without(user: &User, role: &str) -> User {
     user.with_roles(left.cloned().collect())
 }
 
-/// The hash as it is stored: none for whoever has no password.
+/// The stored hash; empty for a user without a password.
 fn password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
     if options.no_password {
         return Ok(Bytes::new());
@@ -250,7 +250,7 @@ fn password(options: UserAddOptions, hashed: &str) -> Result<Bytes, Status> {
     STANDARD.decode(hashed).map(Bytes::from).map_err(|_| NO_PASSWORD_USER)
 }
 
-/// Whether a permission is about any key at all.
+/// Whether a permission covers at least one key.
 fn names_keys(granted: &Permission) -> bool {
     let Permission { key, range_end, .. } = granted;
     !key.is_empty() && (range_end.is_empty() || range_end[..] == b"\0"[..] || key < range_end)

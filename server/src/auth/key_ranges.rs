@@ -1,4 +1,4 @@
-//! Sets of keys that somebody may touch, merged from whatever was granted.
+//! Sets of keys, merged from the ranges of permissions.
 
 mod tree;
 
@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use tree::Tree;
 
-/// The end that means every key from the first one on.
+/// The range end that means "all keys from the start key".
 const FROM_KEY: &[u8] = b"\0";
 
-/// Keys from `first` to before `end`, or all from `first` on.
+/// The keys from `first` up to but excluding `end`; unbounded if `end` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyInterval {
     first: Bytes,
@@ -18,13 +18,13 @@ struct KeyInterval {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyRanges {
-    /// In order, and no two touch: what is granted in pieces is asked for as a whole.
+    /// Sorted, and neither overlapping nor adjacent, so that a request may span several permissions.
     merged: Vec<KeyInterval>,
     as_granted: Tree,
 }
 
 impl KeyRanges {
-    /// From keys and range ends as etcd writes them, in the order of the roles and their permissions.
+    /// Merges etcd's (key, range end) pairs, given in the order of the roles and their permissions.
     pub(super) fn merge(granted: impl Iterator<Item = (Bytes, Bytes)>) -> KeyRanges {
         let mut all: Vec<KeyInterval> =
             granted.map(|(key, range_end)| KeyInterval::new(key, &range_end)).collect();
@@ -45,7 +45,7 @@ impl KeyRanges {
         KeyRanges { merged, as_granted }
     }
 
-    /// Whether all that the range names is in here.
+    /// Whether the set contains the whole range.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let after = self.merged.partition_point(|span| span.first[..] <= *key);
         let Some(span) = after.checked_sub(1).map(|at| &self.merged[at]) else { return false };
@@ -97,7 +97,7 @@ mod tests {
             ("x\0\0", "", false),
             ("m", "\0", false),
             ("", "a", false),
-            // Nothing, asked for where something was granted and elsewhere.
+            // Empty ranges, inside and outside the granted ones.
             ("o", "n", true),
             ("o", "b", false),
             ("g", "f", false),
@@ -114,7 +114,7 @@ mod tests {
             (&[low, high][..], true),
             (&[high, middle][..], true),
             (&[middle, high][..], false),
-            // One rotation, and two, make `middle` the root.
+            // One and two rotations make `middle` the root.
             (&[low, middle, high][..], false),
             (&[high, low, middle][..], false),
         ] {

@@ -1,12 +1,11 @@
-//! How often passwords may be guessed.
+//! Rate-limits failed logins.
 //!
-//! A password that nobody has logged in with is compared with a slow hash, which costs the member time and gives whoever
-//! guesses a chance. So wrong ones are counted, for the user who was named and for the address that they came from. Each
-//! is forgiven after a while; who has used up what is let pass is refused at once until then. An address has less than a
-//! user, so that one alone can't keep others from logging in as that user for the first time. Whoever is known already
-//! does not come here (`cache.rs`).
+//! A password that is not cached (`password_cache.rs`) is compared with a slow hash, which costs CPU time and gives an
+//! attacker one guess. So failures are counted for each user and each source address, and expire over time. While a
+//! budget is exhausted, logins are rejected immediately. An address refills more slowly than a user, so that one
+//! address cannot block a user's first login from elsewhere.
 //!
-//! The same password of the same user is compared once, however many ask at the same time, and a right one costs nothing.
+//! Concurrent logins with the same user and password share one comparison, and a successful login uses no budget.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -16,34 +15,34 @@ use std::time::{Duration, Instant};
 
 use front::grpc::CallId;
 
-/// Somebody who waits for the verdict on a password.
+/// A call that waits for a password to be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoginWaiter {
     pub(crate) call: CallId,
     pub(crate) since: Instant,
 }
 
-/// What was guessed, of whom, and from where.
+/// A login's user, source address and password.
 #[derive(Clone, Debug)]
 pub(super) struct LoginAttempt {
     pub(super) user: Arc<str>,
     pub(super) from: Option<IpAddr>,
-    /// Another user or another password has another one.
+    /// A keyed hash of the user and the password.
     pub(super) fingerprint: [u8; 32],
 }
 
-/// What becomes of one who wants to log in with a password that isn't known to be right.
+/// The limiter's decision for a password that is not cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoginDecision {
-    /// The password is to be compared now.
+    /// Verify the password now.
     First,
-    /// Somebody else's is, and it is the same.
+    /// The same password is already being verified.
     Joined,
-    /// There were too many wrong ones.
+    /// There were too many failures.
     Rejected,
 }
 
-/// How many wrong guesses are let pass, and how long it takes to forgive one.
+/// The burst of failures allowed, and the time in which one expires.
 #[derive(Clone, Copy)]
 struct RateLimit {
     max: u32,
@@ -53,10 +52,10 @@ struct RateLimit {
 const PER_USER: RateLimit = RateLimit { max: 10, each: Duration::from_millis(100) };
 const PER_ADDRESS: RateLimit = RateLimit { max: 20, each: Duration::from_millis(200) };
 
-/// What is known of a user or an address.
+/// The state of one user or address.
 #[derive(Clone, Copy)]
 struct Record {
-    /// When all wrong guesses are forgiven.
+    /// When all its failures have expired.
     refilled_at: Instant,
     in_flight: u32,
 }
@@ -71,14 +70,14 @@ impl<K: Eq + Hash> Records<K> {
         Records { limit, known: HashMap::new() }
     }
 
-    /// Wrong guesses that are not forgiven, and those that nobody has looked at yet.
+    /// The unexpired failures, and the attempts in flight.
     fn count(&self, key: &K, now: Instant) -> (u32, u32) {
         let Some(record) = self.known.get(key) else { return (0, 0) };
         let left = record.refilled_at.saturating_duration_since(now).as_micros();
         (left.div_ceil(self.limit.each.as_micros()) as u32, record.in_flight)
     }
 
-    /// Whoever was not wrong lately may ask as many as they like: a host whose users all log in when it starts, say.
+    /// Without recent failures there is no limit, for example for a host whose users all log in at boot.
     fn admits(&self, key: &K, now: Instant) -> bool {
         let (wrong, in_flight) = self.count(key, now);
         wrong == 0 || wrong + in_flight < self.limit.max
@@ -93,7 +92,7 @@ impl<K: Eq + Hash> Records<K> {
     }
 
     fn end(&mut self, key: &K, wrong_at: Option<Instant>) {
-        let record = self.known.get_mut(key).expect("it stays while a guess is under way");
+        let record = self.known.get_mut(key).expect("the entry stays while a login is in flight");
         record.in_flight -= 1;
         if let Some(now) = wrong_at {
             record.refilled_at = record.refilled_at.max(now) + self.limit.each;
@@ -105,7 +104,7 @@ impl<K: Eq + Hash> Records<K> {
     }
 }
 
-/// All guesses of a member.
+/// The login budgets of all users and addresses.
 pub(super) struct LoginLimiter(Mutex<State>);
 
 struct State {
@@ -129,7 +128,7 @@ impl LoginLimiter {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whoever isn't refused hears the verdict: `end` returns them.
+    /// Starts an attempt. Unless it is rejected, `end` returns the waiter.
     pub(super) fn begin(&self, attempt: &LoginAttempt, waiting: LoginWaiter, now: Instant) -> LoginDecision {
         let (LoginAttempt { user, fingerprint, .. }, from) = (attempt, attempt.source());
         let State { users, addresses, in_flight } = &mut *self.state();
@@ -146,13 +145,13 @@ impl LoginLimiter {
         LoginDecision::First
     }
 
-    /// Whether guesses that were looked at since `begin` have used up what is let pass.
+    /// Whether failures since `begin` have exhausted a budget.
     pub(super) fn is_exhausted(&self, attempt: &LoginAttempt, now: Instant) -> bool {
         let state = self.state();
         state.users.is_exhausted(&attempt.user, now) || state.addresses.is_exhausted(&attempt.source(), now)
     }
 
-    /// The verdict is there, or there will be none. Returns all who wait for it.
+    /// Ends an attempt, with the time of its failure if it failed. Returns all its waiters.
     pub(super) fn end(&self, attempt: &LoginAttempt, wrong_at: Option<Instant>) -> Vec<LoginWaiter> {
         let State { users, addresses, in_flight } = &mut *self.state();
         users.end(&attempt.user, wrong_at);
@@ -160,7 +159,7 @@ impl LoginLimiter {
         in_flight.remove(&attempt.fingerprint).unwrap_or_default()
     }
 
-    /// Forgets what is forgiven, now and then.
+    /// Removes expired records. Call it periodically.
     pub(super) fn sweep(&self, now: Instant) {
         let State { users, addresses, .. } = &mut *self.state();
         users.forget(now);
@@ -169,7 +168,7 @@ impl LoginLimiter {
 }
 
 impl LoginAttempt {
-    /// Of IPv6 whoever has one address has all of its network.
+    /// An IPv6 host controls its whole /64 network.
     pub(super) fn source(&self) -> Option<IpAddr> {
         self.from.map(|from| match from {
             IpAddr::V4(_) => from,
@@ -192,10 +191,10 @@ mod tests {
     }
 
     fn waiting(since: Instant) -> LoginWaiter {
-        LoginWaiter { call: CallId::nobody(), since }
+        LoginWaiter { call: CallId::none(), since }
     }
 
-    /// Offers a wrong password, and says whether it was compared.
+    /// Tries a wrong password, and returns whether it was compared.
     fn is_compared(limiter: &LoginLimiter, attempt: &LoginAttempt, now: Instant) -> bool {
         let decision = limiter.begin(attempt, waiting(now), now);
         if decision == LoginDecision::First {
@@ -205,7 +204,7 @@ mod tests {
         decision == LoginDecision::First
     }
 
-    /// A million in ten seconds, from one address and from a hundred.
+    /// A million attempts in ten seconds, from one address and from a hundred.
     #[test]
     fn s18_checks_ten_wrong_passwords_a_second() {
         for (addresses, max) in [(1, 20 + 10 * 5), (100, 10 + 10 * 10)] {
@@ -216,7 +215,7 @@ mod tests {
             });
             let compared = compared.count();
             assert!((max - 2..=max).contains(&compared), "{compared} of {max} from {addresses}");
-            // Others are not held up, and nothing is remembered for long.
+            // Other users are not limited, and the records expire.
             assert!(is_compared(&limiter, &attempt("alice", 200, 0), started + 10 * SECOND));
             limiter.sweep(started + 20 * SECOND);
             let state = limiter.state();
@@ -224,7 +223,6 @@ mod tests {
         }
     }
 
-    /// One address alone leaves room for others who say they are the same user.
     #[test]
     fn s18_one_address_cannot_lock_a_user_out() {
         let (limiter, started) = (LoginLimiter::default(), Instant::now());
@@ -239,7 +237,7 @@ mod tests {
     #[test]
     fn the_same_password_is_compared_once() {
         let (limiter, now) = (LoginLimiter::default(), Instant::now());
-        // Somebody was wrong, so that not everything is let pass.
+        // One failure turns the limit on.
         is_compared(&limiter, &attempt("root", 1, 0), now);
         let right = attempt("root", 1, 1);
         let decisions: Vec<LoginDecision> =
@@ -250,7 +248,7 @@ mod tests {
         assert_eq!(limiter.state().users.count(&"root".into(), now), (1, 0), "a right one costs nothing");
     }
 
-    /// Whoever was not wrong lately may ask as many as they like, but not for long.
+    /// Without recent failures a whole burst is admitted, but only ten failures are compared.
     #[test]
     fn a_burst_is_limited_once_attempts_fail() {
         let (limiter, now) = (LoginLimiter::default(), Instant::now());

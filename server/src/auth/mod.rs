@@ -1,16 +1,16 @@
-//! May this caller do that? One answer, for every request before its handler sees it, and again when it is applied.
+//! Authentication and authorization. Every request is authorized before its handler runs, and again when it is applied.
 //!
 //! ```text
-//!   a request ── Rights::admit ── who is it?     tokens (simple, jwt), or the name in a certificate
-//!                             └── may they?      Rules::decide, on the published rules
-//!   an entry  ── auth::decide ─── may they still?  the same, on the rules as the log has changed them so far
+//!   request ── Authorizer::admit ─┬─ authenticate   a token (simple or JWT), or a certificate's common name
+//!                                 └─ authorize      against the published `AuthPolicy`
+//!   entry   ── apply ─────────────── authorize      again, against the policy at that log index
 //! ```
 //!
-//! What a request is about to do is an [`Access`], and what a user may touch is merged from all of their roles (`ranges`).
-//! Whatever changes users and roles goes through the log (`changes`). A request that was let in under rules which have
-//! changed since is refused when it is applied, on every member alike: the log says who asked, and under which revision.
+//! An [`Access`] describes what a request needs. A user's permissions are merged from all roles (`key_ranges`). Changes
+//! of users and roles go through the log (`changes`). A request that was admitted under an older policy is rejected
+//! during apply, on all members alike, because its entry names the user and the auth revision.
 //!
-//! While authentication is off none of this is looked at.
+//! Nothing is checked while authentication is disabled.
 
 mod access;
 mod authorizer;

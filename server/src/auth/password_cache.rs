@@ -1,8 +1,8 @@
-//! A password that was right before is recognized without the slow hash. That must not help anybody to guess faster.
+//! Recognizes a verified password without the slow hash, but without letting an attacker guess faster.
 //!
-//! So another password closes the shortcut for a moment, and the right one then waits for its turn like any guess
-//! (`limiter.rs`). It is closed separately for each address that the user has logged in from, and for all others together:
-//! strangers can't keep the user out.
+//! A wrong password disables the cache briefly, so the right one is then rate-limited like any guess
+//! (`login_limiter.rs`). It is disabled separately for each address that the user has logged in from, and for all other
+//! addresses together. So an attacker elsewhere cannot lock the user out.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,21 +14,21 @@ use super::login_limiter::LoginAttempt;
 
 const BYPASS_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
-/// With more addresses than this, all are forgotten and learned again.
+/// With more addresses than this, the list is cleared.
 const MAX_ADDRESSES: usize = 4096;
 
-/// For one password of one user.
+/// The cache for one user's current password.
 #[derive(Debug, Default)]
 pub(super) struct PasswordCache {
-    /// Of the guess that was right.
+    /// The fingerprint of the verified password.
     fingerprint: Option<[u8; 32]>,
-    /// From when on it is open for each address that has logged in.
+    /// For each address that has logged in: when the cache is enabled again.
     known_addresses: HashMap<Option<IpAddr>, Option<Instant>>,
     other_addresses: Option<Instant>,
 }
 
 impl PasswordCache {
-    /// The guess was right.
+    /// Records a successful login.
     pub(super) fn learn(&mut self, attempt: &LoginAttempt) {
         self.fingerprint = Some(attempt.fingerprint);
         if self.known_addresses.len() > MAX_ADDRESSES {
@@ -37,7 +37,7 @@ impl PasswordCache {
         self.known_addresses.entry(attempt.source()).or_default();
     }
 
-    /// Whether the guess is right, and whoever made it may know that at once.
+    /// Whether the password is right and the cache is enabled for its address.
     pub(super) fn accepts(&mut self, attempt: &LoginAttempt, now: Instant) -> bool {
         let Some(fingerprint) = self.fingerprint else { return false };
         let opens = self.known_addresses.get_mut(&attempt.source()).unwrap_or(&mut self.other_addresses);

@@ -1,7 +1,7 @@
-//! Passwords: hashed and checked on threads of their own, as many at a time as leave room for everything else.
+//! Hashes and verifies passwords on a thread pool, which leaves cores free for requests.
 //!
-//! A hash is made to be slow. Whoever has logged in before is known again by a fast one, which is kept in memory only and
-//! as long as the password stands; its key is made anew by each process.
+//! bcrypt is slow by design. A password that was verified once is recognized by a fast keyed hash. That hash stays in
+//! memory until the password changes, and each process generates its own key.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,27 +18,27 @@ use super::policy::{AuthPolicy, User};
 use super::thread_pool::ThreadPool;
 use crate::lease::Clock;
 
-/// Longest password that the hash can tell from others, as in etcd.
+/// bcrypt ignores bytes beyond this length, so longer passwords are rejected, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
 
-/// What is refused of a new password before anybody asks who wants it.
+/// Validates a new password. This happens before authorization.
 pub(crate) fn check_password(password: &str) -> Result<(), Status> {
     if password.len() > MAX_PASSWORD_BYTES { Err(TOO_LONG) } else { Ok(()) }
 }
 
 const TOO_LONG: Status = Status::fixed(Code::Unknown, "bcrypt: password length exceeds 72 bytes");
 
-/// What somebody hears who logs in as a user without a password, and whoever sets one with a hash that is none.
+/// The error for logging in as a user without a password, and for setting a hash that is not base64.
 pub(super) const NO_PASSWORD_USER: Status =
     Status::fixed(Code::Unknown, "auth: authentication failed, password was given for no password user");
 
-/// So much of a name that nobody has is written into the log.
+/// The name of an unknown user is truncated to this length for logging.
 const MAX_UNKNOWN_NAME_CHARS: usize = 64;
 
-/// What is remembered of one password of one user.
+/// The in-memory state of one user's current password.
 #[derive(Debug)]
 pub(super) struct PasswordState {
-    /// No other password of this process has it.
+    /// Unique within the process.
     number: u64,
     cache: Mutex<PasswordCache>,
 }
@@ -51,7 +51,7 @@ impl Default for PasswordState {
 }
 
 impl User {
-    /// Names the password that the user has now.
+    /// Identifies the user's current password.
     pub(crate) fn password_id(&self) -> u64 {
         self.password_state.number
     }
@@ -61,7 +61,7 @@ impl User {
     }
 }
 
-/// Who somebody says they are, and the password that is to prove it.
+/// A user name and a password to verify.
 pub(crate) struct LoginRequest {
     user: Option<Arc<User>>,
     password: Box<[u8]>,
@@ -69,7 +69,7 @@ pub(crate) struct LoginRequest {
 }
 
 impl LoginRequest {
-    /// Whose name it is. Cut short if it is nobody's.
+    /// The user name; truncated if the user does not exist.
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.attempt.user
     }
@@ -80,13 +80,13 @@ impl LoginRequest {
     }
 }
 
-/// Hashes, and who asks for them.
+/// Hashes and verifies passwords.
 pub(crate) struct Passwords {
     cost: u32,
     clock: Clock,
     limiter: LoginLimiter,
     key: hmac::Key,
-    /// What the password of somebody who doesn't exist is compared with.
+    /// The hash to compare with if the user does not exist.
     dummy_hash: OnceLock<String>,
     threads: ThreadPool,
     signers: ThreadPool,
@@ -101,7 +101,7 @@ impl Passwords {
             cost,
             clock,
             limiter: LoginLimiter::default(),
-            key: key.expect("the system has random numbers"),
+            key: key.expect("the system provides random bytes"),
             dummy_hash: OnceLock::new(),
             threads: ThreadPool::default(),
             signers: ThreadPool::default(),
@@ -110,27 +110,27 @@ impl Passwords {
         }
     }
 
-    /// Runs `job` on a thread for what takes long. False, at once, where too many wait for one.
+    /// Runs `job` on a password thread. Returns false immediately if the queue is full.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.threads.run(job)
     }
 
-    /// As `run`, for signing a token, which does not wait behind hashes.
+    /// Like `run`, on a separate pool, so that signing a token does not wait behind hashes.
     pub(crate) fn run_signing(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.signers.run(job)
     }
 
-    /// Passwords that were compared with a hash.
+    /// The number of passwords compared with a hash.
     pub(crate) fn compared(&self) -> u64 {
         self.compared.load(Ordering::Relaxed)
     }
 
-    /// Logins that were refused because of wrong ones before.
+    /// The number of logins rejected by the rate limit.
     pub(crate) fn rejected(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// What somebody claims who asks from an address.
+    /// Prepares a login from the address `from`.
     pub(crate) fn login(
         &self,
         policy: &AuthPolicy,
@@ -139,7 +139,7 @@ impl Passwords {
         from: Option<IpAddr>,
     ) -> LoginRequest {
         let user = policy.user(name).map(Arc::clone);
-        // All that the hash looks at.
+        // bcrypt ignores the rest.
         let password = &password.as_bytes()[..password.len().min(MAX_PASSWORD_BYTES)];
         let mut fingerprint = hmac::Context::with_key(&self.key);
         fingerprint.update(&user.as_ref().map_or(0, |user| user.password_id()).to_be_bytes());
@@ -158,20 +158,20 @@ impl Passwords {
         }
     }
 
-    /// Whether this user has logged in with this password before, and nobody is guessing from there.
+    /// Whether this password was verified before, and the cache is enabled for the source address.
     pub(crate) fn is_cached(&self, login: &LoginRequest) -> bool {
         let user = login.user.as_ref().filter(|user| !user.has_no_password());
         user.is_some_and(|user| user.cache().accepts(&login.attempt, (self.clock)()))
     }
 
-    /// Whether a claim that isn't known to be right may be looked at. If so, `verify` or `abandon` has to follow the first.
+    /// Applies the rate limit to a login that is not cached. After `First`, call `verify` or `abandon`.
     pub(crate) fn begin(&self, login: &LoginRequest, waiting: LoginWaiter) -> LoginDecision {
         let decision = self.limiter.begin(&login.attempt, waiting, (self.clock)());
         self.rejected.fetch_add((decision == LoginDecision::Rejected).into(), Ordering::Relaxed);
         decision
     }
 
-    /// Looks at a claim, which takes its time. Returns the verdict, and all who wait for it.
+    /// Verifies the password, which is slow. Returns the result and all its waiters.
     pub(crate) fn verify(&self, login: &LoginRequest) -> (Result<(), Status>, Vec<LoginWaiter>) {
         if self.limiter.is_exhausted(&login.attempt, (self.clock)()) {
             let all = self.abandon(login);
@@ -189,17 +189,17 @@ impl Passwords {
         (Err(result), self.limiter.end(&login.attempt, Some((self.clock)())))
     }
 
-    /// There will be no verdict. Returns all who wait for it.
+    /// Ends an attempt without a result. Returns all its waiters.
     pub(crate) fn abandon(&self, login: &LoginRequest) -> Vec<LoginWaiter> {
         self.limiter.end(&login.attempt, None)
     }
 
-    /// Forgets wrong guesses that are forgiven, now and then.
+    /// Removes expired failures. Call it periodically.
     pub(super) fn sweep(&self) {
         self.limiter.sweep((self.clock)());
     }
 
-    /// Compares with the user's hash; where there is no user it takes as long.
+    /// Compares the password with the user's hash. It takes equally long for an unknown user.
     fn matches_hash(&self, login: &LoginRequest) -> bool {
         let dummy_hash = self.dummy_hash.get_or_init(|| self.hash("").unwrap_or_default());
         let user = login.user.as_ref().filter(|user| !user.has_no_password());
@@ -212,7 +212,7 @@ impl Passwords {
         true
     }
 
-    /// The hash that is stored for a password.
+    /// Hashes a password for storage.
     pub(crate) fn hash(&self, password: &str) -> Result<String, Status> {
         check_password(password)?;
         let hashed = bcrypt::hash_with_result(password, self.cost);
@@ -239,7 +239,7 @@ mod tests {
         authpb::User { name: "alice".into(), password: password.into(), ..authpb::User::default() }
     }
 
-    /// The rules where alice is the only user.
+    /// A policy in which alice is the only user.
     fn alice(user: User) -> AuthPolicy {
         let mut policy = AuthPolicy::default();
         policy.users.insert("alice".into(), Arc::new(user));
@@ -256,7 +256,7 @@ mod tests {
 
     fn check(passwords: &Passwords, policy: &AuthPolicy, password: &str) -> Result<(), Status> {
         let (login, now) = (login(passwords, policy, password), Instant::now());
-        let waiting = LoginWaiter { call: CallId::nobody(), since: now };
+        let waiting = LoginWaiter { call: CallId::none(), since: now };
         assert_eq!(passwords.begin(&login, waiting), LoginDecision::First);
         let (result, all) = passwords.verify(&login);
         assert_eq!(all, [waiting]);
@@ -295,7 +295,7 @@ mod tests {
         received.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     }
 
-    /// As Go's library writes and reads them.
+    /// The format of Go's bcrypt library.
     #[test]
     fn hashes_are_etcds() {
         let passwords = passwords();

@@ -1,8 +1,8 @@
-//! Users and roles, and what they decide.
+//! The auth policy: users and roles, and the authorization rules.
 //!
-//! One value holds everything. Apply changes its own copy and publishes it at the end of a batch; whoever asks on another
-//! thread has one that never changes under them. What a user may touch is merged from all of their roles when it is first
-//! asked for, and kept as long as neither the user nor one of the roles changes.
+//! Apply changes its own copy of the policy and publishes it at the end of a batch, so other threads see immutable
+//! snapshots. A user's permissions are merged from all roles on first use, and cached until the user or one of the
+//! roles changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -19,32 +19,31 @@ use super::key_ranges::KeyRanges;
 use super::passwords::PasswordState;
 use crate::kv::{Failure, Op, Txn};
 
-/// The user and the role that may do everything.
+/// The name of the user and of the role that have all permissions.
 pub(crate) const ROOT: &str = "root";
 
-// Keys of the bucket `auth`, as etcd has them.
+// etcd's keys in the bucket `auth`.
 pub(super) const ENABLED: &[u8] = b"authEnabled";
 pub(super) const REVISION: &[u8] = b"authRevision";
 
-/// The revision of a store in which nobody was ever granted anything.
+/// The auth revision of a new store.
 const FIRST_REVISION: u64 = 1;
 
-/// The store, asked for only where a lease is concerned: a view costs more than the rest of a decision.
+/// Opens the store only for requests that involve a lease: a view costs more than the rest of the check.
 type LazyContents<'a, 'v> = &'a dyn Fn() -> Contents<'v>;
 
-/// Users and roles at one moment.
+/// A snapshot of the users and roles.
 #[derive(Clone, Debug)]
 pub struct AuthPolicy {
     pub(crate) enabled: bool,
-    /// Rises with every change of a user or a role.
+    /// Increases with every change of a user or role.
     pub(crate) revision: u64,
-    /// Rises when somebody may have lost a right.
+    /// Increases when a permission may have been revoked.
     pub(super) revocations: u64,
     pub(super) users: BTreeMap<Arc<str>, Arc<User>>,
     pub(super) roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
 }
 
-/// One user.
 #[derive(Debug)]
 pub(crate) struct User {
     pub(crate) record: authpb::User,
@@ -52,18 +51,18 @@ pub(crate) struct User {
     merged_permissions: OnceLock<MergedPermissions>,
 }
 
-/// The keys of a user who is not root.
+/// The readable and writable keys of a user without the root role.
 #[derive(Debug, Default)]
 struct MergedPermissions {
     read: KeyRanges,
     write: KeyRanges,
 }
 
-/// Whoever asks, as an entry of the log names them. Nobody has no name, and revision 0.
+/// The user in a log entry's header. An anonymous caller has an empty name and revision 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Principal<'a> {
     pub(crate) name: &'a str,
-    /// The revision under which they were let in.
+    /// The auth revision at which the request was admitted.
     pub(crate) revision: u64,
 }
 
@@ -79,7 +78,7 @@ impl User {
         User { record, password_state: Arc::default(), merged_permissions: OnceLock::new() }
     }
 
-    /// The same user, whose password has not changed.
+    /// The same user and password, with other roles.
     pub(super) fn with_roles(&self, roles: Vec<String>) -> User {
         let record = authpb::User { roles, ..self.record.clone() };
         User { record, password_state: Arc::clone(&self.password_state), merged_permissions: OnceLock::new() }
@@ -95,7 +94,7 @@ impl User {
 }
 
 impl AuthPolicy {
-    /// Reads what the store holds.
+    /// Loads the policy from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<AuthPolicy, engine::Error> {
         let mut policy = AuthPolicy::default();
         if let Some([flag, ..]) = contents.system_get(SystemBucket::Auth, ENABLED)? {
@@ -107,7 +106,7 @@ impl AuthPolicy {
             policy.revision = u64::from_be_bytes(bytes);
         }
         fault!(Mutant::AuthRevisionDrifts, policy.revision = FIRST_REVISION);
-        // The pages were intact, so these are the records that were once written, with names that are text.
+        // The pages passed their checksums, so the records decode and the names are UTF-8.
         let name = |name: &[u8]| Arc::from(String::from_utf8_lossy(name));
         for (_, record) in contents.system_range(SystemBucket::AuthUsers)? {
             let record = authpb::User::decode(record).unwrap_or_default();
@@ -120,7 +119,7 @@ impl AuthPolicy {
         Ok(policy)
     }
 
-    /// These rules in the place of others, from which somebody may have had more.
+    /// Marks this policy as the successor of `before`, which may have granted more.
     pub(crate) fn after(self, before: &AuthPolicy) -> AuthPolicy {
         AuthPolicy { revocations: before.revocations + 1, ..self }
     }
@@ -133,7 +132,7 @@ impl AuthPolicy {
         self.roles.keys().map(|name| name.to_string()).collect()
     }
 
-    /// What a role may do. That of root is not written down anywhere.
+    /// The permissions of a role. Those of root are implicit.
     pub(crate) fn permissions(&self, role: &str) -> Option<Vec<authpb::Permission>> {
         let found = self.roles.get(role)?;
         if role != ROOT {
@@ -147,12 +146,12 @@ impl AuthPolicy {
         self.users.get(name)
     }
 
-    /// The user's name, shared with all who ask for them.
+    /// The user's name, as a shared string if the user exists.
     pub(super) fn name(&self, name: &str) -> Arc<str> {
         self.users.get_key_value(name).map_or_else(|| Arc::from(name), |(name, _)| Arc::clone(name))
     }
 
-    /// Decides one access, in etcd's order and words. `contents` says which keys are attached to a lease.
+    /// Authorizes one access, with etcd's order of checks and its errors. `contents` provides the keys of leases.
     pub(crate) fn authorize(
         &self,
         principal: Principal<'_>,
@@ -166,7 +165,7 @@ impl AuthPolicy {
             Access::Open | Access::Guest => Ok(()),
             Access::Identity => Ok(require_user(principal)?),
             Access::Admin => Ok(self.admin(principal)?),
-            // Nobody may ask for nobody, and is told that there is no such user.
+            // An anonymous caller may request the empty user name, and gets "user not found".
             Access::User(name) if name == principal.name => Ok(()),
             Access::User(_) => Ok(self.admin(principal)?),
             Access::Role(role) => match self.user(principal.name) {
@@ -175,7 +174,7 @@ impl AuthPolicy {
             },
             Access::Range(range) => Ok(self.caller(principal)?.read(&range.key, &range.range_end)?),
             Access::Watch(watch) => {
-                // No key is the lowest one, as in the watcher that is made of it.
+                // An empty key means the lowest key, as it does for the watcher.
                 let key = if watch.key.is_empty() { b"\0" } else { &watch.key[..] };
                 Ok(self.caller(principal)?.read(key, &watch.range_end)?)
             }
@@ -209,7 +208,7 @@ impl AuthPolicy {
         txn: &Txn,
         contents: LazyContents<'_, '_>,
     ) -> Result<(), Failure> {
-        // One that touches nothing is open to everybody.
+        // An empty transaction needs no authentication.
         let mut cached = None;
         for part in txn.parts() {
             for compare in &part.compare {
@@ -240,7 +239,7 @@ impl AuthPolicy {
         }
     }
 
-    /// Every key attached to a lease. Without any, or for root, the revision does not matter.
+    /// Checks every key attached to a lease. For root, or a lease without keys, the auth revision does not matter.
     fn lease(
         &self,
         principal: Principal<'_>,
@@ -257,7 +256,7 @@ impl AuthPolicy {
         Ok(())
     }
 
-    /// Whoever may manage users: their rights are looked up now, under whatever revision they came.
+    /// Checks the root role against the current policy, at any auth revision.
     fn admin(&self, principal: Principal<'_>) -> Result<(), Status> {
         if principal.name.is_empty() {
             return Err(grpc::USER_EMPTY);
@@ -269,7 +268,7 @@ impl AuthPolicy {
         }
     }
 
-    /// Whoever touches keys.
+    /// The caller's key permissions, if the auth revision is current.
     fn caller(&self, principal: Principal<'_>) -> Result<UserAccess<'_>, Status> {
         if principal.revision == 0 {
             return Err(grpc::USER_EMPTY);
@@ -312,10 +311,10 @@ enum PermissionKind {
     Write,
 }
 
-/// A user whose rights hold now.
+/// A user's current key permissions.
 #[derive(Clone, Copy)]
 struct UserAccess<'r> {
-    /// `None`: everything.
+    /// `None` for root.
     merged_permissions: Option<&'r MergedPermissions>,
 }
 
@@ -337,7 +336,7 @@ impl UserAccess<'_> {
         self.may(PermissionKind::Write, key, range_end)
     }
 
-    /// Whoever could not revoke a lease may not attach a key to it either.
+    /// Attaching a key to a lease needs the same permission as revoking the lease.
     fn put(self, put: &api::etcdserverpb::PutRequest, contents: LazyContents<'_, '_>) -> Result<(), Failure> {
         self.write(&put.key, b"")?;
         if put.prev_kv {

@@ -1,4 +1,4 @@
-//! Random transactions of random users, decided twice: by the rules, and by looking at every key one after the other.
+//! Authorizes random transactions of random users twice: with the policy, and by checking each key separately.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::policy::{AuthPolicy, Principal, User};
 use crate::kv::{Failure, Txn};
 
 const TREES: usize = 50_000;
-/// Trees that the same users ask for.
+/// The transactions checked against each random policy.
 const TREES_PER_WORLD: usize = 250;
 const USERS: [&str; 4] = ["root", "ann", "bob", "nobody"];
 const ROLES: [&str; 3] = ["one", "two", "gone"];
@@ -27,7 +27,7 @@ const KEYS: [&str; 9] = ["a", "a\0", "ab", "b", "ba", "c", "ca", "d", "e"];
 /// Lease 1 has no key.
 const ATTACHED: [(i64, &[&str]); 3] = [(1, &[]), (2, &["ab"]), (3, &["a", "c", "d"])];
 
-/// One of each key and of the gap behind it: whatever range is made of `KEYS`, all of a gap is in it or nothing.
+/// Each key, and one key in the gap after it. A range built from `KEYS` contains either all of a gap or none of it.
 fn places() -> BTreeSet<Vec<u8>> {
     KEYS.iter().flat_map(|key| [key.as_bytes().to_vec(), [key.as_bytes(), b"\0\0"].concat()]).collect()
 }
@@ -68,7 +68,7 @@ impl World {
         World { policy, places: places() }
     }
 
-    /// Whether some permission of a kind has each key of a range.
+    /// Whether every key of the range is covered by a permission of this kind.
     fn may(&self, user: &str, kind: i32, key: &[u8], end: &[u8]) -> bool {
         let Some(user) = self.policy.users.get(user) else { return false };
         if user.record.roles.iter().any(|role| role == "root") {
@@ -85,7 +85,7 @@ impl World {
             && (end != b"\0" || is_endless)
     }
 
-    /// Calls itself for what is nested.
+    /// Recurses into nested transactions.
     fn txn(&self, user: &str, txn: &TxnRequest) -> bool {
         let compares = txn.compare.iter().all(|compare| self.may(user, 0, &compare.key, &compare.range_end));
         compares
@@ -108,7 +108,7 @@ impl World {
     }
 }
 
-/// A key, or what lies between two of them, or all from one on.
+/// A single key, a bounded range, or an unbounded range.
 fn range(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
     let at = rng.random_range(0..KEYS.len());
     let end = match rng.random_range(0..5) {

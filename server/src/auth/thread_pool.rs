@@ -1,4 +1,4 @@
-//! Threads for hashes that take long: as many as leave room for everything else.
+//! A small thread pool for password hashes.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,22 +6,22 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Callers that wait longer than this for a thread are refused at once: they would be gone when their turn comes.
+/// A job is rejected if its estimated wait exceeds this, because its caller would time out first.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// Most callers that wait, however fast the hashes are.
+/// The maximum queue length, even if jobs are fast.
 const MAX_WAITING: usize = 16 << 10;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// They are started when there is something to do.
+/// Threads are started on demand.
 pub(super) struct ThreadPool {
     queue: Arc<Queue>,
     max: usize,
 }
 
 impl Default for ThreadPool {
-    /// On half of the cores.
+    /// Uses half of the cores.
     fn default() -> ThreadPool {
         let max = thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1));
         ThreadPool { queue: Arc::default(), max }
@@ -45,7 +45,7 @@ struct QueueState {
 }
 
 impl ThreadPool {
-    /// Runs `job` on one of the threads. False, at once, where too many wait for one.
+    /// Queues `job`. Returns false immediately if the queue is full.
     pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
         let took = Duration::from_micros(self.queue.took.load(Ordering::Relaxed));
@@ -91,7 +91,7 @@ impl Queue {
     }
 }
 
-/// Lets the threads go. Jobs may hold what holds this, so that nobody waits for them.
+/// Stops the threads without joining them, because a job may own this pool.
 impl Drop for ThreadPool {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);

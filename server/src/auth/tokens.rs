@@ -1,10 +1,10 @@
-//! Tokens that were given out, and whose they are.
+//! The table of issued tokens and their users.
 //!
-//! Each loop remembers the tokens that it has seen: a request looks there and takes no lock that another thread wants. All
-//! tokens together are behind one lock, which the first request of a token on a loop takes, and a login.
+//! Each event loop caches the tokens that it has seen, so a request takes no contended lock. The shared table is locked
+//! only by a login, and by a token's first request on a loop.
 //!
-//! A token is found by a hash whose key nobody knows, and then compared as a whole in constant time: how long it takes
-//! says nothing of how much of a guess was right.
+//! A token is looked up by a keyed hash and then compared in constant time, so timing does not reveal how much of a
+//! guess was right.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -17,33 +17,31 @@ use subtle::ConstantTimeEq;
 
 use crate::lease::Clock;
 
-/// Tokens that are kept. With more, those that have not been used for the longest time end first.
+/// With more tokens than this, the least recently used ones are evicted.
 const MAX_TOKENS: usize = 1 << 20;
 
-/// Tokens that a loop remembers.
 const MAX_CACHED_PER_LOOP: usize = 1 << 16;
 
-/// Tokens in use that a login looks at before one of them has to make room.
+/// How many recently used tokens a login skips before it evicts one anyway.
 const MAX_EVICTION_SKIPS: usize = 16;
 
-/// How much later a token must end before that is written down: most requests change nothing.
+/// The expiry is updated only if it moves by this much, so most requests write nothing.
 const RENEW_STEP_MILLIS: u64 = 500;
 
-/// Two tokens with one hash of 64 bits are not expected: then the older one ends.
+/// If two 64-bit hashes collide, the older token is lost.
 type ByHash = HashMap<u64, Arc<Token>>;
 
-/// One token.
 #[derive(Debug)]
 pub(super) struct Token {
     text: Box<[u8]>,
     pub(super) login: Arc<Login>,
-    /// When it ends, in milliseconds since the tokens began.
+    /// In milliseconds since the table was created.
     expires_at: AtomicU64,
-    /// What the token itself says of the revision; else each use is under the newest.
+    /// The auth revision of a JWT. A simple token always uses the current revision.
     pub(super) revision: Option<u64>,
 }
 
-/// What all tokens of a user have in common, up to a change of the password.
+/// The state that all tokens of a user share, until the password changes.
 #[derive(Debug)]
 pub(super) struct Login {
     pub(super) user: Arc<str>,
@@ -55,7 +53,7 @@ impl Login {
         Login { user, ended: AtomicBool::new(false) }
     }
 
-    /// Whether the tokens were taken back. They do not end so by themselves.
+    /// Whether the tokens were revoked. Expiry does not set this.
     pub(super) fn is_revoked(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
@@ -69,21 +67,21 @@ pub(super) struct Tokens {
     began: Instant,
     hasher: RandomState,
     all: Mutex<TokenTable>,
-    /// Each only ever locked on its own loop.
+    /// Each cache is locked only on its own loop.
     loops: Box<[Mutex<LoopCache>]>,
 }
 
-/// A token as one loop hands it to requests. Counting references to the token itself would have all cores write to one line
-/// of memory; the alignment keeps the counts of different loops apart.
+/// A loop's own reference to a token. Sharing the token's reference count would make all cores write to one cache line;
+/// the alignment keeps the counts of different loops apart.
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct TokenHandle(pub(super) Arc<Token>);
 
-/// What one loop remembers, in lines of memory that no other writes to.
+/// The token cache of one loop, on its own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 struct LoopCache {
-    /// Requests come in runs of one connection: most need no hash.
+    /// Consecutive requests usually come from one connection, so this avoids most hashing.
     last: Option<Arc<TokenHandle>>,
     handles: HashMap<u64, Arc<TokenHandle>>,
 }
@@ -92,7 +90,7 @@ struct LoopCache {
 struct TokenTable {
     tokens: ByHash,
     logins: HashMap<Arc<str>, Arc<Login>>,
-    /// In the order in which they were to end when they were last looked at.
+    /// (expiry when last checked, hash), oldest first.
     expiry_queue: VecDeque<(u64, u64)>,
 }
 
@@ -117,7 +115,7 @@ impl Tokens {
         at.saturating_duration_since(self.began).as_millis() as u64
     }
 
-    /// A user has logged in.
+    /// Adds the simple token of a login.
     pub(super) fn assign(&self, text: &str, user: Arc<str>) {
         let now = self.millis((self.clock)());
         let expires_at = now + self.ttl.as_millis() as u64;
@@ -133,21 +131,19 @@ impl Tokens {
         all.expiry_queue.push_back((expires_at, key));
     }
 
-    /// Takes back what a user was given.
     pub(super) fn revoke_user(&self, user: &str) {
         if let Some(login) = self.all().logins.remove(user) {
             login.ended.store(true, Ordering::Release);
         }
     }
 
-    /// Takes back everything.
     pub(super) fn revoke_all(&self) {
         let mut all = self.all();
         all.logins.values().for_each(|login| login.ended.store(true, Ordering::Release));
         *all = TokenTable::default();
     }
 
-    /// The token of this text, if it holds now. `read` looks into one that says itself whose it is.
+    /// Returns the token with this text, if it is valid. `read` verifies a JWT.
     pub(super) fn find(
         &self,
         text: &[u8],
@@ -166,7 +162,7 @@ impl Tokens {
         if let Some(handle) = handles.get(&key).filter(is_valid) {
             return Some(Arc::clone(last.insert(Arc::clone(handle))));
         }
-        // One that says itself when it ends may have been let in for less.
+        // A JWT may have been cached for less than its lifetime.
         handles.remove(&key);
         let handle = self.issue(text, now, read)?;
         if handles.len() >= MAX_CACHED_PER_LOOP {
@@ -176,7 +172,7 @@ impl Tokens {
         Some(handle)
     }
 
-    /// As `find`, for a token that the loop does not remember.
+    /// Like `find`, for a token that is not in the loop's cache.
     fn issue(
         &self,
         text: &[u8],
@@ -189,7 +185,7 @@ impl Tokens {
             Some(token) => self.renew(&token, now).then_some(token)?,
             None => {
                 let (mut token, left) = read()?;
-                // So that streams which it has opened end with the password.
+                // Share the user's login, so that a password change closes the streams of this token.
                 token.login = self.all().login_of(Arc::clone(&token.login.user));
                 token.expires_at.store(now + left.as_millis() as u64, Ordering::Relaxed);
                 Arc::new(token)
@@ -198,7 +194,7 @@ impl Tokens {
         Some(Arc::new(TokenHandle(token)))
     }
 
-    /// Whether the token holds. If so, and if it doesn't say itself when it ends, it holds for longer from here on.
+    /// Whether the token is valid. Extends the lifetime of a simple token.
     fn renew(&self, token: &Token, now: u64) -> bool {
         let expires_at = token.expires_at.load(Ordering::Relaxed);
         if token.login.is_revoked() || now > expires_at {
@@ -211,7 +207,7 @@ impl Tokens {
         true
     }
 
-    /// Forgets tokens that have ended.
+    /// Removes expired tokens.
     pub(super) fn sweep(&self) {
         let now = self.millis((self.clock)());
         self.all().evict(now, self.max);
@@ -219,14 +215,14 @@ impl Tokens {
 }
 
 impl Token {
-    /// One that says itself whose it is, and under which revision it was given.
+    /// A JWT, which carries its user and auth revision.
     pub(super) fn signed(text: &[u8], user: &str, revision: u64) -> Token {
         let login = Arc::new(Login::new(user.into()));
         Token { text: text.into(), login, expires_at: AtomicU64::new(0), revision: Some(revision) }
     }
 
     fn is(&self, text: &[u8]) -> bool {
-        // One barrier for the optimizer at the end: `ct_eq` of slices has a call for each byte.
+        // Use one optimization barrier at the end: `ct_eq` on slices makes a call for each byte.
         let differences = self.text.iter().zip(text).fold(0, |sum, (own, other)| sum | (own ^ other));
         self.text.len() == text.len() && bool::from(differences.ct_eq(&0))
     }
@@ -237,7 +233,7 @@ impl TokenTable {
         Arc::clone(self.logins.entry(Arc::clone(&user)).or_insert_with(|| Arc::new(Login::new(user))))
     }
 
-    /// Ends what is due, and what was not used for the longest time where there are too many.
+    /// Removes expired tokens, and the least recently used ones if there are too many.
     fn evict(&mut self, now: u64, max: usize) {
         let mut used = 0;
         while let Some((due, key)) = self.expiry_queue.front().copied() {
@@ -248,7 +244,7 @@ impl TokenTable {
             self.expiry_queue.pop_front();
             let Some(token) = self.tokens.get(&key) else { continue };
             let expires_at = token.expires_at.load(Ordering::Relaxed);
-            // One that was used since is put back, but for where all of them are.
+            // Requeue a token that was used since, unless too many were skipped.
             if expires_at > due.max(now)
                 && !token.login.is_revoked()
                 && !(is_full && used == MAX_EVICTION_SKIPS)
@@ -257,7 +253,7 @@ impl TokenTable {
                 self.expiry_queue.push_back((expires_at, key));
                 continue;
             }
-            // Whoever has seen it must see that it is gone.
+            // Invalidate it in the loops' caches too.
             token.expires_at.store(0, Ordering::Relaxed);
             self.tokens.remove(&key);
         }
@@ -326,7 +322,6 @@ mod tests {
         assert_eq!(rig.tokens.all().tokens.len(), 0);
     }
 
-    /// It is looked at again when the time is over for which it was let in.
     #[test]
     fn a_signed_token_is_verified_again_after_its_cache_time() {
         let rig = rig(100);
@@ -359,7 +354,7 @@ mod tests {
         assert_eq!([both("a.3"), both("b.1")], [[false; 2], [false; 2]]);
     }
 
-    /// It can't happen by itself: the index is another one each time.
+    /// This cannot happen in practice, because each token has its own index.
     #[test]
     fn s20_a_reassigned_token_belongs_to_the_second_user() {
         let rig = rig(100);

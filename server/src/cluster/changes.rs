@@ -1,5 +1,5 @@
-//! Changes of the membership as apply sees them. Every member validates a committed change for itself, so the rules
-//! here are etcd's, in etcd's order.
+//! Validates and stores membership changes. Every member validates a committed change itself, so the checks are etcd's,
+//! in etcd's order.
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
@@ -11,12 +11,12 @@ use snapshot::member_in;
 
 use super::members::{Membership, store_member};
 
-/// What a valid change comes to.
+/// The effect of a valid change.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
-    /// The member is this from now on.
+    /// Add or update the member.
     Upsert(MemberRecord),
-    /// It leaves, and its id is never used again.
+    /// Remove the member. Its id is never used again.
     Remove(u64),
 }
 
@@ -29,7 +29,7 @@ fn is_promotion(context: &[u8]) -> bool {
     serde_json::from_slice::<serde_json::Value>(context).is_ok_and(|context| context["isPromote"] == true)
 }
 
-/// What a change does to these members, or why it does nothing.
+/// Returns the effect of a change, or the reason why it is invalid.
 pub(crate) fn validate(
     membership: &Membership,
     change: &MembershipChange,
@@ -76,7 +76,6 @@ pub(crate) fn validate(
     }
 }
 
-/// Stores what a valid change comes to.
 pub(crate) fn store_change(store: &mut Store, effect: &Effect) -> Result<(), engine::Error> {
     match effect {
         Effect::Upsert(member) => store_member(store, member),

@@ -1,13 +1,13 @@
-//! Whom the members' hashes accuse, by the rules of etcd's corruption checks.
+//! Compares the members' hashes to find corrupt members, by the rules of etcd's corruption checks.
 
-/// A member's hash of its history up to some revision.
+/// A member's hash of its history up to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberHash {
     pub(crate) member: u64,
     pub(crate) hash: u32,
-    /// Where the hashed history begins. Only hashes with the same beginning can be compared.
+    /// The start of the hashed history. Only hashes with the same start are comparable.
     pub(crate) compact_revision: i64,
-    /// The newest revision that the member had.
+    /// The member's current revision.
     pub(crate) revision: i64,
 }
 
@@ -17,8 +17,8 @@ impl MemberHash {
     }
 }
 
-/// The periodic check. The leader hashed `before`, had its peers hash up to the same revision, confirmed that it is up
-/// to date and hashed `after`: nobody can be ahead of that.
+/// The periodic check. The leader hashed `before`, had its peers hash up to the same revision, did a linearizable read
+/// and hashed `after`. No peer can be ahead of `after`.
 pub(crate) fn first_offender(
     before: &MemberHash,
     peers: &[Option<MemberHash>],
@@ -35,18 +35,18 @@ pub(crate) fn first_offender(
     peers.iter().flatten().find(offends).map(|peer| peer.member)
 }
 
-/// What the hashes of one compaction say.
+/// The result of comparing the hashes of one compaction.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     /// All members agree.
     Equal,
-    /// Those agree whose hashes could be compared.
+    /// The comparable hashes agree, but some are missing.
     Incomplete,
-    /// These differ from the majority. Where there is none, member 0 stands for all.
+    /// These members differ from the majority. Without a majority, id 0 stands for the whole cluster.
     Corrupt(Vec<u64>),
 }
 
-/// The compact-hash check; `None` is a peer that gave no hash.
+/// The compact-hash check. `None` is a peer that returned no hash.
 pub(crate) fn compare_compaction(own: &MemberHash, peers: &[Option<MemberHash>]) -> Comparison {
     let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
     let (all, members): (Vec<_>, _) = (comparable.chain([own]).collect(), peers.len() + 1);

@@ -1,4 +1,4 @@
-//! The members and the cluster version, as stored and as clients see them.
+//! The members and the cluster version: their stored form, and the copy that all threads read.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,20 +14,20 @@ use crate::config::ClusterOptions;
 
 const CONF_STATE_KEY: &[u8] = b"confState";
 
-/// The membership at one moment.
+/// The members and the version of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Membership {
-    /// Ascending by id.
+    /// Sorted by id.
     pub members: Vec<MemberRecord>,
     /// As `major.minor.patch`; `None` until it is decided.
     pub cluster_version: Option<String>,
-    /// Ids of former members, ascending.
+    /// The ids of removed members, sorted.
     pub removed: Vec<u64>,
-    /// The target of the downgrade under way, as `major.minor.patch`.
+    /// The target of the downgrade in progress, as `major.minor.patch`.
     pub downgrade: Option<String>,
 }
 
-/// As etcd stores it.
+/// etcd's stored form.
 #[derive(Serialize, Deserialize)]
 struct Downgrade {
     #[serde(rename = "target-version")]
@@ -36,11 +36,11 @@ struct Downgrade {
 }
 
 impl Membership {
-    /// Reads what the store holds.
+    /// Loads the membership from the store.
     pub(crate) fn load(contents: Contents<'_>) -> Result<Membership, engine::Error> {
         let mut members = Vec::new();
         for (_, record) in contents.system_range(SystemBucket::Members)? {
-            // The page was intact, so the record is what we once wrote.
+            // The page passed its checksum, so the record decodes.
             members.extend(MemberRecord::decode(record).ok());
         }
         members.sort_by_key(|member| member.id);
@@ -55,7 +55,7 @@ impl Membership {
         Ok(Membership { members, cluster_version, removed, downgrade })
     }
 
-    /// One member.
+    /// The member with this id.
     pub fn member(&self, id: u64) -> Option<&MemberRecord> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -64,17 +64,17 @@ impl Membership {
         self.members.iter().filter(|member| !member.is_learner)
     }
 
-    /// All members but this one.
+    /// All members except `id`.
     pub(crate) fn others(&self, id: u64) -> impl Iterator<Item = &MemberRecord> {
         self.members.iter().filter(move |member| member.id != id)
     }
 
-    /// For `MemberList`.
+    /// The members in the form of `MemberList`.
     pub fn listed(&self) -> Vec<etcdserverpb::Member> {
         self.members.iter().map(listed).collect()
     }
 
-    /// Members 1, 2, ..., a letter each: `V` votes, `L` learns; in lower case it has never started.
+    /// Members 1, 2, ..., one letter each: `V` is a voter, `L` a learner. Lower case means never started.
     #[cfg(test)]
     pub(super) fn from_letters(letters: &str) -> Membership {
         let members = (1..).zip(letters.chars()).map(|(id, letter)| MemberRecord {
@@ -88,19 +88,19 @@ impl Membership {
     }
 }
 
-/// A member as clients see it.
+/// A member in the form of the client API.
 pub(crate) fn listed(member: &MemberRecord) -> etcdserverpb::Member {
     let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
     etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
 }
 
-/// The members as peers list them.
+/// Encodes the body of the peer endpoint `/members`.
 pub(crate) fn members_to_json(members: &[MemberRecord]) -> String {
     let each: Vec<_> = members.iter().map(context_of).collect();
     format!("[{}]\n", String::from_utf8_lossy(&each.join(&b',')))
 }
 
-/// Reads such a list.
+/// Decodes the body of `/members`.
 pub(crate) fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
     each.iter().map(|member| member_in(&serde_json::to_vec(member).ok()?)).collect()
@@ -108,7 +108,7 @@ pub(crate) fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
 
 type Observer = Box<dyn Fn(&Membership) + Send + Sync>;
 
-/// Where every thread finds the newest membership, and the settings under which it changes.
+/// A shared handle to the current membership and its options.
 #[derive(Clone, Default)]
 pub struct Members(Arc<Shared>);
 
@@ -120,22 +120,22 @@ struct Shared {
 }
 
 impl Members {
-    /// Nobody, until a store has been read.
+    /// Empty until a store is loaded.
     pub fn new(options: ClusterOptions) -> Members {
         Members(Arc::new(Shared { options, ..Shared::default() }))
     }
 
-    /// The newest one.
+    /// The current membership.
     pub fn get(&self) -> Arc<Membership> {
         self.0.newest.load_full()
     }
 
-    /// The settings.
+    /// The options for membership changes.
     pub fn options(&self) -> &ClusterOptions {
         &self.0.options
     }
 
-    /// Calls `observer` now, and after each change on the thread that applies: it must not wait.
+    /// Calls `observer` now, and on the apply thread after each change. It must not block.
     pub fn on_change(&self, observer: impl Fn(&Membership) + Send + Sync + 'static) {
         let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         observer(&self.get());
@@ -149,12 +149,12 @@ impl Members {
     }
 }
 
-/// The raft membership as last stored.
+/// Loads raft's `ConfState`.
 pub(crate) fn conf_state(contents: Contents<'_>) -> Result<Vec<u8>, engine::Error> {
     Ok(contents.system_get(SystemBucket::Cluster, CONF_STATE_KEY)?.unwrap_or_default().to_vec())
 }
 
-/// Stores the raft membership, if it is not the one that is there.
+/// Stores raft's `ConfState` if it has changed.
 pub(crate) fn store_conf_state(store: &mut Store, conf_state: &[u8]) -> Result<(), engine::Error> {
     if store.system_get(SystemBucket::Cluster, CONF_STATE_KEY)? == Some(conf_state) {
         return Ok(());
@@ -166,7 +166,7 @@ pub(super) fn store_member(store: &mut Store, member: &MemberRecord) -> Result<(
     store.system_put(SystemBucket::Members, &member.id.to_be_bytes(), &member.encode_to_vec())
 }
 
-/// Stores what a member says about itself once it has started.
+/// Stores the name and client URLs that a member publishes after it starts.
 pub(crate) fn store_attributes(
     store: &mut Store,
     id: u64,
@@ -179,12 +179,11 @@ pub(crate) fn store_attributes(
     store_member(store, &MemberRecord { name, client_urls, ..member })
 }
 
-/// Stores the cluster version.
 pub(crate) fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Error> {
     store.system_put(SystemBucket::Cluster, VERSION_KEY, version.as_bytes())
 }
 
-/// Stores the target of a downgrade, or that there is none.
+/// Stores the target of a downgrade; `None` cancels it.
 pub(crate) fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
     let downgrade = Downgrade { enabled: target.is_some(), target: target.unwrap_or_default() };
     let json = serde_json::to_vec(&downgrade).expect("text has a JSON form");

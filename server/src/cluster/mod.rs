@@ -1,5 +1,5 @@
-//! Who the cluster is: who belongs to it, how that may change, which version it speaks, and when its members count as
-//! different. State and rules only: nothing here asks a peer. How ids are made is the crate `snapshot`'s to know.
+//! The cluster's membership and version, the rules for changing them, and the rules for detecting corrupt members. This
+//! module sends no requests. The crate `snapshot` computes member and cluster ids.
 
 mod changes;
 mod corruption;

@@ -1,5 +1,5 @@
-//! `--strict-reconfig-check`: whether the cluster would still have a quorum after a change, by etcd's arithmetic. Asked
-//! before the change is proposed, with what this member knows of the others.
+//! `--strict-reconfig-check`: whether the cluster keeps a quorum after a change, by etcd's rules. The check runs before
+//! the change is proposed, using this member's connections.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use front::grpc::{self, Status};
 
 use super::Membership;
 
-/// A peer counts as healthy once it has been connected for so long.
+/// A peer is healthy after it has been connected for this long.
 const MIN_CONNECTED_TIME: Duration = Duration::from_secs(5);
 
-/// The members that are connected, and for how long. The member itself has been for ever.
+/// How long each member has been connected. The local member has `Duration::MAX`.
 pub(crate) type Connections = std::collections::BTreeMap<u64, Duration>;
 
 fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Whether a learner has nine tenths of the leader's log.
+/// Whether a learner has 90% of the leader's log.
 pub(crate) fn is_caught_up(learner_index: u64, leader_index: u64) -> bool {
     u128::from(learner_index) * 10 >= u128::from(leader_index) * 9
 }
@@ -26,7 +26,7 @@ pub(crate) fn is_caught_up(learner_index: u64, leader_index: u64) -> bool {
 impl Membership {
     pub(crate) fn may_add(&self, new: &MemberRecord, connections: &Connections) -> Result<(), Status> {
         let voters = self.voters().count();
-        // A cluster of one could never grow otherwise.
+        // Otherwise a single-member cluster could never grow.
         let needed = if voters == 1 { 1 } else { quorum(voters + 1) };
         if !new.is_learner && self.started().count() < needed {
             return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
@@ -43,7 +43,7 @@ impl Membership {
         if self.started().filter(stays).count() < needed {
             return Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
         }
-        // A member that is down is not missed.
+        // Removing a member that is down cannot cost the quorum.
         match connections.contains_key(&id) && self.count_healthy(connections) <= needed {
             true => Err(grpc::UNHEALTHY),
             false => Ok(()),
@@ -75,7 +75,7 @@ mod tests {
     const FEW: Result<(), Status> = Err(grpc::MEMBER_NOT_ENOUGH_STARTED);
     const UNHEALTHY: Result<(), Status> = Err(grpc::UNHEALTHY);
 
-    /// The first members have been connected for so many seconds, the rest are down.
+    /// The first members have been connected for these seconds; the others are down.
     fn connected(seconds: &[u64]) -> Connections {
         (1..).zip(seconds.iter().copied().map(Duration::from_secs)).collect()
     }

@@ -1,5 +1,5 @@
-//! The cluster version: that of its oldest member. It only rises, but for a downgrade, which lowers it by one minor
-//! version before the members are replaced.
+//! The cluster version is the lowest version of its members. It only rises, except in a downgrade, which lowers it by
+//! one minor version before the members are replaced.
 
 use std::fmt;
 
@@ -12,10 +12,10 @@ use super::Membership;
 pub(crate) struct Version(u32, u32);
 
 impl Version {
-    /// What a cluster has until all of its first members have been seen.
+    /// The cluster version until all initial members have reported theirs.
     pub(crate) const PROVISIONAL: Version = Version(3, 0);
 
-    /// The oldest that knows everything Graven proposes, and the last whose members propose requests of the v2 API.
+    /// The oldest version that can apply everything Graven proposes. It is also the last that proposes v2 requests.
     pub(crate) const OLDEST: Version = Version(3, 5);
 
     /// Reads `3.7`, `3.7.1` or `3.7.0-rc.1`.
@@ -29,7 +29,7 @@ impl Version {
         }
     }
 
-    /// As it is stored: `3.7.0`.
+    /// The stored form: `3.7.0`.
     pub(crate) fn with_patch(self) -> String {
         format!("{self}.0")
     }
@@ -50,7 +50,7 @@ impl Membership {
         Version::parse(self.cluster_version.as_deref()?)
     }
 
-    /// The version of etcd's format that a snapshot has. It follows the cluster's at once: nothing is migrated.
+    /// The etcd storage version of a snapshot. It follows the cluster version immediately, because nothing is migrated.
     pub(crate) fn storage_version(&self) -> Option<String> {
         self.version().filter(|version| *version != Version::PROVISIONAL).map(Version::with_patch)
     }
@@ -59,7 +59,8 @@ impl Membership {
         Version::parse(self.downgrade.as_deref()?)
     }
 
-    /// The version that the leader is to propose, given what each member reports; `None` is one that does not answer.
+    /// The version that the leader should propose, given the members' versions. `None` is a member that did not
+    /// respond.
     pub(crate) fn next_version(&self, reported: &[Option<Version>]) -> Option<Version> {
         let oldest = reported.iter().copied().min().flatten();
         let Some(current) = self.version() else { return oldest.or(Some(Version::PROVISIONAL)) };
@@ -70,7 +71,7 @@ impl Membership {
         }
     }
 
-    /// Whether a downgrade is under way, and all members have arrived.
+    /// Whether a downgrade is in progress and all members run its target version.
     pub(crate) fn is_downgraded(&self, reported: &[Option<Version>]) -> bool {
         self.downgrade_target().is_some_and(|target| reported.iter().all(|version| *version == Some(target)))
     }

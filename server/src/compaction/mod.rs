@@ -1,15 +1,15 @@
-//! Automatic compaction: when history is forgotten without being asked, and up to where. Windows and pauses are etcd's.
+//! Auto-compaction: decides when to compact, and at which revision. The intervals are etcd's.
 //!
 //! ```text
-//!  periodic 1h    a look every 6 min; the revisions of the last 11 looks are remembered, and it is the oldest
+//!  periodic 1h    samples the revision every 6 min, keeps 11 samples, and compacts at the oldest
 //!                 minute 60: compacts at the revision of minute 0
-//!                 minute 66: too early, for an hour must have passed
+//!                 minute 66: skipped, because less than an hour has passed
 //!                 minute 120: compacts at the revision of minute 54, and so on
-//!  periodic 24h   the same with 241 looks: nothing for a day, then once an hour
-//!  revision 500   every 5 min at the current revision less 500
+//!  periodic 24h   the same with 241 samples: nothing for a day, then once an hour
+//!  revision 500   every 5 min, at the current revision minus 500
 //! ```
 //!
-//! Here are rules and times alone: who has the time, the revisions and the log asks and tells.
+//! This module has only the rules. `tasks/auto_compaction.rs` supplies the time and the revision, and proposes.
 
 mod periodic;
 mod revision;
@@ -25,7 +25,7 @@ pub use crate::deprecated::compaction::*;
 use periodic::Periodic;
 use revision::ByRevision;
 
-/// How a compaction ended that this member has asked for by itself: apply says it, who asked takes it.
+/// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
 #[derive(Debug, Default)]
 pub struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
 
@@ -45,19 +45,19 @@ enum Rule {
     ByRevision(ByRevision),
 }
 
-/// Looks now and then whether there is history to forget.
+/// Checks periodically whether history should be compacted.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     rule: Rule,
     next_check: Instant,
-    /// The revision that was asked for, and when.
+    /// The revision and start time of the compaction in flight.
     in_flight: Option<(i64, Instant)>,
-    /// The newest one that was compacted at.
+    /// The revision of the last compaction.
     last: i64,
 }
 
 impl Compactor {
-    /// None if history is kept.
+    /// `None` if auto-compaction is off.
     pub(crate) fn new(retention: AutoCompaction, now: Instant, revision: i64) -> Option<Compactor> {
         let rule = match retention {
             AutoCompaction::Off => return None,
@@ -68,12 +68,12 @@ impl Compactor {
         Some(Compactor { rule, next_check, in_flight: None, last: 0 })
     }
 
-    /// How long nothing has to be done; `None` while a compaction is under way.
+    /// `None` while a compaction is in flight.
     pub(crate) fn time_to_next_check(&self, now: Instant) -> Option<Duration> {
         self.in_flight.is_none().then(|| self.next_check.saturating_duration_since(now))
     }
 
-    /// The revision to compact at, if it is time. Only a leader compacts; the others watch the revisions go by.
+    /// The revision to compact at, if a compaction is due. Only the leader compacts; followers record revisions.
     pub(crate) fn check(&mut self, now: Instant, revision: i64, is_leader: bool) -> Option<i64> {
         if self.in_flight.is_some() || now < self.next_check {
             return None;
@@ -93,7 +93,7 @@ impl Compactor {
         found
     }
 
-    /// The compaction under way has come to its end. That somebody else was faster is no failure.
+    /// Records the result of the compaction in flight. "Already compacted" counts as success.
     pub(crate) fn ended(&mut self, now: Instant, revision: i64, outcome: &Result<(), Status>) {
         let Some((at, since)) = self.in_flight.take() else { return };
         match outcome {
@@ -151,7 +151,7 @@ impl Compactor {
 }
 
 impl Rule {
-    /// Its name, and what it keeps: a time, or revisions.
+    /// The mode's name and its retention, as a period or as revisions.
     fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
         match self {
             Rule::Periodic(periodic) => ("periodic", Some(go_duration(periodic.period)), None),

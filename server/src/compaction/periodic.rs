@@ -1,20 +1,19 @@
-//! Keeps the history of a time.
+//! Periodic mode: keeps the history of a time window.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// However much history is kept, it is compacted once an hour.
+/// Even with a longer retention, compaction runs once an hour.
 const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Looks in one interval.
 const CHECKS_PER_INTERVAL: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Periodic {
     pub(super) period: Duration,
-    /// The revision at each of the last looks; the first is from a period ago once there are enough.
+    /// The revision at each recent check. Once the queue is full, the first is one period old.
     revisions: VecDeque<i64>,
-    /// From here on time has to pass until the next compaction: at first the whole period.
+    /// The next compaction is due `wait` after this time. The first wait is the whole period.
     since: Instant,
     wait: Duration,
 }
@@ -24,9 +23,8 @@ impl Periodic {
         Periodic { period, revisions: VecDeque::from([revision]), since: now, wait: period }
     }
 
-    /// Time between two looks.
     pub(super) fn check_interval(&self) -> Duration {
-        // Never nothing, however short the period.
+        // Never zero, even for a tiny period.
         (self.interval() / CHECKS_PER_INTERVAL).max(Duration::from_nanos(1))
     }
 
@@ -43,7 +41,7 @@ impl Periodic {
     }
 
     pub(super) fn check(&mut self, now: Instant, last: i64) -> Option<i64> {
-        let oldest = *self.revisions.front().expect("one is remembered from the start");
+        let oldest = *self.revisions.front().expect("there is always one sample");
         if now.saturating_duration_since(self.since) < self.wait || oldest == last {
             return None;
         }

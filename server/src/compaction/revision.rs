@@ -1,4 +1,4 @@
-//! Keeps a number of revisions.
+//! Revision mode: keeps a fixed number of revisions.
 
 use std::time::Duration;
 

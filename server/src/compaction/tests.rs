@@ -1,4 +1,4 @@
-//! A day in a moment: the clock is the test's.
+//! Tests of auto-compaction with a fake clock.
 
 use super::*;
 
@@ -21,12 +21,12 @@ impl Member {
         Member { compactor, begin: now, now, is_leader: true, outcome: Ok(()) }
     }
 
-    /// When there was a compaction, and at which second's revision, by a clock that goes on for `time`.
+    /// Advances the clock. Returns the time of each compaction, and the time at which its revision was created.
     fn pass(&mut self, time: Duration) -> Vec<(Duration, Duration)> {
         let (end, mut seen) = (self.now + time, Vec::new());
         loop {
             let time_to_next_check =
-                self.compactor.time_to_next_check(self.now).expect("nothing is under way");
+                self.compactor.time_to_next_check(self.now).expect("nothing is in flight");
             if self.now + time_to_next_check > end {
                 self.now = end;
                 return seen;
@@ -53,7 +53,7 @@ fn history_of_an_hour_and_of_a_day_is_kept() {
     let expected = [(60, 0), (120, 54), (180, 114)].map(|(when, at)| (when * MINUTE, at * MINUTE));
     assert_eq!(hour.pass(3 * HOUR + 59 * MINUTE), expected);
     let mut day = Member::new(AutoCompaction::Periodic(24 * HOUR));
-    // As of the second one, the look that is under way is not among those remembered.
+    // From the second compaction on, the current check is not among the recorded ones.
     let at = |hour: u32| (hour * HOUR - 24 * HOUR).saturating_sub(6 * MINUTE);
     let expected: Vec<_> = (24..=48).map(|hour| (hour * HOUR, at(hour))).collect();
     assert_eq!(day.pass(48 * HOUR + MINUTE), expected);
@@ -78,7 +78,7 @@ fn a_failed_compaction_is_retried_at_the_next_check() {
     member.outcome = Err(grpc::TIMEOUT);
     let retries = member.pass(HOUR + 13 * MINUTE);
     assert_eq!(retries, [(60, 0), (66, 0), (72, 6)].map(|(when, at)| (when * MINUTE, at * MINUTE)));
-    // Somebody else has compacted: that is what was wanted.
+    // "Already compacted" counts as success.
     member.outcome = Err(grpc::COMPACTED);
     assert_eq!(member.pass(HOUR), [(78 * MINUTE, 12 * MINUTE)]);
 

@@ -1,4 +1,4 @@
-//! Passwords and tokens: `--auth-token` in etcd's syntax, and what is beside it.
+//! The flags for passwords and tokens. `--auth-token` has etcd's syntax.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,38 +11,38 @@ const COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
 const INVALID: &str = "auth: invalid auth options";
 
-/// How users show who they are.
+/// Authentication settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
-    /// What a login gives.
+    /// The kind of token that a login returns.
     pub tokens: AuthTokens,
-    /// The work that is in the hash of a password: each step doubles it.
+    /// The bcrypt cost; each step doubles the work.
     pub bcrypt_cost: u32,
-    /// How long a simple token holds that nobody uses.
+    /// How long an unused simple token stays valid.
     pub token_ttl: Duration,
 }
 
 /// Kinds of tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthTokens {
-    /// Known to the members, and to nobody else.
+    /// Random tokens that all members keep in memory.
     Simple,
-    /// Signed.
+    /// Signed JSON web tokens.
     Jwt(JwtOptions),
-    /// Nobody can log in.
+    /// Logins are disabled.
     None,
 }
 
 /// How tokens are signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtOptions {
-    /// As the header of a token names it.
+    /// The `alg` of the token header.
     pub sign_method: String,
-    /// Who has this one alone can verify tokens.
+    /// The public key, which is enough to verify tokens.
     pub public_key: Option<PathBuf>,
-    /// Also the secret of a method that has but one key.
+    /// The private key, or the HMAC secret.
     pub private_key: Option<PathBuf>,
-    /// How long a token holds.
+    /// The lifetime of a token.
     pub ttl: Duration,
 }
 

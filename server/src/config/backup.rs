@@ -1,4 +1,4 @@
-//! Where a continuous backup goes, if anywhere.
+//! The flags for continuous backup.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,14 +9,14 @@ use super::{ConfigError, Flags, reject};
 
 const MIN_BUFFER_BYTES: usize = 64 << 10;
 
-/// `--backup-url` and what belongs to it.
+/// `--backup-url` and its related flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// Where, how often and for how long.
+    /// The location, intervals and retention.
     pub options: Options,
-    /// The key that it is encrypted with, if it is.
+    /// The encryption key, if any.
     pub key_file: Option<PathBuf>,
-    /// Memory for changes that are not stored there yet.
+    /// The memory for changes that are not backed up yet.
     pub buffer_bytes: usize,
 }
 
@@ -28,7 +28,7 @@ impl Backup {
             "" => return Ok(None),
             url => url.parse().or_else(|error| reject(format!("--backup-url: {error}")))?,
         };
-        // As a rule, a variable that was not set.
+        // This usually means that a shell variable was not set.
         if key_file.is_none() && flags.is_given("backup-key-file") {
             return reject(
                 "--backup-key-file is empty: name a file, or leave it out to back up without encryption",

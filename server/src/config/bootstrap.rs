@@ -1,5 +1,5 @@
-//! How a member without a log finds its cluster. Nobody is asked here, and what is wrong with a list of members is kept
-//! until it is needed: as in etcd, a member that has a log knows who it is whatever these flags say.
+//! The flags by which a member without a log finds its cluster. This file sends no requests. An error in the member
+//! list is deferred until the list is needed: as in etcd, a member that has a log ignores these flags.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,40 +10,40 @@ use super::command_line::{Flags, default_of};
 use super::urls::Url;
 use super::{ConfigError, reject};
 
-/// What the flags about bootstrap say.
+/// Bootstrap settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Who tells the members.
+    /// Where the member list comes from.
     pub source: MemberSource,
-    /// Whether the cluster runs already and has been told of this member.
+    /// Whether the member joins an existing cluster.
     pub joins: bool,
-    /// Goes into the ids of a new cluster.
+    /// The cluster token, an input to the ids of a new cluster.
     pub token: String,
 }
 
-/// Who tells the members.
+/// The source of the initial member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberSource {
     /// `--initial-cluster`.
     Listed(Result<InitialCluster, ConfigError>),
-    /// SRV records.
+    /// DNS SRV records.
     Dns {
-        /// Of this domain.
+        /// The domain to query.
         domain: String,
-        /// The end of the services' names, or empty.
+        /// The suffix of the service names, or empty.
         cluster: String,
-        /// In place of the system's.
+        /// Replaces the system's name server.
         name_server: Option<SocketAddr>,
     },
-    /// Another cluster, where the members meet.
+    /// etcd v3 discovery, through another cluster.
     Service(Box<discovery::Service>),
 }
 
-/// Members by name, before they have ids.
+/// The initial members by name, before they have ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster(pub Vec<InitialMember>);
 
-/// One of them.
+/// One initial member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
     /// Its name.
@@ -78,10 +78,10 @@ impl Bootstrap {
         } else if flags.is_given("initial-cluster") {
             MemberSource::Listed(InitialCluster::parse(flags.text("initial-cluster")))
         } else if has("discovery-srv-name") {
-            // The domain was forgotten: nobody meant a cluster of one.
+            // The user forgot the domain, and did not intend a single-member cluster.
             MemberSource::Listed(Ok(InitialCluster(Vec::new())))
         } else {
-            // Without a name, etcd takes the default one here, and then misses it.
+            // For an empty name etcd uses the default name here, and then fails to find it.
             let name = if has("name") { flags.text("name") } else { default_of("name") };
             MemberSource::Listed(Ok(InitialCluster::of_one(name, peer_urls)))
         };
@@ -96,7 +96,7 @@ impl Bootstrap {
 }
 
 impl InitialCluster {
-    /// `name=url,name=url2`: repeated names gather their URLs.
+    /// Parses `name=url,name=url2`. A repeated name collects its URLs.
     pub(crate) fn parse(text: &str) -> Result<InitialCluster, ConfigError> {
         let mut members: Vec<InitialMember> = Vec::new();
         for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -118,7 +118,7 @@ impl InitialCluster {
         InitialCluster(vec![InitialMember { name: name.to_owned(), peer_urls: peer_urls.to_vec() }])
     }
 
-    /// An address belongs to one member, and to it once.
+    /// Each URL must appear only once.
     pub(crate) fn has_duplicate_url(&self) -> bool {
         let mut seen = BTreeSet::new();
         !self.0.iter().flat_map(|member| &member.peer_urls).all(|url| seen.insert(url))

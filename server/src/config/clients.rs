@@ -1,4 +1,4 @@
-//! How clients are served: where, and how much each may ask for.
+//! The flags for client listeners and request limits.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const RECOMMENDED_REQUEST_BYTES: usize = 10 * 1024 * 1024;
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(10 * 60);
 const MIN_PROGRESS: Duration = Duration::from_millis(100);
 
-/// Settings of the side that clients see.
+/// Settings for serving clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clients {
     /// Addresses to serve clients on.
@@ -21,30 +21,30 @@ pub struct Clients {
     pub http_listeners: Vec<Listener>,
     /// Addresses that serve metrics and health only.
     pub metrics_listeners: Vec<Listener>,
-    /// Client URLs that other members and clients are told.
+    /// The advertised client URLs.
     pub advertise_urls: Vec<String>,
-    /// Most operations in a transaction.
+    /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// Largest request in bytes.
+    /// The maximum request size in bytes.
     pub max_request_bytes: usize,
-    /// Most streams of one connection.
+    /// The maximum number of streams on a connection.
     pub max_concurrent_streams: u32,
-    /// Least time between two pings of a client.
+    /// The minimum time between two pings of a client.
     pub keepalive_min_time: Duration,
-    /// Time between two pings of the server, if any.
+    /// The interval of the server's pings, if they are on.
     pub keepalive_interval: Option<Duration>,
-    /// Time a ping may stay unanswered, if bounded.
+    /// The timeout of a ping, if any.
     pub keepalive_timeout: Option<Duration>,
-    /// Time between two progress notifications of a watch.
+    /// The interval of watch progress notifications.
     pub progress_interval: Duration,
-    /// What plain HTTP is open for.
+    /// Settings for plain HTTP.
     pub browsers: HttpOptions,
-    /// Network threads.
+    /// The number of event loops.
     pub loops: usize,
 }
 
 impl Clients {
-    /// Every address that is served with the certificates of clients.
+    /// All listeners that use the client TLS settings.
     pub fn all_listeners(&self) -> Vec<Listener> {
         [&self.listeners, &self.http_listeners, &self.metrics_listeners]
             .into_iter()
@@ -54,7 +54,7 @@ impl Clients {
     }
 
     pub(super) fn from_flags(flags: &Flags, notices: &mut Vec<String>) -> Result<Clients, ConfigError> {
-        // A file that has only the one keeps the default of the other, as in etcd.
+        // As in etcd, a configuration file that sets only one of them keeps the default of the other.
         let is_alone = flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls");
         if is_alone && flags.file.is_none() {
             return reject("--advertise-client-urls is required when --listen-client-urls is set explicitly");
@@ -100,7 +100,7 @@ impl Clients {
     }
 }
 
-/// An address serves either HTTP alone or gRPC alone once the two are told apart.
+/// With separate HTTP listeners, an address cannot serve both HTTP and gRPC.
 fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), ConfigError> {
     let both = http
         .iter()

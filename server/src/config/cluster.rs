@@ -1,4 +1,4 @@
-//! Who the members are, and how they keep in touch.
+//! The flags for peers and raft timing.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,37 +11,37 @@ use super::{ConfigError, reject};
 
 const MAX_ELECTION_MS: u64 = 50_000;
 
-/// Peers count on it when they space their heartbeats.
+/// Peers rely on this minimum when they space their heartbeats.
 const MIN_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Settings of the cluster and of this member's part in it.
+/// Settings for this member's part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     /// Addresses to serve peers on.
     pub listeners: Vec<Listener>,
-    /// Where peers are told to find this member, sorted.
+    /// The advertised peer URLs, sorted.
     pub peer_urls: Vec<String>,
-    /// How it finds them when it has no log.
+    /// How a member without a log finds its peers.
     pub bootstrap: Bootstrap,
-    /// Time of one raft tick.
+    /// The heartbeat interval, which is one raft tick.
     pub heartbeat: Duration,
-    /// Time after which a follower starts an election.
+    /// The election timeout.
     pub election: Duration,
     /// Entries kept in memory for slow followers.
     pub catch_up_entries: u64,
     /// Whether the first election comes sooner than later ones.
     pub advance_first_election: bool,
-    /// How long a peer may be silent.
+    /// The read timeout of peer connections.
     pub read_timeout: Duration,
-    /// How long a peer may take nothing.
+    /// The write timeout of peer connections.
     pub write_timeout: Duration,
-    /// Whether a peer's certificate must be good for the member that it claims to be.
+    /// Whether a peer's certificate must be valid for the member that it claims to be.
     pub bind_ids: bool,
-    /// Whether hashes are compared with the peers' before clients are let in.
+    /// Whether to compare hashes with the peers before serving clients.
     pub initial_corrupt_check: bool,
-    /// Where connections to peers come from.
+    /// The source address of connections to peers.
     pub local_address: Option<IpAddr>,
-    /// Whether all other members are to be removed.
+    /// Whether to remove all other members (`--force-new-cluster`).
     pub force_new: bool,
 }
 
@@ -79,7 +79,7 @@ impl Cluster {
         })
     }
 
-    /// How long a request may take that needs the other members.
+    /// The timeout of a request that needs the other members.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election
     }

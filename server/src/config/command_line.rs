@@ -1,11 +1,12 @@
-//! The command line: every flag of etcd 3.7, its environment variable, and how the two combine.
+//! Parses the command line, and combines it with the environment or a configuration file. The flags themselves are
+//! listed in `flag_table.rs`.
 //!
-//! Go's flag syntax is accepted (`-name v`, `--name v`, `--name=v`, `--bool`, `--bool=false`). A flag that is not
-//! given is looked up in the environment. A configuration file takes the place of both.
+//! Go's flag syntax is accepted (`-name v`, `--name v`, `--name=v`, `--bool`, `--bool=false`). A flag that is not given
+//! is looked up in the environment. A configuration file replaces both.
 //!
-//! Each flag says how far it goes today: [`Effect::Used`] changes something, [`Effect::Inert`] is accepted because it
-//! tunes a part of etcd that Graven does not have, [`Effect::Absent`] names a feature that is not built yet and is
-//! refused unless it is given its default. Nothing is accepted and then silently not done.
+//! Each flag declares its effect: [`Effect::Used`] works, [`Effect::Inert`] is accepted because it tunes a part of etcd
+//! that Graven does not have, and [`Effect::Absent`] is an unsupported feature that is rejected unless it has its
+//! default. No feature is accepted and then silently ignored.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,21 +16,21 @@ use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
 use super::notes::ConfigNote;
 use super::{file, gates, urls, values};
 
-/// Why the command line can't be used.
+/// Why the command line is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FlagError {
-    /// Broken syntax or an unknown flag: the process exits with 2 after a usage line.
+    /// Bad syntax or an unknown flag: exit 2 after a usage line.
     Usage(String),
-    /// A word that belongs to no flag: exit 1.
+    /// An argument that belongs to no flag: exit 1.
     Positional(String),
-    /// A variable or a configuration file that can't be used: exit 1.
+    /// An invalid variable or configuration file: exit 1.
     Refused(String),
     /// Flag and environment variable both given: exit 1.
     Shadowed {
         /// The environment variable.
         env: String,
     },
-    /// A feature that is not built yet was asked for: exit 1.
+    /// An unsupported feature was requested: exit 1.
     Absent {
         /// The flag's name.
         flag: &'static str,
@@ -51,10 +52,10 @@ impl fmt::Display for FlagError {
 
 impl std::error::Error for FlagError {}
 
-/// etcd's words for [`FlagError::Shadowed`].
+/// etcd's message for [`FlagError::Shadowed`].
 pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
 
-/// Whether the process should go on after reading its command line.
+/// The result of parsing the command line.
 #[derive(Debug)]
 pub enum Parsed {
     /// `-h`, `--help`.
@@ -63,20 +64,20 @@ pub enum Parsed {
     Run(Flags),
 }
 
-/// Values by flag name, with where each came from.
+/// The value and source of each flag.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
     given: BTreeMap<&'static str, Source>,
-    /// The file that all of them are from, if there is one.
+    /// The configuration file, if the values come from one.
     pub(super) file: Option<PathBuf>,
-    /// Warnings for the log, once there is one.
+    /// Warnings to log once logging has started.
     pub(crate) notices: Vec<String>,
-    /// What else the log is told.
+    /// Other messages to log then.
     pub(super) remarks: Vec<ConfigNote>,
 }
 
-/// Where a value is from.
+/// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Line,
@@ -86,7 +87,7 @@ pub(super) enum Source {
 }
 
 impl Flags {
-    /// Reads the words after the program's name, then the configuration file that they or the environment name, or else
+    /// Parses the arguments after the program name. Then reads the configuration file if one is named, and otherwise
     /// the environment.
     pub fn parse(
         words: impl IntoIterator<Item = String>,
@@ -165,7 +166,7 @@ impl Flags {
         Ok(Line::Run)
     }
 
-    /// Keeps a value that was checked.
+    /// Stores a validated value.
     pub(super) fn set(&mut self, flag: &'static Flag, value: String, source: Source) {
         if is_quoted(&value) {
             let place = match source {
@@ -185,7 +186,7 @@ impl Flags {
         self.values.insert(flag.name, value);
     }
 
-    /// What etcd says of flags that it will remove.
+    /// Adds etcd's warnings about deprecated flags.
     fn note_deprecated(&mut self) {
         let given = DEPRECATED.iter().filter(|(name, _)| self.given.contains_key(name));
         self.remarks.extend(given.map(|(_, text)| ConfigNote::Deprecated(text)));
@@ -241,12 +242,11 @@ enum Line {
     Run,
 }
 
-/// The value of a flag that is not given.
 pub(super) fn default_of(name: &str) -> &'static str {
     FLAGS.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default)
 }
 
-/// A flag's value, for the log.
+/// A flag's value without passwords, for logging.
 pub(super) fn redacted(flag: &Flag, value: &str) -> String {
     match flag.name {
         "discovery-user" | "discovery-password" => "...".to_owned(),
@@ -268,9 +268,9 @@ const DEPRECATED: [(&str, &str); 2] = [
     ),
 ];
 
-/// Checks `value` against the flag's kind and brings it into one spelling.
+/// Validates `value` for the flag's kind, and normalizes it.
 pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
-    // No value has one, and a name or a path that ends with it looks right wherever it is shown.
+    // No valid value ends with one, and it is invisible in a name or path.
     if value.ends_with('\r') {
         return Err(
             "it ends with a carriage return: the file it comes from has the line ends of Windows".into()
@@ -298,7 +298,7 @@ pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
     read.map_err(|reason| with_quote_hint(reason, value))
 }
 
-/// Names the quotes where a value is refused that would be fine without them.
+/// Adds a hint if an invalid value is in quotes.
 pub(super) fn with_quote_hint(reason: String, value: &str) -> String {
     match is_quoted(value) {
         true => format!("{reason} (the quotes are part of the value, as docker --env-file passes them on)"),
@@ -341,7 +341,7 @@ mod tests {
         let env = env.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
         match Flags::parse(words(line), env)? {
             Parsed::Run(flags) => Ok(flags),
-            Parsed::Help => panic!("asked for help"),
+            Parsed::Help => panic!("unexpected --help"),
         }
     }
 

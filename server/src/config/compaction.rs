@@ -1,18 +1,18 @@
-//! How much history is kept.
+//! The flags for auto-compaction.
 
 use std::time::Duration;
 
 use super::command_line::Flags;
 use super::{ConfigError, reject};
 
-/// What automatic compaction leaves.
+/// How much history auto-compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Everything: nothing is compacted without being asked.
+    /// All history: there is no auto-compaction.
     Off,
-    /// The history of this time.
+    /// The history of this period.
     Periodic(Duration),
-    /// As many revisions.
+    /// This many revisions.
     Revisions(i64),
 }
 
@@ -29,7 +29,7 @@ impl AutoCompaction {
         let kept = retention(if given.is_empty() { "0" } else { given }, is_periodic)?;
         Ok(match kept {
             0 => AutoCompaction::Off,
-            // With less than nothing etcd compacts all the time.
+            // With a negative value etcd compacts continuously.
             ..0 => {
                 return reject(format!("--auto-compaction-retention must not be negative (set to {given})"));
             }
@@ -39,7 +39,8 @@ impl AutoCompaction {
     }
 }
 
-/// A plain number is one of hours or of revisions; all else is a duration, whose nanoseconds etcd takes for revisions as well.
+/// A plain number means hours or revisions. Anything else is a duration; in revision mode etcd uses its nanoseconds as
+/// the count.
 fn retention(given: &str, is_periodic: bool) -> Result<i64, ConfigError> {
     const HOUR: i64 = 3_600_000_000_000;
     match given.parse::<i64>() {
@@ -61,11 +62,11 @@ mod tests {
     fn parse(mode: &str, retention: &str) -> Result<AutoCompaction, String> {
         let words =
             [format!("--auto-compaction-mode={mode}"), format!("--auto-compaction-retention={retention}")];
-        let Parsed::Run(flags) = Flags::parse(words, []).unwrap() else { panic!("asked for help") };
+        let Parsed::Run(flags) = Flags::parse(words, []).unwrap() else { panic!("unexpected --help") };
         AutoCompaction::from_flags(&flags).map_err(|error| error.to_string())
     }
 
-    /// As an etcd 3.7.1 takes them.
+    /// As etcd 3.7.1 parses them.
     #[test]
     fn retentions() {
         let seconds = |seconds| Ok(AutoCompaction::Periodic(Duration::from_secs(seconds)));

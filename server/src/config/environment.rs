@@ -1,8 +1,8 @@
 //! Flags from the environment: `ETCD_` and the flag's name in upper case, with `_` for `-`.
 //!
-//! The rules are etcd's. A variable is for a flag that the command line leaves out; where both are there, the member does
-//! not start. Empty ones count as unset, what looks like etcd's and is not is logged, and where several have bad values
-//! the last of them in the order of the flags' names is reported.
+//! The rules are etcd's. A variable sets a flag that the command line omits; if both are given, the member does not
+//! start. An empty variable counts as unset, and an unknown `ETCD_` variable is logged. Of several invalid values, the
+//! last in the order of flag names is reported.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ use super::notes::ConfigNote;
 
 const PREFIX: &str = "ETCD_";
 
-/// They are etcd's own business: which processors it accepts, and its checks of itself.
+/// etcd variables that are not flags.
 const NO_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
 
-/// Not that of `--version`.
+/// This variable does not set `--version`.
 const SPECIAL: &str = "ETCD_VERSION";
 
 impl Flags {
@@ -25,7 +25,7 @@ impl Flags {
         Some(self.text("config-file")).filter(|path| !path.is_empty()).or_else(variable).map(PathBuf::from)
     }
 
-    /// What counts for nothing because there is a configuration file.
+    /// The flags and variables that are ignored because there is a configuration file.
     pub(super) fn ignored_settings(&self, environment: &[(String, String)]) -> Option<ConfigNote> {
         let others = FLAGS.iter().filter(|flag| flag.name != "config-file");
         let (given, unset): (Vec<&Flag>, Vec<&Flag>) = others.partition(|flag| self.is_given(flag.name));
@@ -62,7 +62,7 @@ impl Flags {
             }
             self.remarks.push(ConfigNote::UsedVariable { name, value: redacted(flag, value) });
         }
-        // Flags that do nothing any more still have their variables.
+        // Ignored flags still have their variables.
         for name in IGNORED.iter().map(|flag| env_name(flag)) {
             if let Some(value) = find(environment, &name) {
                 self.remarks.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
@@ -87,12 +87,12 @@ impl Flags {
     }
 }
 
-/// Images of containers have passwords for etcd's users in variables of their own, `ETCD_ROOT_PASSWORD` above all.
+/// Container images define their own password variables, above all `ETCD_ROOT_PASSWORD`.
 fn names_a_secret(variable: &str) -> bool {
     ["PASSWORD", "PASSWD", "SECRET"].iter().any(|word| variable.to_ascii_uppercase().contains(word))
 }
 
-/// A variable that has a value.
+/// The value of a variable, unless it is empty.
 fn find<'e>(environment: &'e [(String, String)], name: &str) -> Option<&'e str> {
     let found = environment.iter().find(|(known, _)| known == name);
     found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
@@ -107,7 +107,7 @@ mod tests {
         let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         match Flags::parse(line.split_whitespace().map(str::to_owned), environment)? {
             Parsed::Run(flags) => Ok(flags),
-            Parsed::Help => panic!("asked for help"),
+            Parsed::Help => panic!("unexpected --help"),
         }
     }
 
@@ -159,7 +159,7 @@ mod tests {
         let flags = parse("", &[("ETCD_VERSION", "3.7")]).unwrap();
         assert!(!flags.asks_for_version());
         assert_eq!(flags.remarks, [ConfigNote::SpecialVariable { key: SPECIAL.into(), value: "3.7".into() }]);
-        // Who asks for it gets it, whatever the environment is like.
+        // `--version` works even with an invalid environment.
         assert!(parse("--version", &[("ETCD_SNAPSHOT_COUNT", "x")]).unwrap().asks_for_version());
     }
 
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(parse(&format!("--config-file {none}"), &[]).unwrap_err(), FlagError::Refused(text));
     }
 
-    /// Files for `docker --env-file` are taken as they are, and so is what an editor on Windows leaves in them.
+    /// `docker --env-file` passes on quotes and Windows line endings unchanged.
     #[test]
     fn quotes_and_carriage_returns_are_named() {
         for flag in ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_SNAPSHOT_COUNT"] {
@@ -195,7 +195,7 @@ mod tests {
 
         let error = parse("", &[("ETCD_SNAPSHOT_COUNT", "\"100\"")]).unwrap_err().to_string();
         assert!(error.contains("ETCD_SNAPSHOT_COUNT: parse error (the quotes are part of"), "{error}");
-        // A name may have them.
+        // A name may contain quotes.
         let flags = parse("", &[("ETCD_NAME", "'a'")]).unwrap();
         assert_eq!(flags.text("name"), "'a'");
         assert!(flags.notices.iter().any(|n| n == "the value of ETCD_NAME has quotes as a part of it: 'a'"));

@@ -1,11 +1,11 @@
-//! Every flag, in the order in which the help shows them.
+//! The table of all flags. Add a new flag here, and read it in the `from_flags` of its area.
 
-/// What a flag's text must look like.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Any text.
     Text,
-    /// `true`, `false` and Go's other spellings; may stand without a value.
+    /// `true`, `false` and Go's other spellings. The value may be omitted.
     Bool,
     /// A signed integer.
     Int,
@@ -15,39 +15,39 @@ pub enum Kind {
     Uint32,
     /// A Go duration such as `1m30s`.
     Duration,
-    /// URLs with commas between them.
+    /// Comma-separated URLs.
     Urls,
-    /// Feature gates; when given again, adds to those from before.
+    /// Feature gates. Repeating the flag adds to the earlier ones.
     Gates,
     /// One of a fixed set.
     OneOf(&'static [&'static str]),
 }
 
-/// How far a flag goes today.
+/// How far Graven supports a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes something.
+    /// It has an effect.
     Used,
-    /// Accepted: it tunes a part of etcd that is not there.
+    /// It is accepted, but tunes a part of etcd that Graven does not have.
     Inert,
-    /// Its feature is not there: refused unless it is given its default.
+    /// Its feature is not supported: any value but the default is rejected.
     Absent,
 }
 
 /// One flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
-    /// Without its dashes.
+    /// The name without dashes.
     pub name: &'static str,
-    /// What its value must look like.
+    /// The type of its value.
     pub kind: Kind,
-    /// As it is written on a command line.
+    /// The default, as written on a command line.
     pub default: &'static str,
-    /// How far it goes.
+    /// How far Graven supports it.
     pub effect: Effect,
-    /// One sentence.
+    /// One sentence for `--help`.
     pub help: &'static str,
-    /// Whether etcd does not have it.
+    /// Whether the flag exists only in Graven.
     pub own: bool,
 }
 
@@ -61,7 +61,7 @@ const fn flag(
     Flag { name, kind, default, effect, help, own: false }
 }
 
-/// One that etcd does not have.
+/// A flag that exists only in Graven.
 const fn own(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
     Flag { own: true, ..flag(name, kind, default, Used, help) }
 }
@@ -71,7 +71,7 @@ pub use super::command_line::env_name;
 use Effect::{Absent, Inert, Used};
 use Kind::{Bool, Duration, Gates, Int, OneOf, Text, Uint, Uint32, Urls};
 
-/// Every flag, in the order in which the help shows them.
+/// All flags, in the order of `--help`.
 pub const FLAGS: &[Flag] = &[
     // Member
     flag("name", Text, "default", Used, "Human-readable name for this member."),
@@ -371,7 +371,7 @@ pub const FLAGS: &[Flag] = &[
     ),
 ];
 
-/// Flags that etcd accepts with a warning and does nothing about.
+/// Obsolete flags that etcd ignores with a warning.
 pub(super) const IGNORED: &[&str] = &[
     "cluster-active-size",
     "cluster-remove-delay",

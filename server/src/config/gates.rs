@@ -1,7 +1,7 @@
-//! Feature gates (`--feature-gates`): those of etcd 3.7, and what each comes to here.
+//! Feature gates (`--feature-gates`): those of etcd 3.7, and their effect in Graven.
 //!
-//! Some steer a part of etcd that Graven has in another form, or always has. They are taken because tools pass them, and
-//! the log says so when one is set to anything but its default.
+//! Some gates control a feature that Graven always has, or implements differently. They are accepted because tools pass
+//! them, and a value other than the default is logged.
 
 use std::fmt::Write as _;
 
@@ -27,7 +27,7 @@ struct KnownGate {
     name: &'static str,
     default: bool,
     stage: Stage,
-    /// Why it changes nothing here, unless it does.
+    /// Why the gate has no effect in Graven; `None` if it has one.
     here: Option<&'static str>,
 }
 
@@ -35,7 +35,7 @@ const fn known(name: &'static str, default: bool, stage: Stage, here: &'static s
     KnownGate { name, default, stage, here: Some(here) }
 }
 
-/// One that does what it does in etcd.
+/// A gate that works as in etcd.
 const fn used(name: &'static str) -> KnownGate {
     KnownGate { name, default: false, stage: Stage::Alpha, here: None }
 }
@@ -43,7 +43,7 @@ const fn used(name: &'static str) -> KnownGate {
 const ALL_ALPHA: &str = "AllAlpha";
 const ALL_BETA: &str = "AllBeta";
 
-/// By name, as etcd lists them.
+/// Sorted by name, as etcd lists them.
 const KNOWN: [KnownGate; 11] = [
     used(ALL_ALPHA),
     known(ALL_BETA, false, Stage::Beta, "sets every BETA gate that is not set by itself"),
@@ -69,7 +69,7 @@ pub struct FeatureGate {
     pub enabled: bool,
 }
 
-/// Every gate, as `text`, the flag's value, has set it.
+/// Parses the flag's value, and returns the setting of every gate.
 pub(super) fn parse(text: &str) -> Result<Vec<FeatureGate>, String> {
     let mut set = Vec::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -99,7 +99,7 @@ pub(super) fn is_on(gates: &[FeatureGate], name: &str) -> bool {
     gates.iter().any(|gate| gate.name == name && gate.enabled)
 }
 
-/// Refuses what does not go together.
+/// Rejects conflicting gates.
 pub(super) fn check(gates: &[FeatureGate]) -> Result<(), ConfigError> {
     match is_on(gates, "LeaseCheckpointPersist") && !is_on(gates, "LeaseCheckpoint") {
         true => reject(
@@ -109,7 +109,7 @@ pub(super) fn check(gates: &[FeatureGate]) -> Result<(), ConfigError> {
     }
 }
 
-/// What setting some of them has come to, a line for each.
+/// A warning for each gate that is set but has no effect.
 pub(super) fn notices(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
     gates.iter().zip(&KNOWN).filter(|(gate, known)| gate.enabled != known.default).filter_map(
         |(gate, known)| {
@@ -118,7 +118,7 @@ pub(super) fn notices(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
     )
 }
 
-/// Lines for the help.
+/// The lines for `--help`.
 pub(super) fn help() -> String {
     let mut text = String::new();
     for known in &KNOWN {

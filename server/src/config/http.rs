@@ -1,4 +1,4 @@
-//! What plain HTTP on the client port is open for: the gateway, and pages of other sites.
+//! The flags for plain HTTP on the client port: the gateway, CORS and the host whitelist.
 
 use std::collections::BTreeSet;
 
@@ -6,28 +6,28 @@ use super::command_line::Flags;
 use super::urls::Url;
 use super::{ConfigError, reject};
 
-/// Settings of plain HTTP on the client port.
+/// Settings for plain HTTP on the client port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpOptions {
     /// Serve the JSON gateway.
     pub gateway: bool,
-    /// Origins whose pages may read answers.
+    /// The allowed CORS origins.
     pub origins: AllowList,
-    /// Names under which the member may be asked without TLS.
+    /// The allowed `Host` headers of requests without TLS.
     pub hosts: AllowList,
 }
 
-/// Names that are let in.
+/// A list of allowed names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowList(BTreeSet<String>);
 
 impl AllowList {
-    /// Whether all are.
+    /// Whether every name is allowed.
     pub fn allows_all(&self) -> bool {
         self.0.is_empty() || self.0.contains("*")
     }
 
-    /// Whether this one is.
+    /// Whether this name is allowed.
     pub fn allows(&self, name: &str) -> bool {
         self.allows_all() || self.0.contains(name)
     }
@@ -61,7 +61,7 @@ mod tests {
     fn parsed(line: &[&str]) -> Result<HttpOptions, String> {
         let words = line.iter().map(|word| (*word).to_owned());
         let Parsed::Run(flags) = Flags::parse(words, []).map_err(|error| error.to_string())? else {
-            panic!("asked for help");
+            panic!("unexpected --help");
         };
         HttpOptions::from_flags(&flags).map_err(|error| error.to_string())
     }

@@ -1,55 +1,55 @@
-//! Where the log goes, and what it looks like.
+//! The flags for logging.
 
 use std::path::PathBuf;
 
 use super::command_line::Flags;
 use super::{ConfigError, reject};
 
-/// Settings of the log.
+/// Logging settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logging {
-    /// Lowest level that is logged, in etcd's word.
+    /// The minimum level, by etcd's name.
     pub level: String,
-    /// Form of the lines.
+    /// The format of the lines.
     pub format: LogFormat,
-    /// Where they go: each of them to all of these.
+    /// Every line goes to all outputs.
     pub outputs: Vec<LogOutput>,
-    /// How the file among the outputs is rotated, if it is.
+    /// How the log file is rotated, if at all.
     pub rotation: Option<Rotation>,
 }
 
-/// Form of the log lines.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object a line.
     Json,
-    /// Tab-separated words.
+    /// Tab-separated fields.
     Console,
 }
 
-/// A place for log lines.
+/// A destination for log lines.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogOutput {
     /// Standard error.
     Stderr,
     /// Standard output.
     Stdout,
-    /// The end of a file.
+    /// A file to append to.
     File(PathBuf),
     /// systemd's journal.
     Journal,
 }
 
-/// When a log file is put aside, and what becomes of it then.
+/// When a log file is rotated, and how old files are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// It is put aside before it gets larger.
+    /// The file is rotated before it exceeds this size.
     pub largest_bytes: u64,
-    /// Older ones are removed; 0 keeps them.
+    /// Older files are removed; 0 keeps them.
     pub days: u64,
-    /// So many are kept; 0 keeps all.
+    /// The number of old files to keep; 0 keeps all.
     pub backups: usize,
-    /// They are compressed with gzip.
+    /// Whether old files are compressed with gzip.
     pub compress: bool,
 }
 
@@ -57,7 +57,7 @@ const MEBIBYTE: u64 = 1 << 20;
 const DEFAULT_MEBIBYTES: u64 = 100;
 
 impl Logging {
-    /// The settings that flags have for the log.
+    /// Reads the logging flags.
     pub fn from_flags(flags: &Flags) -> Result<Logging, ConfigError> {
         match flags.text("logger") {
             "zap" => {}
@@ -88,7 +88,7 @@ impl Logging {
     }
 }
 
-/// The words of `--log-outputs`, each once and sorted.
+/// The values of `--log-outputs`, sorted and without duplicates.
 fn names(flags: &Flags) -> Vec<&str> {
     let mut names: Vec<&str> = flags.text("log-outputs").split(',').collect();
     names.sort_unstable();
@@ -104,13 +104,13 @@ fn level(given: &str) -> Result<String, ConfigError> {
     };
     match ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"].contains(&level.as_str()) {
         true => Ok(level),
-        // etcd panics, and Go's panics end a process with 2.
+        // etcd panics, and a Go panic exits with 2.
         false => Err(ConfigError { text: format!("unrecognized level: {given:?}"), exit_code: 2 }),
     }
 }
 
 fn outputs(names: &[&str]) -> Result<Vec<LogOutput>, ConfigError> {
-    // It swallows what would go to the others as well.
+    // `/dev/null` disables the other outputs too.
     if names.contains(&"/dev/null") {
         return Ok(Vec::new());
     }
@@ -136,7 +136,7 @@ fn outputs(names: &[&str]) -> Result<Vec<LogOutput>, ConfigError> {
     Ok(outputs)
 }
 
-/// The part of a URL before its first colon. A path that begins with `/` has none.
+/// The scheme of a URL. A path that starts with `/` has none.
 fn scheme(path: &str) -> Option<&str> {
     let (scheme, _) = path.split_once(':')?;
     let mut letters = scheme.bytes();
@@ -169,14 +169,14 @@ fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
     };
     let number = |name: &str| match &settings[name] {
         serde_json::Value::Null => Ok(0),
-        // What is below nothing is nothing.
+        // A negative number counts as 0.
         value => value.as_i64().map(|number| number.max(0) as u64).ok_or_else(|| wrong(name, value, "int")),
     };
     let boolean = |name: &str| match &settings[name] {
         serde_json::Value::Null => Ok(false),
         value => value.as_bool().ok_or_else(|| wrong(name, value, "bool")),
     };
-    // Names of files are in UTC whatever this says.
+    // File names are in UTC regardless of this setting.
     boolean("localtime")?;
     let mebibytes = match number("maxsize")? {
         0 => DEFAULT_MEBIBYTES,
@@ -198,7 +198,7 @@ mod tests {
     fn logging(line: &str) -> Result<Logging, ConfigError> {
         match Flags::parse(line.split(' ').filter(|word| !word.is_empty()).map(str::to_owned), []).unwrap() {
             Parsed::Run(flags) => Logging::from_flags(&flags),
-            Parsed::Help => panic!("asked for help"),
+            Parsed::Help => panic!("unexpected --help"),
         }
     }
 

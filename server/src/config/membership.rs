@@ -1,4 +1,4 @@
-//! The rules by which a member changes its cluster and checks on the others.
+//! The flags for membership changes, versions and corruption checks.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use super::gates::{FeatureGate, is_on};
 use super::{ConfigError, reject};
 use crate::version::ETCD_VERSION;
 
-/// The releases of etcd that a member can stand in for, and the version it reports for each. Clients such as Kubernetes
-/// turn features off for early patches.
+/// The etcd releases that a member can report, each with its full version. Clients such as Kubernetes disable features
+/// for early patch versions.
 const RELEASES: [(&str, &str); 3] = [("3.5", "3.5.36"), ("3.6", "3.6.17"), ("3.7", ETCD_VERSION)];
 
 /// Settings for membership, versions and corruption checks. An interval of zero turns its check off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// Refuse changes of the membership that would cost the quorum.
+    /// Reject membership changes that would lose the quorum.
     pub strict_reconfig_check: bool,
     /// Checked when a change is applied, so it must be the same on all members.
     pub max_learners: usize,
@@ -24,13 +24,13 @@ pub struct ClusterOptions {
     pub version: String,
     /// The election timeout.
     pub election: Duration,
-    /// How often the leader looks whether a downgrade is complete.
+    /// How often the leader checks whether a downgrade is complete.
     pub downgrade_check: Duration,
-    /// How often the leader compares the members' hashes at its newest revision.
+    /// How often the leader compares the members' hashes at its current revision.
     pub corrupt_check: Duration,
-    /// How often the leader compares the hashes that the members made at compactions.
+    /// How often the leader compares the members' compaction hashes.
     pub compact_hash_check: Duration,
-    /// The feature gate `LeaseCheckpoint`: etcd's members keep checkpoints of leases up to date, too.
+    /// The feature gate `LeaseCheckpoint`: etcd members keep lease checkpoints up to date too.
     pub lease_checkpoint_gate: bool,
 }
 

@@ -1,12 +1,12 @@
-//! What a member runs with: flags checked against each other and turned into values of their own types, by area.
+//! A member's configuration: the flags, validated and converted to typed values by area. To add a flag, list it in
+//! `flag_table.rs` and read it in the file of its area.
 //!
 //! ```text
-//!  words, environment or file ──> flags (table, values) ──> clients, cluster, tls, storage, logging, gates ──> Config
+//!  arguments, environment or file ──> Flags ──> clients, cluster, tls, storage, logging, feature gates ──> Config
 //! ```
 //!
-//! Everything is decided before a socket or a file other than that of the configuration is touched. Where
-//! flags only matter to a member that begins, their verdict is kept until it is known whether this one does:
-//! [`Bootstrap`].
+//! All validation happens before any socket or file is touched, except the configuration file. Errors in flags that
+//! matter only to a new member are deferred until it is known to be new: see [`Bootstrap`].
 
 mod auth;
 mod backup;
@@ -49,7 +49,7 @@ pub use storage::Storage;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
 
-/// A flag's value that can't be used; the text names the flag, as etcd's does.
+/// An invalid flag value. The text names the flag, as etcd's does.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConfigError {
@@ -62,7 +62,7 @@ impl ConfigError {
         ConfigError { text: text.into(), exit_code: 1 }
     }
 
-    /// What the process ends with.
+    /// The exit code for this error.
     pub fn exit_code(&self) -> u8 {
         self.exit_code
     }
@@ -72,34 +72,34 @@ fn reject<T>(text: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError::new(text))
 }
 
-/// Everything a member needs to know to start.
+/// A member's complete configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The member's name.
     pub name: String,
-    /// How users show who they are.
+    /// Authentication settings.
     pub auth: Auth,
-    /// How clients are served.
+    /// Settings for serving clients.
     pub clients: Clients,
-    /// Who the members are.
+    /// Settings for peers and raft timing.
     pub cluster: Cluster,
-    /// How they change, and check on each other.
+    /// Settings for membership changes and corruption checks.
     pub membership: ClusterOptions,
-    /// TLS of the listeners for clients.
+    /// TLS for client listeners.
     pub client_tls: Tls,
-    /// TLS of the listeners for peers.
+    /// TLS for peer listeners.
     pub peer_tls: Tls,
-    /// Where data lives.
+    /// Storage settings.
     pub storage: Storage,
     /// The continuous backup, if there is one.
     pub backup: Option<Backup>,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
-    /// Where the log goes.
+    /// Logging settings.
     pub logging: Logging,
-    /// What is slow, and logged.
+    /// Thresholds for slow-request warnings.
     pub slow: SlowThresholds,
-    /// Where traces go, if anywhere.
+    /// The trace exporter, if tracing is on.
     pub traces: Option<spans::Options>,
     /// `--metrics extensive`.
     pub extensive_metrics: bool,
@@ -107,14 +107,14 @@ pub struct Config {
     pub reuse_port: bool,
     /// Every feature gate.
     pub gates: Vec<FeatureGate>,
-    /// Warnings to log once there is a log.
+    /// Warnings to log once logging has started.
     pub notices: Vec<String>,
-    /// What else to log then.
+    /// Other messages to log then.
     pub remarks: Vec<ConfigNote>,
 }
 
 impl Config {
-    /// Checks the flags against each other.
+    /// Validates the flags and converts them.
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
         let mut notices = flags.notices.clone();
         let logging = Logging::from_flags(flags)?;
@@ -159,7 +159,7 @@ impl Config {
     }
 }
 
-/// Values that mean nothing to etcd either.
+/// Rejects values that etcd rejects too.
 fn reject_meaningless_values(flags: &Flags) -> Result<(), ConfigError> {
     if flags.text("discovery-fallback") == "proxy" {
         return reject("v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"");
@@ -196,11 +196,11 @@ mod tests {
         let words = line.split_whitespace().map(str::to_owned);
         match Flags::parse(words, []).expect("the flags themselves are fine") {
             Parsed::Run(flags) => Config::from_flags(&flags),
-            Parsed::Help => panic!("asked for help"),
+            Parsed::Help => panic!("unexpected --help"),
         }
     }
 
-    /// Why a new member does not start with this line.
+    /// The error for a new member with this command line.
     fn rejection(line: &str) -> String {
         match Flags::parse(line.split_whitespace().map(str::to_owned), []) {
             Ok(_) => initial(line).unwrap_err().to_string(),
@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    /// What a new member's cluster begins with, or why it can't.
+    /// The initial members for this command line.
     fn initial(line: &str) -> Result<Vec<InitialMember>, ConfigError> {
         match config(line)?.cluster.bootstrap.source {
             MemberSource::Listed(members) => Ok(members?.0),
@@ -272,7 +272,7 @@ mod tests {
             ["--discovery-token=t", "--discovery-endpoints=127.0.0.1:1", "--discovery-user='u:planted'"];
         let environment = [("ETCD_DISCOVERY_PASSWORD".to_owned(), "planted".to_owned())];
         let Ok(Parsed::Run(flags)) = Flags::parse(words.map(str::to_owned), environment) else {
-            panic!("refused")
+            panic!("rejected")
         };
         let Config { notices, remarks, .. } = Config::from_flags(&flags).unwrap();
         assert!(!format!("{notices:?}{remarks:?}").contains("planted"));

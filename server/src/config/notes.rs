@@ -1,49 +1,49 @@
-//! What the log is told about where settings came from, in etcd's words where it has some.
+//! Log messages about the sources of settings, with etcd's texts where it has them.
 
 use std::path::PathBuf;
 
 use tracing::{info, warn};
 
-/// Something to log once there is a log.
+/// A message to log once logging has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigNote {
-    /// A flag that did something once.
+    /// An obsolete flag that is ignored.
     IgnoredFlag(String),
-    /// `ETCD_VERSION` is taken for no flag.
+    /// `ETCD_VERSION`, which sets no flag.
     SpecialVariable {
         /// Its name.
         key: String,
         /// Its value.
         value: String,
     },
-    /// `NAME=value` of a variable that looks like etcd's.
+    /// `NAME=value` of an unknown `ETCD_` variable.
     UnknownVariable(String),
-    /// One that has set a flag.
+    /// A variable that set a flag.
     UsedVariable {
         /// Its name.
         name: String,
         /// Its value.
         value: String,
     },
-    /// The file that all settings are from.
+    /// The configuration file in use.
     File(PathBuf),
-    /// Flags and variables that count for nothing beside that file.
+    /// Flags and variables that are ignored because of that file.
     BesideFile(String),
-    /// A key of the file that means nothing.
+    /// An unknown key in the file.
     UnknownKey {
         /// The file.
         path: PathBuf,
-        /// Where it stands.
+        /// The key's line.
         line: usize,
-        /// Its name, after those of its sections.
+        /// The key, prefixed by its sections.
         key: String,
     },
-    /// A flag that etcd will remove, and what it says about that.
+    /// etcd's warning about a deprecated flag.
     Deprecated(&'static str),
 }
 
 impl ConfigNote {
-    /// Writes it to the log.
+    /// Logs the message.
     pub fn log(&self) {
         match self {
             ConfigNote::IgnoredFlag(flag_name) => warn!(flag_name, "flag is no longer supported - ignoring"),

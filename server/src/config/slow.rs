@@ -1,18 +1,18 @@
-//! From when on something counts as slow, and is logged.
+//! The thresholds for slow-request warnings.
 
 use std::time::Duration;
 
 use super::command_line::Flags;
 
-/// etcd's, also where 0 is given.
+/// etcd's default, which also applies to a value of 0.
 const REQUEST: Duration = Duration::from_millis(300);
 
-/// What takes longer is slow.
+/// Work that takes longer than these is logged as slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlowThresholds {
-    /// An apply.
+    /// For applying a request.
     pub apply: Duration,
-    /// A request, from its arrival to its answer.
+    /// For a whole request, from arrival to response.
     pub request: Duration,
 }
 

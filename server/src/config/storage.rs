@@ -1,4 +1,4 @@
-//! Where data lives, and how it is written.
+//! The flags for storage.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 /// Settings of the log and the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Storage {
-    /// Where everything durable lives.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// The log's own directory, if it is not in `data_dir`.
     pub wal_dir: Option<PathBuf>,
@@ -23,26 +23,26 @@ pub struct Storage {
     pub snapshot_count: u64,
     /// Backend quota in bytes as Status reports it; below 0 there is none.
     pub quota_bytes: i64,
-    /// Whether nobody has set one.
+    /// Whether no quota was set.
     pub quota_is_default: bool,
-    /// Durable-write method of the log, by its flag's word.
+    /// The value of `--wal-sync-method`.
     pub wal_method: String,
     /// Length of a log segment.
     pub segment_bytes: u64,
-    /// Bytes of changes in memory that begin a checkpoint.
+    /// The dirty bytes in memory that trigger a checkpoint.
     pub checkpoint_bytes: usize,
-    /// Whether the engine's file stays in memory.
+    /// Whether the database is locked in memory.
     pub lock_memory: bool,
-    /// Whether the engine's file is kept small without being asked.
+    /// Whether to defragment automatically.
     pub auto_defragment: bool,
-    /// Time in which everything stored is verified once, if at all.
+    /// The interval of scrub passes, if scrubbing is on.
     pub scrub_interval: Option<Duration>,
-    /// Duration of a durable write of the log above which it is logged, if any.
+    /// A durable log write that takes longer is logged; `None` turns this off.
     pub disk_stall_warning: Option<Duration>,
 }
 
 impl Storage {
-    /// Settings for a member of this name that takes requests of up to `max_request_bytes`.
+    /// Settings for the member `name`, which accepts requests of up to `max_request_bytes`.
     pub(super) fn from_flags(
         flags: &Flags,
         name: &str,
@@ -83,7 +83,7 @@ impl Storage {
     }
 }
 
-/// A segment must be able to carry the largest entry twice, and is written in whole blocks.
+/// A segment must fit two entries of the maximum size, and is written in whole blocks.
 fn segment_bytes(flags: &Flags, max_request_bytes: usize) -> Result<u64, ConfigError> {
     let bytes = flags.uint("wal-segment-bytes");
     let min = min_segment_bytes(max_request_bytes);

@@ -1,4 +1,4 @@
-//! What the flags say about TLS, for clients and for peers: etcd has the same ones for both.
+//! The TLS flags. etcd has the same set for clients and for peers.
 
 use std::path::{Path, PathBuf};
 
@@ -8,37 +8,37 @@ use super::command_line::Flags;
 use super::urls::{Listener, Security};
 use super::{ConfigError, reject};
 
-/// The TLS of one kind of listener.
+/// The TLS configuration of client or peer listeners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// Everything that must be there when a listener speaks TLS. Without a certificate and a key none does.
+    /// The settings of a TLS listener. Without a certificate and key there is no TLS.
     pub settings: Settings,
-    /// The certificate is to be made, if it is not there.
+    /// Generate a self-signed certificate if none exists.
     pub made: Option<SelfSigned>,
-    /// A certificate was to be made, and one was given.
+    /// Auto-TLS is ignored, because a certificate was given.
     pub ignores_auto: bool,
-    /// Certificate and key to show when dialing, in place of those of the listeners.
+    /// The certificate and key for outgoing connections, instead of the listener's.
     pub dials_with: Option<(PathBuf, PathBuf)>,
 }
 
-/// A certificate that the member signs itself.
+/// The parameters of a self-signed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelfSigned {
-    /// Hosts it is good for.
+    /// The hosts for which it is valid.
     pub hosts: Vec<String>,
-    /// How long.
+    /// Its validity in years.
     pub years: u64,
 }
 
-/// How one kind of listener calls its flags.
+/// The flag names for client or peer listeners.
 struct FlagNames {
     endpoint: Endpoint,
-    /// Before each flag.
+    /// The prefix of each flag.
     prefix: &'static str,
     revoked: &'static str,
     allowed_names: Option<&'static str>,
     allowed_hosts: &'static str,
-    /// Below the data directory, as etcd has it.
+    /// Relative to the data directory, as in etcd.
     dir: &'static str,
 }
 
@@ -61,7 +61,6 @@ const PEER: FlagNames = FlagNames {
 };
 
 impl Tls {
-    /// For the listeners of clients.
     pub(super) fn of_clients(flags: &Flags, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
         let tls = Tls::from_flags(flags, &CLIENT, data, urls)?;
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
@@ -73,7 +72,6 @@ impl Tls {
         tls.check(urls)
     }
 
-    /// For the listeners of peers.
     pub(super) fn of_peers(flags: &Flags, data: &Path, urls: &[Listener]) -> Result<Tls, ConfigError> {
         let dials_with = match ["peer-client-cert-file", "peer-client-key-file"].map(|name| flags.text(name))
         {
@@ -98,7 +96,7 @@ impl Tls {
         tls.check(urls)
     }
 
-    /// Neither certificate nor key: no TLS.
+    /// Whether neither a certificate nor a key is set.
     pub fn is_empty(&self) -> bool {
         self.settings.certificate.as_os_str().is_empty() && self.settings.key.as_os_str().is_empty()
     }
@@ -124,7 +122,7 @@ impl Tls {
         let made = (auto && !given).then(|| {
             let dir = data.join(names.dir);
             (settings.certificate, settings.key) = (dir.join("cert.pem"), dir.join("key.pem"));
-            // As etcd, which takes the flags about callers for those of a certificate that was given.
+            // As in etcd, the flags for client certificates apply only with a certificate that was given.
             settings.callers = None;
             SelfSigned {
                 hosts: urls.iter().map(host).collect(),
@@ -137,7 +135,7 @@ impl Tls {
         Ok(Tls { settings, made, ignores_auto: auto && given, dials_with: None })
     }
 
-    /// What etcd finds out when it begins to listen.
+    /// The checks that etcd makes when it starts to listen.
     fn check(self, urls: &[Listener]) -> Result<Tls, ConfigError> {
         if first_secure(urls).is_none() {
             return Ok(self);
@@ -158,7 +156,7 @@ fn first_secure(urls: &[Listener]) -> Option<&Listener> {
     urls.iter().find(|url| url.security != Security::Plain)
 }
 
-/// The host of a URL to listen on, as a certificate names it.
+/// The host of a listen URL, in the form for a certificate.
 fn host(listener: &Listener) -> String {
     let authority = listener.url.split_once("://").map_or("", |(_, rest)| rest);
     let host = authority.rsplit_once(':').map_or("", |(host, _)| host);

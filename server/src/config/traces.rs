@@ -1,10 +1,10 @@
-//! Where traces go, if anywhere.
+//! The flags for distributed tracing.
 
 use super::{ConfigError, Flags, reject};
 
 const MILLION: i64 = 1_000_000;
 
-/// `--enable-distributed-tracing` and what belongs to it, which doesn't matter without.
+/// The other tracing flags are ignored without `--enable-distributed-tracing`.
 pub(super) fn from_flags(
     flags: &Flags,
     notices: &mut Vec<String>,
@@ -27,7 +27,7 @@ pub(super) fn from_flags(
         .rsplit_once(':')
         .is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok());
     if !is_address {
-        // etcd starts as well, and never finds its collector.
+        // etcd also starts, and never reaches its collector.
         notices.push(format!("traces go nowhere: --distributed-tracing-address {given:?} is no host:port"));
     }
     let instance_id = flags.text("distributed-tracing-instance-id");

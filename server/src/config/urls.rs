@@ -1,4 +1,4 @@
-//! URLs of flags, `scheme://host:port` in a comma list, refused in etcd's words.
+//! Parses comma-separated lists of `scheme://host:port`, with etcd's error texts.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,16 +17,16 @@ pub struct Listener {
     pub url: String,
     /// Where it binds.
     pub address: Address,
-    /// What may come there: `http` and `https` of one address share it.
+    /// Whether it uses TLS. An `http` and an `https` URL with the same address share one listener.
     pub security: Security,
 }
 
 /// Where a socket binds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// Over the network.
+    /// A TCP address.
     Tcp(SocketAddr),
-    /// On this machine, at a path.
+    /// The path of a Unix socket.
     Unix(PathBuf),
 }
 
@@ -46,18 +46,18 @@ impl fmt::Display for Address {
     }
 }
 
-/// Whether TLS is spoken at an address.
+/// Whether a listener uses TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// No.
+    /// Never.
     Plain,
-    /// By everybody.
+    /// Always.
     Tls,
-    /// By who likes to.
+    /// If the client starts a TLS handshake.
     Either,
 }
 
-/// Where a socket for a URL binds; names other than `localhost` are not looked up, as in etcd.
+/// The bind address of a URL. As in etcd, no host name but `localhost` is resolved.
 fn address(url: &Url) -> Result<Address, ConfigError> {
     let (name, port) = match &url.location {
         Location::Host { name, port } => (name, port),
@@ -76,7 +76,7 @@ fn address(url: &Url) -> Result<Address, ConfigError> {
     }
 }
 
-/// What is wrong with the text of a flag for URLs.
+/// Validates the value of a URL flag.
 pub(super) fn check(list: &str) -> Result<(), String> {
     let mut given = list.split(',').filter(|_| !list.is_empty()).map(str::trim);
     given.try_for_each(|given| Url::parse(given).map(drop))
@@ -84,7 +84,7 @@ pub(super) fn check(list: &str) -> Result<(), String> {
 
 /// The URLs of a flag, sorted.
 pub(super) fn of_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, ConfigError> {
-    // An empty list leaves the default, which may be none.
+    // An empty list means the default, which may be empty too.
     let list = Some(flags.text(name)).filter(|list| !list.is_empty()).unwrap_or_else(|| default_of(name));
     let mut urls = Vec::new();
     for given in list.split(',').filter(|_| !list.is_empty()).map(str::trim) {
@@ -97,13 +97,13 @@ pub(super) fn of_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, ConfigError
     Ok(urls)
 }
 
-/// Where to listen for the URLs of a flag; one address is taken once.
+/// The listeners for the URLs of a flag, one for each address.
 pub(super) fn listeners(flags: &Flags, name: &str) -> Result<Vec<Listener>, ConfigError> {
     let mut list: Vec<Listener> = Vec::new();
     for url in of_flag(flags, name)? {
         let address = address(&url)?;
         let security = if url.is_secure { Security::Tls } else { Security::Plain };
-        // Each one that asks for any port gets its own.
+        // Each URL with port 0 gets its own listener.
         match list.iter_mut().find(|other| other.address == address) {
             Some(other) if other.security != security => other.security = Security::Either,
             Some(_) if !address.is_any_port() => {}

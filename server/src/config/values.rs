@@ -1,4 +1,4 @@
-//! Numbers, switches and durations as Go's `flag` package reads them, refused in its words.
+//! Parses numbers, booleans and durations as Go's `flag` package does, with its error texts.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) fn unsigned(text: &str) -> Result<u64, &'static str> {
         [b'0', ..] => (8, bytes),
         _ => (10, bytes),
     };
-    // A prefix is as good as a digit before the first of them.
+    // An underscore may follow the prefix, as it may follow a digit.
     let mut after_digit = digits.len() < bytes.len();
     let mut number = Some(0u64);
     for byte in digits {
@@ -51,7 +51,7 @@ pub(super) fn unsigned(text: &str) -> Result<u64, &'static str> {
     number.ok_or(RANGE)
 }
 
-/// A duration such as `1h2m3.5s`. A negative one is none, as 0 is: no flag means anything else by it.
+/// A duration such as `1h2m3.5s`. A negative one becomes 0, which is what it means for every flag.
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     let nanos = text::parse_duration(text.as_bytes()).map_err(|_| SYNTAX)?;
     Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)))

@@ -1,35 +1,35 @@
-//! How messages of an RPC look in JSON, and how calls end, by the rules of grpc-gateway.
+//! Converts the messages and the final status of an RPC to JSON, by the rules of grpc-gateway.
 
 use api::schema::{CALLS, Call};
 use bytes::{Bytes, BytesMut};
 use front::grpc::{Code, Frame, Kind, Method, Status};
-use front::http::{Form, HttpAnswer};
+use front::http::{GatewayCodec, HttpResponse};
 
 use super::json::{self, Values, append_text, escape_for_html};
 
-/// The JSON of one call.
+/// The JSON codec of one call.
 pub(super) struct Json {
     call: &'static Call,
     kind: Kind,
     values: Values,
-    /// The request itself was wrong: nobody else has seen it.
+    /// The request was invalid JSON, and never reached a service.
     rejected: bool,
 }
 
 impl Json {
     pub(super) fn of(method: Method) -> Option<Json> {
-        let is_it = |call: &&Call| {
+        let is_match = |call: &&Call| {
             let rest = call.path.strip_prefix('/').and_then(|rest| rest.strip_prefix(method.service()));
             rest.and_then(|rest| rest.strip_prefix('/')) == Some(method.name())
         };
-        let call = CALLS.iter().find(is_it)?;
+        let call = CALLS.iter().find(is_match)?;
         Some(Json { call, kind: method.kind(), values: Values::default(), rejected: false })
     }
 
     fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
         let is_single_request = self.kind != Kind::BidiStream;
         if is_single_request && !all {
-            // What follows the first value doesn't matter, but it must be there before the call begins.
+            // Input after the first value is ignored, but the body must be complete before the call starts.
             return Ok(None);
         }
         match self.values.next(input, all)? {
@@ -39,7 +39,7 @@ impl Json {
     }
 }
 
-impl Form for Json {
+impl GatewayCodec for Json {
     fn request(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, Status> {
         self.next(input, all).map_err(|text| {
             self.rejected = true;
@@ -47,7 +47,7 @@ impl Form for Json {
         })
     }
 
-    fn response(&mut self, message: &Frame) -> HttpAnswer {
+    fn response(&mut self, message: &Frame) -> HttpResponse {
         let mut text = String::new();
         if self.kind.is_stream() {
             text.push_str("{\"result\":");
@@ -58,27 +58,27 @@ impl Form for Json {
         if self.kind.is_stream() {
             text = escape_for_html(text) + "}\n";
         }
-        let mut response = HttpAnswer::json(text);
+        let mut response = HttpResponse::json(text);
         response.headers.push(("Grpc-Metadata-Content-Type", "application/grpc".into()));
         response
     }
 
-    fn end(&mut self, status: &Status) -> HttpAnswer {
+    fn end(&mut self, status: &Status) -> HttpResponse {
         if status.code == Code::Ok {
-            return HttpAnswer { content_type: "".into(), ..HttpAnswer::json("") };
+            return HttpResponse { content_type: "".into(), ..HttpResponse::json("") };
         }
         if !self.kind.is_stream() || self.rejected {
             return rejection(status);
         }
         let text = format!("{{\"error\":{}}}\n", escape_for_html(status_text(status)));
-        HttpAnswer { status: http_status(status.code), ..HttpAnswer::json(text) }
+        HttpResponse { status: http_status(status.code), ..HttpResponse::json(text) }
     }
 }
 
-/// A call that ends without an answer.
-pub(super) fn rejection(status: &Status) -> HttpAnswer {
+/// The HTTP response for a call that fails without a message.
+pub(super) fn rejection(status: &Status) -> HttpResponse {
     let mut response =
-        HttpAnswer { status: http_status(status.code), ..HttpAnswer::json(status_text(status)) };
+        HttpResponse { status: http_status(status.code), ..HttpResponse::json(status_text(status)) };
     if status.code == Code::Unauthenticated {
         response.headers.push(("Www-Authenticate", status.message.to_string()));
     }

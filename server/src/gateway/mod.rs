@@ -1,13 +1,13 @@
-//! The JSON gateway: every RPC but RangeStream as a POST below `/v3/`.
+//! The JSON gateway: every RPC except RangeStream as a POST under `/v3/`.
 //!
 //! ```text
-//!   head of a request --rpc--> method (routes), metadata, form --> front end: the same services as for gRPC
-//!   body              --form-> protobuf (json)                 --> ...
-//!   answer            <-form-- protobuf                        <-- ...
+//!   request head  --rpc----> method (routes), metadata, codec --> front end: the same services as for gRPC
+//!   request body  --codec--> protobuf (json)                  --> ...
+//!   response      <--codec-- protobuf                         <-- ...
 //! ```
 //!
-//! There is no connection to the member itself in between, as etcd has one: the front end asks the services, and this part
-//! only says what the messages look like.
+//! Unlike etcd's gateway, it makes no gRPC connection to the member. The front end calls the services directly, and
+//! this module only converts the messages.
 
 mod form;
 mod json;
@@ -16,35 +16,35 @@ mod routes;
 use std::borrow::Cow;
 
 use front::grpc::{Code, Metadata, Status};
-use front::http::{HttpAnswer, HttpRequest, Rpc};
+use front::http::{HttpRequest, HttpResponse, Rpc};
 
-/// Where etcd's gateway was before it was stable.
+/// The gateway's path prefix before it became stable.
 const BETA_PREFIX: &str = "/v3beta/";
 
-/// Whether a path belongs to the gateway.
 pub(crate) fn is_gateway_path(path: &str) -> bool {
     path.starts_with("/v3/") || path.starts_with(BETA_PREFIX)
 }
 
-/// The RPC that a request asks for, or why it asks for none.
-pub(crate) fn rpc(head: &HttpRequest) -> Result<Rpc, HttpAnswer> {
+/// Maps a request to its RPC, or to an error response.
+pub(crate) fn rpc(head: &HttpRequest) -> Result<Rpc, HttpResponse> {
     let path = match head.path.strip_prefix(BETA_PREFIX) {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(head.path.as_str()),
     };
     let reject = |code, text| Err(form::rejection(&Status::fixed(code, text)));
     let Some(method) = routes::find(&path) else { return reject(Code::NotFound, "Not Found") };
-    let from_websocket = head.is_for_websocket().then(|| from_websocket_upgrade(head));
+    let from_websocket = head.is_websocket_upgrade().then(|| from_websocket_upgrade(head));
     let head = from_websocket.as_ref().unwrap_or(head);
     if head.method != "POST" {
         return reject(Code::Unimplemented, "Method Not Allowed");
     }
-    let metadata = Metadata::of_http(head).map_err(|status| form::rejection(&status))?;
+    let metadata = Metadata::from_http(head).map_err(|status| form::rejection(&status))?;
     let form = form::Json::of(method).expect("every path's method has a schema");
     Ok(Rpc { method, metadata, form: Box::new(form), headers: Vec::new() })
 }
 
-/// What a websocket stands for. Browsers can't give it headers: a token comes as one of its protocols, or as a cookie.
+/// The request that a websocket upgrade stands for. Browsers cannot set its headers, so the token comes as a
+/// subprotocol or a cookie.
 fn from_websocket_upgrade(head: &HttpRequest) -> HttpRequest {
     let protocol =
         head.header("sec-websocket-protocol").and_then(|offered| std::str::from_utf8(offered).ok());

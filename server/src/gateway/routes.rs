@@ -1,13 +1,13 @@
-//! Which RPC each path is.
+//! Maps gateway paths to RPCs.
 
 use front::grpc::Method;
 
-/// The method behind a path, which begins with `/v3/`.
+/// The method for a path that starts with `/v3/`.
 pub(super) fn find(path: &str) -> Option<Method> {
     ROUTES.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
 }
 
-/// As etcd has them; leases may be spoken of below `kv` too.
+/// etcd's routes. Some lease methods are also under `kv`.
 pub(super) const ROUTES: [(&str, Method); 51] = [
     ("/v3/kv/range", Method::Range),
     ("/v3/kv/put", Method::Put),

@@ -1,4 +1,4 @@
-//! Compares: the condition of a transaction.
+//! Evaluates the compares of a transaction.
 
 use std::cmp::Ordering;
 
@@ -6,7 +6,7 @@ use api::etcdserverpb::Compare;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use engine::{Contents, Head, Item, KeyRange};
 
-/// Whether all compares hold at the view's own revision, and how many of them were looked at to find out.
+/// Whether all compares succeed at the view's revision, and how many were evaluated.
 pub(crate) fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(bool, usize), engine::Error> {
     for (before, compare) in compares.iter().enumerate() {
         if !evaluate(view, compare)? {
@@ -16,8 +16,7 @@ pub(crate) fn all_succeed(view: Contents<'_>, compares: &[Compare]) -> Result<(b
     Ok((true, compares.len()))
 }
 
-/// With a range, every key in it must satisfy; an absent key counts as one whose numbers are all 0, but has no
-/// value to compare with.
+/// With a range, every key in it must match. A missing key has 0 for all numbers, and fails any value compare.
 fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error> {
     let at = view.revision();
     if compare.range_end.is_empty() {
@@ -56,8 +55,8 @@ fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Err
     Ok(matches_result(order, compare))
 }
 
-/// How a key's number stands to the one given. A number given for another target counts as none, which is 0; an
-/// unknown target compares equal.
+/// Compares a key's number with the operand. An operand for another target counts as 0. An unknown target compares
+/// equal.
 fn number_order(head: &Head, compare: &Compare) -> Option<Ordering> {
     let (number, wanted) = match CompareTarget::try_from(compare.target).ok()? {
         CompareTarget::Version => (
@@ -93,7 +92,7 @@ fn number_order(head: &Head, compare: &Compare) -> Option<Ordering> {
     Some(number.cmp(&wanted))
 }
 
-/// An unknown relation always holds.
+/// An unknown operator always matches.
 fn matches_result(order: Ordering, compare: &Compare) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => order.is_eq(),

@@ -1,4 +1,4 @@
-//! Requests as the log shows them: in etcd's form, with the size of a value in its place.
+//! Formats requests for log messages as etcd does, with the size of each value in place of the value.
 
 use api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
@@ -9,17 +9,17 @@ use prost::Message;
 use super::flat_txn::{Op, Txn};
 use super::proposal::Operation;
 
-/// Of a longer key only the beginning is shown.
+/// Longer keys are truncated.
 const KEY_BYTES: usize = 200;
-/// Of more operations only the first are shown.
+/// Further operations are omitted.
 const OPERATIONS: usize = 10;
 
-/// A request that can be slow.
+/// A request that can appear in a slow-request warning.
 pub(crate) trait Describe {
     fn describe(&self) -> String;
 }
 
-/// Nothing was asked.
+/// For reads without a request.
 impl Describe for () {
     fn describe(&self) -> String {
         String::new()
@@ -49,7 +49,7 @@ impl Describe for DeleteRangeRequest {
     }
 }
 
-/// Without what is nested in it.
+/// Nested transactions are omitted.
 impl Describe for Txn {
     fn describe(&self) -> String {
         let part = self.outermost();
@@ -64,7 +64,7 @@ impl Describe for Txn {
     }
 }
 
-/// A committed request.
+/// Describes a committed request.
 pub(crate) fn describe(operation: Operation, body: Bytes) -> String {
     match operation {
         Operation::Put => format!("put:<{}>", decoded::<PutRequest>(body).describe()),
@@ -89,7 +89,7 @@ pub(crate) fn describe(operation: Operation, body: Bytes) -> String {
     }
 }
 
-/// It has been applied: one that can't be read has been refused, and there is nothing to show.
+/// An undecodable request was rejected by apply, and is shown as empty.
 fn decoded<M: Message + Default>(body: Bytes) -> M {
     M::decode(body).unwrap_or_default()
 }
@@ -113,7 +113,7 @@ fn span(first: &[u8], end: &[u8]) -> String {
     }
 }
 
-/// Nothing for the default.
+/// Omits the default value.
 fn number(name: &str, number: i64) -> String {
     if number == 0 { String::new() } else { format!(" {name}:{number}") }
 }

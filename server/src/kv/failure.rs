@@ -1,13 +1,13 @@
-//! Why a read or an apply gives no answer.
+//! The error of a read or an apply.
 
 use front::grpc::Status;
 
-/// A refusal to tell the client, or storage that can't be trusted any more.
+/// An error for the client, or a storage failure.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The client's business.
+    /// The request is rejected with this status.
     Rejected(Status),
-    /// The member's end: storage is damaged.
+    /// Storage is corrupt, and the member must stop.
     Storage(engine::Error),
 }
 

@@ -1,8 +1,8 @@
-//! A transaction with everything nested in it, as one flat list.
+//! A transaction and all its nested transactions, as one flat list.
 //!
-//! Transactions nest as deep as etcd takes them, which is thousands of levels. So nothing that is done with one may
-//! descend into it by calling itself: not decoding, not checking, not executing, not even dropping. What is nested is
-//! named by its place in the list instead, and always stands behind what it is nested in.
+//! etcd accepts thousands of nesting levels, so no code may recurse into a transaction: not decoding, validation,
+//! execution or even `drop`. Instead, a nested transaction is an index into the list, and always comes after its
+//! parent.
 //!
 //! ```text
 //!   txn(put a, txn(put b, txn(put c)), txn(put d))
@@ -28,14 +28,14 @@ const PUT: u32 = 2;
 const DELETE_RANGE: u32 = 3;
 const TXN: u32 = 4;
 
-/// A transaction and all that are nested in it.
+/// A transaction with all its nested transactions.
 #[derive(Debug)]
 pub struct Txn {
-    /// The outermost is the first.
+    /// The outermost transaction is first.
     parts: Vec<Part>,
 }
 
-/// One transaction by itself.
+/// One transaction, without the contents of its nested ones.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
     pub(crate) compare: Vec<Compare>,
@@ -43,19 +43,18 @@ pub(crate) struct Part {
     pub(crate) failure: Vec<Op>,
 }
 
-/// One operation.
 #[derive(Debug)]
 pub(crate) enum Op {
     Range(RangeRequest),
     Put(PutRequest),
     DeleteRange(DeleteRangeRequest),
-    /// A nested transaction: its place among the parts.
+    /// The index of a nested transaction in the parts.
     Txn(usize),
-    /// None of those that are known.
+    /// An empty or unknown operation.
     Unknown,
 }
 
-/// Why bytes are no transaction.
+/// Why a transaction cannot be decoded.
 #[derive(Debug)]
 pub(crate) enum Undecodable {
     Malformed(DecodeError),
@@ -82,31 +81,30 @@ const TOO_DEEP: Status = Status::fixed(
     "grpc: error unmarshalling request: proto: exceeded maximum recursion depth",
 );
 
-/// Levels of messages in a request, the request itself included: as many as Go's decoder takes.
+/// The maximum nesting of messages, including the request itself, as in Go's decoder.
 const MAX_LEVELS: usize = 10_000;
 
 impl Txn {
-    /// A client's `TxnRequest`.
+    /// Decodes a client's `TxnRequest`.
     pub(crate) fn decode_request(bytes: Bytes) -> Result<Txn, Undecodable> {
         Decoder::run(bytes, MAX_LEVELS)
     }
 
-    /// A `TxnRequest` that was committed: whatever its depth, it is carried out.
+    /// Decodes a committed `TxnRequest`, which must be applied at any depth.
     pub(crate) fn decode_committed(bytes: Bytes) -> Result<Txn, Undecodable> {
         Decoder::run(bytes, usize::MAX)
     }
 
-    /// All transactions, the outermost first, each before those nested in it.
+    /// All transactions, each before its nested ones.
     pub(crate) fn parts(&self) -> &[Part] {
         &self.parts
     }
 
-    /// The transaction that all others are nested in.
     pub(crate) fn outermost(&self) -> &Part {
         &self.parts[0]
     }
 
-    /// Every operation, wherever it stands.
+    /// All operations, at any depth.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &Op> {
         self.parts.iter().flat_map(Part::operations)
     }
@@ -119,7 +117,7 @@ impl Part {
     }
 }
 
-/// Bytes of a nested transaction that were not looked into yet.
+/// A nested transaction that is not decoded yet.
 struct Nested {
     part: usize,
     level: usize,
@@ -129,7 +127,7 @@ struct Nested {
 struct Decoder {
     parts: Vec<Part>,
     nested: VecDeque<Nested>,
-    /// Nested transactions whose place in their operation was taken by something else.
+    /// Nested transactions that a later field of the same operation replaced.
     replaced: Vec<usize>,
     max_levels: usize,
 }
@@ -178,7 +176,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Reads a `RequestOp`. Of several requests in it the last one counts; several of one kind are one, in pieces.
+    /// Reads a `RequestOp`. As in protobuf, the last request wins, and repeated requests of one kind are merged.
     fn operation(&mut self, level: usize, mut bytes: Bytes) -> Result<Op, Undecodable> {
         self.check_level(level)?;
         let mut op = Op::Unknown;
@@ -221,7 +219,7 @@ impl Decoder {
         Ok(op)
     }
 
-    /// Reads a message that nothing is nested in.
+    /// Reads a message that contains no transactions.
     fn leaf<M: prost::Message>(
         &self,
         level: usize,

@@ -1,9 +1,9 @@
-//! The order in which etcd leaves rows whose sort keys are equal.
+//! Go's sort algorithm, so that rows with equal sort keys come out in etcd's order.
 //!
-//! etcd sorts a range with Go's `sort.Sort`, which is not stable: rows with equal keys come out in an order that only
-//! depends on their number and the comparisons, so clients have always seen the same one. To show them that order, this
-//! is the same algorithm with the same constants: pattern-defeating quicksort (Orson Peters, arXiv 2106.05123) with
-//! insertion sort up to 12 rows, a ninther from 50 on, and heap sort after too many bad pivots.
+//! etcd sorts a range with Go's `sort.Sort`, which is unstable but deterministic, so clients have always seen the same
+//! order for equal keys. This is the same algorithm with the same constants: pattern-defeating quicksort (Orson Peters,
+//! arXiv 2106.05123) with insertion sort up to 12 rows, a ninther from 50 rows, and heap sort after too many bad
+//! pivots.
 
 /// Sorts by `less` as Go does.
 pub(crate) fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
@@ -13,7 +13,7 @@ pub(crate) fn sort<T>(rows: &mut [T], less: impl Fn(&T, &T) -> bool) {
 
 const INSERTION: usize = 12;
 const NINTHER: usize = 50;
-/// Comparisons that exchange, in a ninther whose rows are all in descending order.
+/// The number of swaps in a ninther whose rows are all descending.
 const ALL_EXCHANGED: usize = 12;
 const PARTIAL_STEPS: usize = 5;
 
@@ -21,7 +21,7 @@ struct Sorter<F> {
     less: F,
 }
 
-/// What choosing a pivot told about the rows.
+/// The order that choosing a pivot suggests.
 #[derive(PartialEq, Eq)]
 enum OrderHint {
     Ascending,
@@ -56,7 +56,7 @@ impl<F> Sorter<F> {
             if balanced && partitioned && hint == OrderHint::Ascending && self.nearly_sorted(rows) {
                 return;
             }
-            // Rows are never below the one before them; one that is not above it either starts a run of equals.
+            // No row is less than `before`. A pivot that is not greater than it starts a run of equal rows.
             if before.is_some_and(|before| !(self.less)(before, &rows[pivot])) {
                 let equal = self.partition_equal(rows, pivot);
                 let (done, rest) = std::mem::take(&mut rows).split_at_mut(equal);
@@ -66,7 +66,7 @@ impl<F> Sorter<F> {
             let middle;
             (middle, partitioned) = self.partition(rows, pivot);
             let (left, rest) = std::mem::take(&mut rows).split_at_mut(middle);
-            // Go counts the pivot to the right side.
+            // Go counts the pivot as part of the right side.
             let left_is_smaller = left.len() < rest.len();
             balanced = left.len().min(rest.len()) >= length / 8;
             let (pivot, right) = rest.split_first_mut().expect("the pivot is one of the rows");
@@ -89,7 +89,7 @@ impl<F> Sorter<F> {
         }
     }
 
-    /// Moves a row to the left past all that it is less than.
+    /// Moves a row left past all greater rows.
     fn sink_left<T>(&self, rows: &mut [T], mut at: usize)
     where
         F: Fn(&T, &T) -> bool,
@@ -100,7 +100,7 @@ impl<F> Sorter<F> {
         }
     }
 
-    /// Tries to finish rows that seem sorted with a few moves; true if that was enough.
+    /// Tries to finish nearly sorted rows with a few moves. Returns whether that succeeded.
     fn nearly_sorted<T>(&self, rows: &mut [T]) -> bool
     where
         F: Fn(&T, &T) -> bool,
@@ -166,8 +166,8 @@ impl<F> Sorter<F> {
         b
     }
 
-    /// Splits into rows less than the pivot, the pivot, and the others. Returns its place, and whether nothing had to
-    /// move for it.
+    /// Partitions into the rows less than the pivot, the pivot, and the rest. Returns the pivot's position, and whether
+    /// the rows were already partitioned.
     fn partition<T>(&self, rows: &mut [T], pivot: usize) -> (usize, bool)
     where
         F: Fn(&T, &T) -> bool,
@@ -193,7 +193,7 @@ impl<F> Sorter<F> {
         }
     }
 
-    /// The same for rows none of which is less than the pivot: those equal to it first. Returns how many.
+    /// For rows of which none is less than the pivot: moves the equal ones to the front, and returns their count.
     fn partition_equal<T>(&self, rows: &mut [T], pivot: usize) -> usize
     where
         F: Fn(&T, &T) -> bool,
@@ -250,7 +250,7 @@ impl<F> Sorter<F> {
     }
 }
 
-/// Breaks a pattern that made a bad pivot: three rows in the middle change places with pseudo-random ones.
+/// Breaks the pattern behind a bad pivot by swapping three middle rows with pseudo-random ones.
 fn scatter<T>(rows: &mut [T]) {
     let length = rows.len();
     let mask = (1u64 << (usize::BITS - length.leading_zeros())) - 1;
@@ -269,7 +269,7 @@ fn scatter<T>(rows: &mut [T]) {
 mod tests {
     use super::*;
 
-    /// Rows made of a small generator that Go's test program shares: (key, place).
+    /// (key, position) rows from the same small generator as Go's test program.
     fn rows(length: usize, keys: u64, seed: u64) -> Vec<(u64, usize)> {
         let mut state = seed;
         let next = |state: &mut u64| {
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn equal_rows_come_out_as_go_leaves_them() {
-        // From Go 1.26's sort.Sort over the same rows: number of rows, number of keys, fingerprint of the places.
+        // Results of Go 1.26's sort.Sort on the same rows: (rows, keys, fingerprint of the positions).
         let known: &[(usize, u64, u64)] = &[
             (5, 2, 1000011000043000060),
             (12, 3, 2089142598976814794),

@@ -1,4 +1,4 @@
-//! `Hash` and `HashKV`: numbers by which members, and etcd, can be compared.
+//! `Hash` and `HashKV`, which compare members with each other and with etcd; and the store's size.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,14 +9,14 @@ use front::grpc::{self, Status};
 
 use super::Failure;
 
-/// As many hashes as etcd keeps.
+/// etcd keeps the same number.
 const MAX_HASHES: usize = 10;
 
-/// CRC-32C of the bytes `key`: the hash of no records at all.
+/// The hash of an empty history: the CRC-32C of the bytes `key`.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// Hashes that were computed when history was compacted. `HashKV` at exactly such a revision answers with the one
-/// from then, so that members are comparable however far they have come with removing records.
+/// The hashes computed at recent compactions. `HashKV` at exactly such a revision returns the cached hash, so members
+/// are comparable regardless of how many records they have removed.
 #[derive(Debug, Default)]
 pub struct CompactionHashes(Mutex<Vec<HashKv>>);
 
@@ -25,8 +25,8 @@ impl CompactionHashes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Computes and keeps the hash for a compaction at `revision`; `before` is the state from before it, and nothing is
-    /// dropped meanwhile. There is none if another store takes the place of that one.
+    /// Computes and caches the hash for a compaction at `revision`. `before` is the state before the compaction, and no
+    /// record is removed meanwhile. Gives up if a snapshot replaces the store.
     pub(crate) fn compute(&self, before: View, reader: &Reader, revision: i64) -> Result<(), engine::Error> {
         let mut walk = before.hash_begin_at_compaction(revision)?;
         let mut view = before;
@@ -40,7 +40,7 @@ impl CompactionHashes {
             }
         };
         let mut kept = self.kept();
-        // Whoever forgets them has shown readers the other store before.
+        // A snapshot is published before `forget` is called, so this check under the lock is enough.
         if reader.view_after(&view).is_none() {
             return Ok(());
         }
@@ -51,30 +51,30 @@ impl CompactionHashes {
         Ok(())
     }
 
-    /// They say nothing of the store that readers see now.
+    /// Clears the hashes after a snapshot replaced the store.
     pub(crate) fn forget(&self) {
         self.kept().clear();
     }
 
-    /// Those of compactions after `revision`, the newest first.
+    /// The hashes of compactions after `revision`, newest first.
     pub(crate) fn after(&self, revision: i64) -> Vec<HashKv> {
         self.kept().iter().rev().filter(|hash| hash.revision > revision).copied().collect()
     }
 
-    /// The hash kept for a revision.
+    /// The cached hash for a revision.
     pub(crate) fn at(&self, revision: i64) -> Option<HashKv> {
         self.kept().iter().find(|hash| hash.revision == revision).copied()
     }
 }
 
-/// Records looked at before a newer view is taken: a few milliseconds.
+/// The records hashed before switching to a newer view: a few milliseconds.
 const SLICE_RECORDS: usize = 4096;
 
-/// A compaction may overtake so many walks; then one holds its view until the end.
+/// After this many restarts, the hash holds one view until it is done.
 const MAX_WALKS: usize = 3;
 
-/// Walks the history in slices, so that no view is held for long. When a compaction comes in between, records that the
-/// hash is made of may go, and the walk begins anew, as if it had been asked for then. So it does in another store.
+/// Hashes the history in slices, so that no view is held for long. Restarts if a compaction, which may remove the
+/// records being hashed, or a snapshot comes in between.
 fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
     for _ in 0..MAX_WALKS {
         let mut view = reader.view();
@@ -96,7 +96,7 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
     Ok(view.hash_kv(revision)?)
 }
 
-/// The answer of `HashKV`, without its header. Walks the whole history unless it is kept.
+/// The `HashKV` response without its header. Reads the whole history unless the hash is cached.
 pub(crate) fn hash_kv(
     reader: &Reader,
     hashes: &CompactionHashes,
@@ -104,7 +104,7 @@ pub(crate) fn hash_kv(
 ) -> Result<HashKvResponse, Failure> {
     let hash = match hashes.at(revision) {
         Some(hash) => hash,
-        // etcd takes a negative revision at its word: no record is that old.
+        // etcd uses a negative revision literally, so no record is included.
         None if revision < 0 => {
             HashKv { hash: EMPTY_HASH, revision, compact_revision: reader.view().compact_revision() }
         }
@@ -118,7 +118,7 @@ pub(crate) fn hash_kv(
     })
 }
 
-/// The answer of `Hash`, without its header. Walks everything.
+/// The `Hash` response without its header. Reads the whole store.
 pub(crate) fn hash_all(view: &View) -> Result<HashResponse, Failure> {
     Ok(HashResponse { header: None, hash: view.hash_all()? })
 }
@@ -130,15 +130,15 @@ fn to_status(error: RevisionError) -> Status {
     }
 }
 
-/// How large the store is, as the driver last saw it: with what is still in memory, so that it follows the data and
-/// not the checkpoints.
+/// The size of the store as the driver last saw it. It includes dirty data in memory, so it follows the writes and not
+/// the checkpoints.
 #[derive(Debug, Default)]
 pub struct StoreSizes {
     file: CachePadded,
     in_use: AtomicU64,
 }
 
-/// Looked at for every put, so that it lies apart from what changes with every batch.
+/// Every put reads this value, so it must not share a cache line with one that changes in every batch.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct CachePadded(AtomicU64);
@@ -147,7 +147,7 @@ impl StoreSizes {
     pub(crate) fn set(&self, store: &engine::Store) {
         let (sizes, next) = (store.sizes(), store.checkpoint_due());
         let in_use = sizes.in_use_bytes + next.dirty_bytes as u64;
-        // A checkpoint writes beside what it replaces, and the file grows where there is no room for that.
+        // A checkpoint writes new pages beside the ones it replaces, so the file may have to grow.
         let file = sizes.file_bytes.max(in_use + next.replaced_bytes);
         if self.file_bytes() != file {
             self.file.0.store(file, Ordering::Relaxed);
@@ -155,12 +155,12 @@ impl StoreSizes {
         self.in_use.store(in_use, Ordering::Relaxed);
     }
 
-    /// Length of the file in bytes, once it holds everything.
+    /// The file's length in bytes after the next checkpoint.
     pub fn file_bytes(&self) -> u64 {
         self.file.0.load(Ordering::Relaxed)
     }
 
-    /// Bytes of it that hold something.
+    /// The bytes of the file that are in use.
     pub fn in_use_bytes(&self) -> u64 {
         self.in_use.load(Ordering::Relaxed)
     }

@@ -1,7 +1,7 @@
-//! Keys and values: what a request must look like, how it becomes a proposal, and the whole read path.
+//! Keys and values: request validation, the encoding of proposals, and range reads.
 //!
-//! Reads run on the thread of the connection, against the newest published view; they never pass through the
-//! driver. Writes are checked here, wrapped into a proposal and answered by `apply`.
+//! Reads run on the connection's event loop against the newest published view, and never pass through the driver.
+//! Writes are validated here and wrapped in a proposal; `apply` responds to them.
 
 mod compare;
 mod describe;

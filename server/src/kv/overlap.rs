@@ -1,13 +1,13 @@
-//! No key may be written twice in one branch of a transaction.
+//! Checks that no key is written twice in one branch of a transaction.
 //!
-//! The rule is etcd's, with its corners, because a client may depend on what is let through:
+//! The rule is etcd's, including its corner cases, because clients may depend on them:
 //!
-//! - two puts of one key conflict, and so do a put and a delete whose range holds the key;
+//! - two puts of one key conflict, and so do a put and a delete whose range contains the key;
 //! - the branches of one nested transaction exclude each other, so both may put the same key;
-//! - nested transactions are looked at in order, and each one's puts are held against the deletes seen so far:
-//!   those of the enclosing branch and of its elder siblings, not of younger ones;
-//! - a delete without an upper end (`range_end` = `"\0"`), or with an end at or below its key, conflicts with
-//!   nothing. For the first that is a slip in etcd which has become behavior.
+//! - nested transactions are checked in order, and each one's puts are compared with the deletes seen so far: those of
+//!   the enclosing branch and of earlier siblings, but not of later ones;
+//! - a delete without an upper end (`range_end` = `"\0"`), or with an end at or below its key, conflicts with nothing.
+//!   The first case is a bug in etcd that has become its behavior.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use super::flat_txn::{Op, Txn};
 
 /// Checks both branches and everything nested in them.
 pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
-    // What is nested stands behind what it is nested in, and is needed before it. Any conflict is the same refusal, so
-    // that it does not matter which is found first.
+    // Go backward, because a parent needs the writes of its nested transactions. Every conflict has the same error, so
+    // the order does not matter otherwise.
     let parts = txn.parts();
     let mut written: Vec<WriteSet<'_>> = parts.iter().skip(1).map(|_| WriteSet::default()).collect();
     for (at, part) in parts.iter().enumerate().rev() {
@@ -32,7 +32,7 @@ pub(crate) fn check(txn: &Txn) -> Result<(), Status> {
     Ok(())
 }
 
-/// What a branch writes.
+/// The keys that a branch writes.
 #[derive(Default)]
 struct WriteSet<'r> {
     puts: BTreeSet<&'r [u8]>,
@@ -40,10 +40,10 @@ struct WriteSet<'r> {
 }
 
 impl<'r> WriteSet<'r> {
-    /// `nested` holds what the parts of the transaction write, from the second on.
+    /// `nested` has the write sets of the transaction's parts, starting with the second.
     fn of(branch: &'r [Op], nested: &mut [WriteSet<'r>]) -> Result<WriteSet<'r>, Status> {
         let mut written = WriteSet::default();
-        // Nearly every branch is one operation, and by itself that conflicts with nothing.
+        // Nearly every branch has a single operation, which cannot conflict.
         if branch.len() < 2 && nested.is_empty() {
             return Ok(written);
         }
@@ -67,8 +67,8 @@ impl<'r> WriteSet<'r> {
         Ok(written)
     }
 
-    /// Adds what a nested transaction writes. Always the smaller set goes into the larger one, so that deep nesting does
-    /// not copy the same keys level by level.
+    /// Adds the writes of a nested transaction. The smaller set is merged into the larger, so that deep nesting does
+    /// not copy the same keys at each level.
     fn follow(&mut self, mut later: WriteSet<'r>) -> Result<(), Status> {
         if self.deletes.intersects(&later.puts) {
             return Err(DUPLICATE_KEY);
@@ -79,17 +79,17 @@ impl<'r> WriteSet<'r> {
         if !later.puts.into_iter().all(|key| self.puts.insert(key)) {
             return Err(DUPLICATE_KEY);
         }
-        self.deletes.unite(later.deletes);
+        self.deletes.union_with(later.deletes);
         Ok(())
     }
 
-    /// What one of two branches writes, of which only one is taken.
+    /// The union of two alternative branches.
     fn or(mut self, mut other: WriteSet<'r>) -> WriteSet<'r> {
         if other.puts.len() > self.puts.len() {
             std::mem::swap(&mut self.puts, &mut other.puts);
         }
         self.puts.extend(other.puts);
-        self.deletes.unite(other.deletes);
+        self.deletes.union_with(other.deletes);
         self
     }
 }
@@ -108,13 +108,13 @@ impl Intervals {
         } else {
             delete.range_end.to_vec()
         };
-        // Also leaves out the end "\0": nothing but the empty key sorts below it.
+        // This also skips the end "\0", because only the empty key sorts below it.
         if begin < end {
             self.add(begin, end);
         }
     }
 
-    /// Adds an interval, swallowing those it touches.
+    /// Adds an interval, merging it with those it touches.
     fn add(&mut self, mut begin: Vec<u8>, mut end: Vec<u8>) {
         while let Some((b, e)) = self.0.range(..=end.clone()).next_back().map(|(b, e)| (b.clone(), e.clone()))
         {
@@ -128,7 +128,7 @@ impl Intervals {
         self.0.insert(begin, end);
     }
 
-    fn unite(&mut self, mut other: Intervals) {
+    fn union_with(&mut self, mut other: Intervals) {
         if other.0.len() > self.0.len() {
             std::mem::swap(self, &mut other);
         }
@@ -137,7 +137,7 @@ impl Intervals {
         }
     }
 
-    /// Whether any of the keys is in the set; takes as long as the smaller of the two.
+    /// Whether any of the keys is in the set. Iterates over the smaller of the two.
     fn intersects(&self, keys: &BTreeSet<&[u8]>) -> bool {
         if keys.len() <= self.0.len() {
             return keys.iter().any(|key| self.contain(key));

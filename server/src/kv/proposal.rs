@@ -1,8 +1,8 @@
-//! What goes through the log: an `InternalRaftRequest`, as etcd writes it, so that etcd's members can apply it.
+//! The encoding of proposals: an `InternalRaftRequest` exactly as etcd writes it, so that etcd members can apply it.
 //!
-//! The request of the client becomes one field of it byte for byte, so that wrapping is a copy and unwrapping is
-//! a slice. A member that meets a request it does not know can't go on: the others may know it, and it would differ
-//! from them. So nothing is let into the log that is not in the list here.
+//! The client's request becomes one field, byte for byte, so wrapping is a copy and unwrapping is a slice. A member
+//! cannot skip an unknown request, because it would diverge from members that know it. So only the operations listed
+//! here may enter the log.
 
 use std::io::Cursor;
 use std::ops::Range;
@@ -19,19 +19,19 @@ use super::Txn;
 use super::v2::V2Request;
 use crate::metrics::Request;
 
-/// Field of `InternalRaftRequest` that holds the header.
+/// The header's field number in `InternalRaftRequest`.
 const HEADER: u32 = 100;
 
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident = $field:literal;)*) => {
-        /// What a proposal asks for; the number is its field in `InternalRaftRequest`.
+        /// The kind of a proposal. The number is its field in `InternalRaftRequest`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Operation {
             $($(#[$doc])* $name = $field,)*
         }
 
         impl Operation {
-            /// All of them.
+            /// All operations.
             pub const ALL: &[Operation] = &[$(Operation::$name,)*];
 
             fn of(field: u32) -> Option<Operation> {
@@ -43,7 +43,8 @@ macro_rules! operations {
                 match self { $(Operation::$name => Request::$name,)* }
             }
 
-            /// Whether it waits while the disk has no space. A transaction without puts need not.
+            /// Whether the operation is rejected on a full disk. A transaction without puts is exempt; see
+            /// `Proposal::space_effect`.
             pub(crate) fn space_effect(self) -> SpaceEffect {
                 match self {
                     Operation::Put
@@ -53,7 +54,7 @@ macro_rules! operations {
                     | Operation::AuthUserGrantRole
                     | Operation::AuthRoleAdd
                     | Operation::AuthRoleGrantPermission => SpaceEffect::Needs,
-                    // Whoever is to free space has to log in first.
+                    // This includes logins, which a user needs in order to free space.
                     _ => SpaceEffect::Frees,
                 }
             }
@@ -62,7 +63,7 @@ macro_rules! operations {
 }
 
 operations! {
-    /// `RangeRequest`. Only reads, and is skipped.
+    /// `RangeRequest`. It changes nothing, so apply skips it.
     Range = 3;
     /// `PutRequest`
     Put = 4;
@@ -120,27 +121,27 @@ operations! {
     ClusterMemberAttrSet = 1301;
     /// `DowngradeInfoSetRequest`
     DowngradeInfoSet = 1302;
-    /// `DowngradeVersionTestRequest`, of etcd's own tests since 3.6. Does nothing.
+    /// `DowngradeVersionTestRequest`, used by etcd's own tests since 3.6. It does nothing.
     DowngradeVersionTest = 9900;
-    /// [`crate::lease::ExpiredLease`]. Not one of etcd's, and only in logs of the first format: it is never proposed.
+    /// [`crate::lease::ExpiredLease`]. It is not etcd's, occurs only in logs of format 1, and is never proposed.
     LeaseExpire = 20001;
 }
 
 impl Operation {
-    /// Whether every etcd from 3.5 on can apply it. The others are applied where a log has them, and never let into one.
+    /// Whether every etcd since 3.5 can apply it. The others are applied if a log contains them, but never enter one.
     fn is_proposed(self) -> bool {
         !matches!(self, Operation::Range | Operation::DowngradeVersionTest | Operation::LeaseExpire)
     }
 }
 
-/// Who asks, and under which number.
+/// The id and the user of a proposal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Identifies the proposal among those of the cluster.
+    /// Unique within the cluster.
     pub id: u64,
     /// Empty without authentication.
     pub username: &'a str,
-    /// The revision of the rights under which the user was let in: others may hold when the proposal is applied.
+    /// The auth revision at which the request was admitted. The policy may change before the apply.
     pub auth_revision: u64,
 }
 
@@ -169,10 +170,10 @@ impl<'a> Header<'a> {
     }
 }
 
-/// A proposal taken out of the log.
+/// A proposal decoded from the log.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// What is asked for.
+    /// The kind of request.
     pub operation: Operation,
     /// The encoded request.
     pub body: Bytes,
@@ -199,7 +200,7 @@ impl Proposal {
         let mut head = HeaderBuf::default();
         head.field(HEADER, name.length + username.len() + revision.length);
         head.append(&name);
-        // Fields go in the order of their numbers.
+        // Fields are written in numeric order.
         let nothing = (HeaderBuf::default(), "", HeaderBuf::default());
         let header = (head, username, revision);
         let (before, after) = if (operation as u32) < HEADER { (nothing, header) } else { (header, nothing) };
@@ -209,19 +210,19 @@ impl Proposal {
         parts(before).chain(key.into_buf()).chain(request).chain(parts(after))
     }
 
-    /// Whether it is a put, from its first byte: [`Proposal::wrap`] puts the request first.
+    /// Detects a put by its first byte: [`Proposal::wrap`] writes the request first.
     pub(crate) fn is_put(bytes: &[u8]) -> bool {
         const KEY: u8 = (Operation::Put as u8) << 3 | WireType::LengthDelimited as u8;
         bytes.first() == Some(&KEY)
     }
 
-    /// Whether it is a request of the v2 API, which etcd 3.5 writes and etcd 3.7 can't read.
+    /// Whether this is a v2 API request, which etcd 3.5 writes and etcd 3.7 cannot read.
     pub fn is_v2(bytes: &[u8]) -> bool {
         V2Request::of(bytes).is_some()
     }
 
-    /// The id of a proposal that may enter the log: it asks for one thing, and every member knows what that is. The
-    /// list of operations is the list of what is let in.
+    /// Returns the id of a proposal that may enter the log: it has exactly one request, of an operation that every
+    /// member knows.
     pub fn identify(bytes: &[u8]) -> Option<u64> {
         if let Some(request) = V2Request::of(bytes) {
             let id = request.id;
@@ -233,7 +234,7 @@ impl Proposal {
         admitted.then(|| Header::decode(parts.header).ok())?.map(|header| header.id)
     }
 
-    /// Unwraps.
+    /// Decodes an entry.
     pub fn decode(mut bytes: Bytes) -> Result<Proposal, ProposalDecodeError> {
         if let Some(request) = V2Request::of(&bytes) {
             return request.translate();
@@ -249,7 +250,7 @@ impl Proposal {
         Ok(Proposal { operation, body: bytes })
     }
 
-    /// Whether it waits while the disk has no space.
+    /// Whether the proposal is rejected on a full disk.
     pub(crate) fn space_effect(self) -> SpaceEffect {
         match self.operation {
             Operation::Txn if Txn::decode_committed(self.body).is_ok_and(|txn| !txn.may_put()) => {
@@ -259,7 +260,7 @@ impl Proposal {
         }
     }
 
-    /// Who proposed it.
+    /// Decodes the header of an entry.
     pub fn header(bytes: &[u8]) -> Result<Header<'_>, ProposalDecodeError> {
         Header::decode(Parts::of(bytes)?.header)
     }
@@ -269,9 +270,9 @@ impl Proposal {
 #[derive(Default)]
 struct Parts<'a> {
     header: &'a [u8],
-    /// What is asked for first, and where the request stands.
+    /// The first operation, and the byte range of its request.
     request: Option<(Operation, Range<usize>)>,
-    /// A field that nobody here knows, or that asks for a second thing.
+    /// An unknown field, or a second request.
     unknown: Option<u32>,
 }
 
@@ -305,7 +306,7 @@ fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], ProposalDecodeEr
     bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
 }
 
-/// Keys, lengths and numbers of a header.
+/// A stack buffer for the keys, lengths and numbers of a header.
 #[derive(Clone, Copy, Default)]
 struct HeaderBuf {
     bytes: [u8; 32],
@@ -319,7 +320,7 @@ impl HeaderBuf {
         self.length = 32 - rest.len();
     }
 
-    /// Key and length of a field whose content follows.
+    /// Writes the key and length of a field whose contents follow.
     fn field(&mut self, field: u32, length: usize) {
         self.put(|out| {
             encode_key(field, WireType::LengthDelimited, out);
@@ -343,22 +344,22 @@ impl HeaderBuf {
     }
 }
 
-/// Why an entry can't be applied.
+/// Why an entry cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalDecodeError {
-    /// Not even a message.
+    /// It is not a protobuf message.
     #[error("it holds no InternalRaftRequest")]
     Malformed,
-    /// A header at most.
+    /// It has no request.
     #[error("it asks for nothing")]
     Nothing,
-    /// Of an etcd 3.5 with `--enable-v2`.
+    /// It comes from an etcd 3.5 with `--enable-v2`.
     #[error("it changes keys of the v2 API, which Graven does not have")]
     V2Keys,
-    /// Of a newer version, as a rule.
+    /// It has an unknown field, usually from a newer version.
     #[error("it asks for something that this version does not know (field {field} of InternalRaftRequest)")]
     Unknown {
-        /// The first field that is not known.
+        /// The first unknown field.
         field: u32,
     },
 }
@@ -369,8 +370,9 @@ impl From<prost::DecodeError> for ProposalDecodeError {
     }
 }
 
-/// Numbers for proposals and leases: 2 bytes of the member's id, 5 of the start time in milliseconds, 1 and what
-/// overflows it of a counter. Unique in the cluster as long as a member restarts less often than it counts.
+/// Generates ids for proposals and leases: 2 bytes of the member id, 5 bytes of the start time in milliseconds, and a
+/// 1-byte counter that overflows into the time. Ids are unique in the cluster unless the counter has run ahead of the
+/// time of the next start.
 #[derive(Debug)]
 pub struct RequestIds {
     prefix: u64,
@@ -378,19 +380,19 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// `since_epoch` is the time of the start.
+    /// `since_epoch` is the member's start time.
     pub fn new(member: u64, since_epoch: Duration) -> RequestIds {
         let milliseconds = since_epoch.as_millis() as u64 & (u64::MAX >> 24);
         RequestIds { prefix: member << 48, suffix: AtomicU64::new(milliseconds << 8) }
     }
 
-    /// The next one.
+    /// The next id.
     pub fn next(&self) -> u64 {
         let suffix = self.suffix.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         self.prefix | (suffix & (u64::MAX >> 16))
     }
 
-    /// The next one that can be the id of a lease: positive.
+    /// The next positive id, for a lease.
     pub fn next_lease(&self) -> i64 {
         loop {
             let id = (self.next() & (u64::MAX >> 1)).cast_signed();
@@ -472,7 +474,7 @@ mod tests {
         for end in 0..bytes.len() {
             let cut = bytes.slice(..end);
             assert_eq!(Proposal::identify(&cut), None);
-            // Cut anywhere it is an error, or what is left is whole and has nothing to do.
+            // Truncated anywhere, it is malformed or has no request.
             let error = Proposal::decode(cut).unwrap_err();
             assert!(
                 matches!(error, ProposalDecodeError::Malformed | ProposalDecodeError::Nothing),
@@ -481,7 +483,7 @@ mod tests {
         }
     }
 
-    /// Every field that etcd has, and some that nobody has: what is let in is what can be applied.
+    /// For every field of etcd's and some unknown ones: a proposal is accepted only if it can be applied.
     #[test]
     fn only_operations_known_to_all_members_enter_the_log() {
         for field in (1..=1400).chain([9900, 20001, 20002]) {
@@ -496,7 +498,7 @@ mod tests {
                 Err(ProposalDecodeError::Nothing) => assert_eq!(field, HEADER),
                 Err(error) => assert_eq!((error, known), (ProposalDecodeError::Unknown { field }, None)),
             }
-            // Beside something known it is kept out all the same.
+            // It is also rejected beside a known request.
             bytes.extend_from_slice(&wrapped(7, Operation::Put, b""));
             assert_eq!(Proposal::identify(&bytes).is_some(), field == HEADER, "{field}");
         }

@@ -1,4 +1,4 @@
-//! How much a member may store, and what a request costs of that, by etcd's formula.
+//! The backend quota, and the cost of a request by etcd's formula.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,17 +7,17 @@ use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
 
 use super::{Op, StoreSizes, Txn};
 
-/// What a key takes besides its name and value.
+/// The overhead of a key, beyond its name and value.
 const KEY_BYTES: u64 = 256;
 
-/// What a lease takes.
+/// The cost of a lease.
 const LEASE_BYTES: u64 = 64;
 
-/// How much this member stores before it refuses what adds data. It has a say before a request becomes a proposal, and
-/// none afterwards: what was agreed on is carried out everywhere.
+/// The size at which this member rejects requests that add data. It applies only before a request is proposed: a
+/// committed entry is applied on every member.
 #[derive(Debug)]
 pub struct Quota {
-    /// Below 0 there is no limit.
+    /// A negative value means no limit.
     bytes: i64,
     is_enforced: bool,
     sizes: Arc<StoreSizes>,
@@ -25,12 +25,13 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// `bytes` as `Status` tells them, where less than 0 is no limit, against the size that `Status` tells.
+    /// `bytes` is the quota that `Status` reports; negative means no limit. It is compared with the size that `Status`
+    /// reports.
     pub fn new(bytes: i64, sizes: Arc<StoreSizes>) -> Quota {
         Quota { bytes, is_enforced: bytes >= 0, sizes, is_exceeded: AtomicBool::new(false) }
     }
 
-    /// Told to whoever asks, and otherwise nothing.
+    /// A quota that is reported but not enforced.
     pub(crate) fn unenforced(self) -> Quota {
         Quota { is_enforced: false, ..self }
     }
@@ -44,14 +45,14 @@ impl Quota {
         cost == 0 || !self.is_enforced || self.sizes.file_bytes() + cost < self.bytes.unsigned_abs()
     }
 
-    /// Data was added. Others may have proposed it, who have room.
+    /// Records that data was applied, possibly proposed by a member that is under its quota.
     pub(crate) fn note_added(&self) {
         if !self.has_capacity(1) {
             self.is_exceeded.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether data was added beyond the quota since the last call, and the store is still as large.
+    /// Whether data was added beyond the quota since the last call, and the store still exceeds it.
     pub(crate) fn take_exceeded(&self) -> bool {
         self.is_exceeded.swap(false, Ordering::Relaxed) && !self.has_capacity(1)
     }
@@ -59,7 +60,7 @@ impl Quota {
 
 /// A request that may add data.
 pub(crate) trait QuotaCost {
-    /// Bytes, roughly; 0 if it adds nothing.
+    /// The approximate bytes added, or 0.
     fn cost(&self) -> u64;
 }
 
@@ -76,10 +77,10 @@ impl QuotaCost for LeaseGrantRequest {
 }
 
 impl QuotaCost for Txn {
-    /// The dearer branch, of nested transactions too.
+    /// The cost of the costlier branch, including nested transactions.
     fn cost(&self) -> u64 {
         let mut costs = vec![0; self.parts().len()];
-        // What is nested stands behind what it is nested in.
+        // Go backward, because a nested transaction comes after its parent.
         for (at, part) in self.parts().iter().enumerate().rev() {
             let of = |op: &Op| match op {
                 Op::Put(put) => put.cost(),
@@ -121,11 +122,11 @@ mod tests {
     #[test]
     fn rejects_a_cost_that_reaches_the_quota() {
         let quota = |bytes| Quota::new(bytes, Arc::default());
-        let rooms = |quota: &Quota| [0, 999, 1000].map(|cost| quota.has_capacity(cost));
-        assert_eq!(rooms(&quota(1000)), [true, true, false]);
-        assert_eq!(rooms(&quota(0)), [true, false, false]);
-        assert_eq!(rooms(&quota(-1)), [true; 3]);
-        assert_eq!(rooms(&quota(1000).unenforced()), [true; 3]);
+        let accepted = |quota: &Quota| [0, 999, 1000].map(|cost| quota.has_capacity(cost));
+        assert_eq!(accepted(&quota(1000)), [true, true, false]);
+        assert_eq!(accepted(&quota(0)), [true, false, false]);
+        assert_eq!(accepted(&quota(-1)), [true; 3]);
+        assert_eq!(accepted(&quota(1000).unenforced()), [true; 3]);
 
         let full = quota(1);
         assert!(!full.take_exceeded(), "nothing was added");

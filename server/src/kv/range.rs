@@ -1,8 +1,8 @@
-//! Range: every way to read keys, put together from stored bytes.
+//! Range reads. The response is assembled from stored bytes.
 //!
-//! In the default order nothing is decoded: a record goes from the page into the answer in one copy. For another
-//! order, or with revision filters, the heads of all keys are gathered first; a record is looked into only to
-//! sort by value.
+//! In the default order nothing is decoded: each record is copied once, from its page into the response. For another
+//! order, or with revision filters, the heads of all keys are collected first. A record is decoded only to sort by
+//! value.
 
 use std::cmp::Ordering;
 
@@ -24,10 +24,10 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// grpc-go's limit for a message it sends.
+/// grpc-go's maximum size of a sent message.
 pub(crate) const MAX_MESSAGE_BYTES: usize = if cfg!(test) { 1 << 20 } else { i32::MAX as usize };
 
-/// Appends a `RangeResponse`. The request has passed its checks.
+/// Appends a `RangeResponse` for a validated request.
 pub(crate) fn append_response(
     view: Contents<'_>,
     request: &RangeRequest,
@@ -51,7 +51,7 @@ pub(crate) fn append_response(
     Ok(())
 }
 
-/// The revision to read at: the newest for 0 and below.
+/// The revision to read at. 0 and below mean the current revision.
 pub(crate) fn effective_revision(view: Contents<'_>, wanted: i64) -> Result<i64, Status> {
     let current = view.revision();
     if wanted > current {
@@ -74,22 +74,22 @@ fn sorts_by_key(request: &RangeRequest) -> bool {
     request.sort_target == SortTarget::Key as i32
 }
 
-/// How a key goes into the answer.
+/// What the response contains for each key.
 #[derive(Clone, Copy)]
-enum Form {
+enum Projection {
     Record,
     /// Everything but the value.
     WithoutValue,
-    /// What etcd's key index knows.
+    /// The fields in etcd's key index.
     Key,
 }
 
-impl Form {
-    fn of(request: &RangeRequest) -> Form {
+impl Projection {
+    fn of(request: &RangeRequest) -> Projection {
         match (request.keys_only, request.sort_target == SortTarget::Value as i32) {
-            (false, _) => Form::Record,
-            (true, true) => Form::WithoutValue,
-            (true, false) => Form::Key,
+            (false, _) => Projection::Record,
+            (true, true) => Projection::WithoutValue,
+            (true, false) => Projection::Key,
         }
     }
 }
@@ -101,38 +101,38 @@ fn append_in_key_order(
     at: i64,
     out: &mut BytesMut,
 ) -> Result<RangeSummary, Failure> {
-    let form = Form::of(request);
+    let projection = Projection::of(request);
     if request.range_end.is_empty() {
         let Some(item) = view.get(&request.key, at)? else {
             return Ok(RangeSummary { more: false, count: 0 });
         };
-        append_item(&item, form, out)?;
+        append_item(&item, projection, out)?;
         return Ok(RangeSummary { more: false, count: 1 });
     }
     let mut sent = 0;
-    let mut keys = keys_of(view, range, at, form);
+    let mut keys = keys_of(view, range, at, projection);
     while let Some(item) = keys.try_next()? {
         if request.limit > 0 && sent == request.limit {
             return Ok(RangeSummary { more: true, count: count(view, range, at)? });
         }
-        append_item(&item, form, out)?;
+        append_item(&item, projection, out)?;
         sent += 1;
         check_size(out)?;
     }
     Ok(RangeSummary { more: false, count: sent })
 }
 
-/// The keys of a range; where no record goes into the answer, none is fetched ahead of time.
-fn keys_of<'v>(view: Contents<'v>, range: &KeyRange, at: i64, form: Form) -> engine::Range<'v> {
+/// Iterates over a range. Records are not prefetched if the response needs none.
+fn keys_of<'v>(view: Contents<'v>, range: &KeyRange, at: i64, projection: Projection) -> engine::Range<'v> {
     let keys = view.range(range, at);
-    if matches!(form, Form::Key) { keys.heads_only() } else { keys }
+    if matches!(projection, Projection::Key) { keys.heads_only() } else { keys }
 }
 
-fn append_item(item: &Item<'_, '_>, form: Form, out: &mut BytesMut) -> Result<(), engine::Error> {
-    match form {
-        Form::Record => append_record(out, KVS, item.record()?),
-        Form::WithoutValue => append_without_value(out, KVS, item.record()?),
-        Form::Key => append_key(out, KVS, item.key, &item.head),
+fn append_item(item: &Item<'_, '_>, projection: Projection, out: &mut BytesMut) -> Result<(), engine::Error> {
+    match projection {
+        Projection::Record => append_record(out, KVS, item.record()?),
+        Projection::WithoutValue => append_without_value(out, KVS, item.record()?),
+        Projection::Key => append_key(out, KVS, item.key, &item.head),
     }
     Ok(())
 }
@@ -153,20 +153,20 @@ fn append_sorted(
     at: i64,
     out: &mut BytesMut,
 ) -> Result<RangeSummary, Failure> {
-    let form = Form::of(request);
-    let Gathered { rows, more, count } = gather(view, request, range, at, form)?;
+    let projection = Projection::of(request);
+    let Gathered { rows, more, count } = gather(view, request, range, at, projection)?;
     for row in &rows {
-        match form {
-            Form::Record => append_record(out, KVS, row.record),
-            Form::WithoutValue => append_without_value(out, KVS, row.record),
-            Form::Key => append_key(out, KVS, &row.key, &row.head),
+        match projection {
+            Projection::Record => append_record(out, KVS, row.record),
+            Projection::WithoutValue => append_without_value(out, KVS, row.record),
+            Projection::Key => append_key(out, KVS, &row.key, &row.head),
         }
         check_size(out)?;
     }
     Ok(RangeSummary { more, count })
 }
 
-/// The keys of a range in the order in which a request wants them, without what belongs to them.
+/// The keys of a range in the requested order, without their records.
 pub(crate) struct SortedKeys {
     pub(crate) keys: std::vec::IntoIter<Vec<u8>>,
     pub(crate) more: bool,
@@ -174,16 +174,16 @@ pub(crate) struct SortedKeys {
 }
 
 impl SortedKeys {
-    /// Reads them all, up to the limit of the request.
+    /// Reads all keys, up to the request's limit.
     pub(crate) fn read(view: Contents<'_>, request: &RangeRequest, at: i64) -> Result<SortedKeys, Failure> {
         let range = KeyRange::from_etcd(request.key.clone(), request.range_end.clone());
-        let Gathered { rows, more, count } = gather(view, request, &range, at, Form::Key)?;
+        let Gathered { rows, more, count } = gather(view, request, &range, at, Projection::Key)?;
         let keys: Vec<_> = rows.into_iter().map(|row| row.key).collect();
         Ok(SortedKeys { keys: keys.into_iter(), more, count })
     }
 }
 
-/// Appends one key in the form that a request wants.
+/// Appends one key in the requested projection.
 pub(crate) fn append_one(
     view: Contents<'_>,
     request: &RangeRequest,
@@ -192,7 +192,7 @@ pub(crate) fn append_one(
     out: &mut BytesMut,
 ) -> Result<(), Failure> {
     if let Some(item) = view.get(key, at)? {
-        append_item(&item, Form::of(request), out)?;
+        append_item(&item, Projection::of(request), out)?;
     }
     Ok(())
 }
@@ -203,15 +203,15 @@ struct Gathered<'v> {
     count: i64,
 }
 
-/// Reads, filters, sorts, and cuts to the limit.
+/// Reads, filters, sorts, and applies the limit.
 fn gather<'v>(
     view: Contents<'v>,
     request: &RangeRequest,
     range: &KeyRange,
     at: i64,
-    form: Form,
+    projection: Projection,
 ) -> Result<Gathered<'v>, Failure> {
-    // With order NONE etcd fetches no more than the limit and one, in key order, and sorts those.
+    // With order NONE, etcd fetches limit + 1 keys in key order and sorts only those.
     let fetch = match usize::try_from(request.limit) {
         Ok(limit) if limit > 0 && is_default_order(request) && !has_revision_filters(request) => {
             limit.saturating_add(1)
@@ -221,13 +221,13 @@ fn gather<'v>(
     let sorts_by_value = request.sort_target == SortTarget::Value as i32;
     let mut all = 0;
     let mut rows = Vec::new();
-    let mut keys = keys_of(view, range, at, form);
+    let mut keys = keys_of(view, range, at, projection);
     while all < fetch {
         let Some(item) = keys.try_next()? else { break };
         all += 1;
         if passes_filters(request, &item.head) {
-            let key = if matches!(form, Form::Key) { item.key.to_vec() } else { Vec::new() };
-            let record = if matches!(form, Form::Key) { &[] } else { item.record()? };
+            let key = if matches!(projection, Projection::Key) { item.key.to_vec() } else { Vec::new() };
+            let record = if matches!(projection, Projection::Key) { &[] } else { item.record()? };
             let value = if sorts_by_value { item.value()? } else { &[] };
             rows.push(Row { key, head: item.head, record, value });
         }
@@ -243,7 +243,7 @@ fn gather<'v>(
     Ok(Gathered { rows, more, count })
 }
 
-/// A key that is gathered to be sorted. What isn't needed for the answer is left empty.
+/// A key collected for sorting. Fields that the response does not need are empty.
 struct Row<'v> {
     key: Vec<u8>,
     head: Head,
@@ -258,7 +258,7 @@ fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
         && within(head.create, request.min_create_revision, request.max_create_revision)
 }
 
-/// Rows come in key order. Those with equal sort keys end up in the order in which etcd leaves them.
+/// `rows` is in key order. Rows with equal sort keys end up in etcd's order.
 fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
     let descending = request.sort_order == SortOrder::Descend as i32;
     let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| match descending {

@@ -1,4 +1,4 @@
-//! Reading and making the protobuf form of a key's record without generated types.
+//! Reads and writes the protobuf record of a key without the generated types.
 
 use bytes::BytesMut;
 use engine::Head;
@@ -13,8 +13,8 @@ const MODIFIED: u32 = 3;
 const VERSION: u32 = 4;
 const VALUE: u32 = 5;
 
-/// The record in three parts: what stands before the value field, the value, what stands after it. `None` if the
-/// record has no value field.
+/// Splits a record into the bytes before the value field, the value, and the bytes after it. `None` if it has no value
+/// field.
 fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut rest = record;
     while !rest.is_empty() {
@@ -51,12 +51,12 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Appends field `tag` holding the record as stored.
+/// Appends the stored record as field `tag`.
 pub(crate) fn append_record(out: &mut BytesMut, tag: u32, record: &[u8]) {
     wire::bytes(out, tag, record);
 }
 
-/// Appends field `tag` holding the record without its value.
+/// Appends the record without its value as field `tag`.
 pub(crate) fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     let Some((before, _, after)) = split(record) else { return append_record(out, tag, record) };
     prost::encoding::encode_key(tag, prost::encoding::WireType::LengthDelimited, out);
@@ -65,7 +65,7 @@ pub(crate) fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) 
     out.extend_from_slice(after);
 }
 
-/// Appends field `tag` holding what etcd answers from its key index alone: no value, and no lease either.
+/// Appends what etcd returns from its key index as field `tag`: no value and no lease.
 pub(crate) fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
     let numbers = [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version)];
     let length = 1

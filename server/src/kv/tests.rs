@@ -1,4 +1,4 @@
-//! Static checks with their texts, and the overlap rule against a brute-force oracle.
+//! Tests of request validation and its error texts, and of the overlap rule against a brute-force oracle.
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use super::flat_txn::{Op, Txn};
 use super::validate::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
-/// `check_txn` for a message that is not flat.
+/// `check_txn` for a `TxnRequest`.
 pub(crate) fn check_message(request: &TxnRequest, max_ops: usize) -> Result<(), Status> {
     check_txn(&flat(request), max_ops)
 }
@@ -21,7 +21,7 @@ fn flat(request: &TxnRequest) -> Txn {
     Txn::decode_request(request.encode_to_vec().into()).expect("it was just encoded")
 }
 
-/// A transaction that holds `op`, within so many others.
+/// A transaction that contains `op`, nested in `others` further transactions.
 pub(crate) fn nest(others: usize, op: &RequestOp) -> Bytes {
     let op = op.encode_to_vec();
     let mut length = op.len();
@@ -76,10 +76,10 @@ fn success(success: Vec<RequestOp>) -> TxnRequest {
     TxnRequest { success, ..TxnRequest::default() }
 }
 
-/// What is checked, how it came out, and how it should.
+/// (name, actual result, expected error).
 type Case<'c> = (&'c str, Result<(), Status>, Option<(Code, &'c str)>);
 
-/// `None`: let through. Else the code and the text on the wire.
+/// The code and text of the error, if any.
 fn reported(result: Result<(), Status>) -> Option<(Code, String)> {
     result.err().map(|status| (status.code, status.message.into_owned()))
 }
@@ -219,7 +219,7 @@ fn every_check_has_etcds_code_and_text() {
     }
 }
 
-/// All single-letter keys a delete takes, as etcd's interval tree sees it.
+/// The single-letter keys that a delete covers, as etcd's interval tree sees it.
 fn deleted(delete: &DeleteRangeRequest) -> Vec<u8> {
     let inside = |key: &u8| match &delete.range_end[..] {
         b"" => *key == delete.key[0],
@@ -228,7 +228,7 @@ fn deleted(delete: &DeleteRangeRequest) -> Vec<u8> {
     (b'a'..=b'h').filter(inside).collect()
 }
 
-/// The rule of `overlap`, spelled out over lists: (puts, deleted keys) of a branch, or `None` for a conflict.
+/// The rule of `overlap` on plain lists: (puts, deleted keys) of a branch, or `None` for a conflict.
 fn oracle(branch: &[RequestOp]) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut deletes: Vec<u8> = branch
         .iter()
@@ -290,10 +290,10 @@ fn overlap_agrees_with_brute_force() {
         );
         if expected { none += 1 } else { conflicts += 1 }
     }
-    assert!(conflicts * 5 > none && none * 5 > conflicts, "both answers are common: {conflicts} {none}");
+    assert!(conflicts * 5 > none && none * 5 > conflicts, "both results are common: {conflicts} {none}");
 }
 
-/// A flat transaction as the nested message it came from.
+/// Converts a flat transaction back into its nested message.
 fn message(txn: &Txn, part: usize) -> TxnRequest {
     let part = &txn.parts()[part];
     let ops = |ops: &[Op]| {
@@ -309,14 +309,14 @@ fn message(txn: &Txn, part: usize) -> TxnRequest {
     TxnRequest { compare: part.compare.clone(), success: ops(&part.success), failure: ops(&part.failure) }
 }
 
-/// Cuts and joins messages in ways that an encoder would not, and a decoder must take.
+/// Splits and repeats fields in ways that no encoder produces but a decoder must accept.
 fn shuffled(random: &mut ChaCha8Rng, depth: u32) -> Vec<u8> {
     let mut out = Vec::new();
     for _ in 0..random.random_range(0..4) {
         let field = random.random_range(1..5);
         let contents = match field {
             1 => Compare { key: "k".into(), target: 3, ..Compare::default() }.encode_to_vec(),
-            2 | 3 => (0..random.random_range(0..4)).flat_map(|_| piece(random, depth)).collect(),
+            2 | 3 => (0..random.random_range(0..4)).flat_map(|_| fragment(random, depth)).collect(),
             _ => b"unknown".to_vec(),
         };
         append(&mut out, field, &contents);
@@ -325,7 +325,7 @@ fn shuffled(random: &mut ChaCha8Rng, depth: u32) -> Vec<u8> {
 }
 
 /// One field of a `RequestOp`.
-fn piece(random: &mut ChaCha8Rng, depth: u32) -> Vec<u8> {
+fn fragment(random: &mut ChaCha8Rng, depth: u32) -> Vec<u8> {
     let field = if depth > 0 { random.random_range(1..6) } else { random.random_range(1..4) };
     let contents = match field {
         1 => range(|range| range.limit = 7).encode_to_vec(),
@@ -367,10 +367,10 @@ fn a_flat_transaction_is_what_prost_decodes() {
     assert!(whole > 10_000 && nested > 2000, "{whole} were whole and {nested} nested");
 }
 
-/// Deeper than any stack would last if it were used.
+/// This depth would overflow the stack if decoding were recursive.
 #[test]
 fn nesting_is_limited_as_in_go_and_not_by_the_stack() {
-    // Each transaction is two levels, and the operation in the innermost one more.
+    // Each transaction is two levels, and the innermost operation one more.
     let deepest = 4998;
     let work = move || {
         for (others, taken) in [(deepest, true), (deepest + 1, false), (150_000, false)] {
@@ -390,7 +390,7 @@ fn nesting_is_limited_as_in_go_and_not_by_the_stack() {
                     assert_eq!(reported(Err(error.into())), Some((Code::Internal, text.into())));
                 }
             }
-            // A log may hold what another member took.
+            // The log may contain a transaction that another member accepted.
             assert!(Txn::decode_committed(nest(others, &put_op("a"))).is_ok());
         }
     };
@@ -399,7 +399,7 @@ fn nesting_is_limited_as_in_go_and_not_by_the_stack() {
 
 #[test]
 fn finds_duplicate_keys_at_any_depth() {
-    // Thousands of keys at the bottom of thousands of levels, each of which puts one of its own.
+    // Thousands of keys under thousands of levels, each of which puts one more key.
     let levels = 2000;
     let mut op = txn_op((0..5000).map(|at| put_op(&format!("bottom{at}"))).collect(), vec![]);
     let mut bytes = op.encode_to_vec();

@@ -1,4 +1,4 @@
-//! Transactions: which way they go, and those that only read.
+//! Chooses the branches of a transaction, and executes read-only transactions.
 
 use api::etcdserverpb::ResponseHeader;
 use bytes::BytesMut;
@@ -18,14 +18,14 @@ pub(crate) const SUCCEEDED: u32 = 2;
 pub(crate) const RESPONSES: u32 = 3;
 pub(crate) const RESPONSE_RANGE: u32 = 1;
 
-/// Which branches a transaction takes: its own, and those of the transactions nested in that branch. Every compare is
-/// held against the state before the first operation.
+/// The branches that a transaction and its nested transactions take. All compares see the state before the first
+/// operation.
 #[derive(Debug)]
 pub(crate) struct Path<'t> {
     txn: &'t Txn,
-    /// By part of the transaction; nothing for parts that are not come to.
+    /// The result for each part; `None` for parts that are not reached.
     succeeded: Vec<Option<bool>>,
-    /// Compares that were looked at.
+    /// The number of compares evaluated.
     pub(crate) compared: u64,
 }
 
@@ -34,7 +34,7 @@ impl<'t> Path<'t> {
     pub(crate) fn of(view: Contents<'_>, txn: &'t Txn) -> Result<Path<'t>, engine::Error> {
         let parts = txn.parts();
         let mut path = Path { txn, succeeded: vec![None; parts.len()], compared: 0 };
-        // Whether it is come to is known by then: what is nested stands behind what it is nested in.
+        // `Some` marks a part as reached. Parents come first, so the mark is set before the part is visited.
         path.succeeded[0] = Some(false);
         for (at, part) in parts.iter().enumerate() {
             if path.succeeded[at].is_none() {
@@ -52,12 +52,12 @@ impl<'t> Path<'t> {
         Ok(path)
     }
 
-    /// Whether the compares of the outermost transaction hold.
+    /// Whether the compares of the outermost transaction succeeded.
     pub(crate) fn succeeded(&self) -> bool {
         self.succeeded[0] == Some(true)
     }
 
-    /// What is to be executed, in order.
+    /// The steps to execute, in order.
     pub(crate) fn steps(&self) -> Steps<'t, '_> {
         Steps { path: self, here: self.branch(0).iter(), outer: Vec::new() }
     }
@@ -72,11 +72,11 @@ impl<'t> Path<'t> {
 /// One step of an execution.
 #[derive(Debug)]
 pub(crate) enum Step<'t> {
-    /// Any operation but a transaction.
+    /// Any operation except a transaction.
     Run(&'t Op),
     /// A nested transaction begins; its steps follow.
     Begin { succeeded: bool },
-    /// The nested transaction that began last ends.
+    /// The innermost open transaction ends.
     End,
 }
 
@@ -107,22 +107,22 @@ impl<'t> Iterator for Steps<'t, '_> {
 }
 
 impl Txn {
-    /// True for a transaction that needn't go through the log: nothing but ranges in both branches.
+    /// Whether both branches contain only ranges, so that the transaction needs no log entry.
     pub(crate) fn is_read_only(&self) -> bool {
         self.outermost().operations().all(|op| matches!(op, Op::Range(_)))
     }
 
-    /// True if every operation is a serializable range.
+    /// Whether every operation is a serializable range.
     pub(crate) fn is_serializable(&self) -> bool {
         self.outermost().operations().all(|op| matches!(op, Op::Range(range) if range.serializable))
     }
 
-    /// True if whichever way it goes it may put something.
+    /// Whether any branch contains a put.
     pub(crate) fn may_put(&self) -> bool {
         self.operations().any(|op| matches!(op, Op::Put(_)))
     }
 
-    /// True if it looks at no more keys than it names, whichever way it goes: it takes no longer than as many puts.
+    /// Whether no compare or operation has a range end, so that it costs about as much as that many puts.
     pub(crate) fn has_only_single_keys(&self) -> bool {
         self.parts().iter().flat_map(|part| &part.compare).all(|compare| compare.range_end.is_empty())
             && self.operations().all(|op| match op {
@@ -133,8 +133,8 @@ impl Txn {
     }
 }
 
-/// Whether a range can be read at its revision. Unlike a range by itself, one with a negative revision below the
-/// compact revision can't.
+/// Checks that a range can be read at its revision. Unlike a standalone range, it fails for a negative revision below
+/// the compact revision.
 pub(crate) fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), Status> {
     if revision == 0 {
         Ok(())
@@ -147,7 +147,7 @@ pub(crate) fn check_revision(view: Contents<'_>, revision: i64) -> Result<(), St
     }
 }
 
-/// Appends the `TxnResponse` of a transaction that only reads.
+/// Appends the `TxnResponse` of a read-only transaction.
 pub(crate) fn append_read_only(
     view: Contents<'_>,
     txn: &Txn,

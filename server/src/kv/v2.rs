@@ -1,5 +1,5 @@
-//! Requests of the v2 API, with which members of etcd 3.5 publish their names and the cluster version. They stand bare in
-//! an entry, and are applied as the requests that later versions have for the same.
+//! The v2 API requests with which etcd 3.5 members publish their attributes and the cluster version. They appear
+//! unwrapped in an entry, and are translated to their v3 equivalents.
 
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use prost::Message;
@@ -20,7 +20,7 @@ pub(super) struct V2Request {
 }
 
 impl V2Request {
-    /// The one in an entry. It begins with its id, and has its method where no other request has anything.
+    /// Decodes a v2 entry. It starts with its id, and has its method in a field that v3 requests do not use.
     pub(super) fn of(entry: &[u8]) -> Option<V2Request> {
         if entry.first() != Some(&0x08) {
             return None;
@@ -56,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// With some of the zeros that etcd writes out.
+    /// Includes some of the zero fields that etcd writes.
     fn entry(method: &str, path: &str, value: &str) -> Bytes {
         let request = V2Request { id: 7, method: method.into(), path: path.into(), value: value.into() };
         [&request.encode_to_vec()[..], b"\x28\x00\x32\x00\x38\x00"].concat().into()

@@ -1,4 +1,4 @@
-//! The checks that need nothing but the request, in etcd's order.
+//! Stateless request validation, in etcd's order.
 
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
@@ -12,7 +12,7 @@ const STREAM_SORT_ORDER: Status =
 const STREAM_FILTERS: Status =
     Status::fixed(Code::Unimplemented, "RangeStream does not support revision filters");
 
-/// A range: a key, and an order that exists.
+/// A range needs a key and valid sort options.
 pub(crate) fn check_range(request: &RangeRequest) -> Result<(), Status> {
     if request.key.is_empty() {
         return Err(grpc::EMPTY_KEY);
@@ -24,7 +24,7 @@ pub(crate) fn check_range(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// A range stream: a range in key order without filters.
+/// A range stream needs key order and no revision filters.
 pub(crate) fn check_range_stream(request: &RangeRequest) -> Result<(), Status> {
     check_range(request)?;
     if !is_default_order(request) {
@@ -36,7 +36,7 @@ pub(crate) fn check_range_stream(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// A put: a key, and nothing given that shall be kept.
+/// A put needs a key, and must not set a value or lease that it ignores.
 pub(crate) fn check_put(request: &PutRequest) -> Result<(), Status> {
     if request.key.is_empty() {
         return Err(grpc::EMPTY_KEY);
@@ -50,19 +50,19 @@ pub(crate) fn check_put(request: &PutRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// A delete: a key.
+/// A delete needs a key.
 pub(crate) fn check_delete(request: &DeleteRangeRequest) -> Result<(), Status> {
     if request.key.is_empty() { Err(grpc::EMPTY_KEY) } else { Ok(()) }
 }
 
-/// A transaction: its size, each of its operations, and no key written twice in a branch.
+/// Checks a transaction's size, each operation, and that no branch writes a key twice.
 pub(crate) fn check_txn(request: &Txn, max_ops: usize) -> Result<(), Status> {
     check_operations(request, max_ops)?;
     overlap::check(request)
 }
 
-/// Looks at the operations in the order in which they stand, because the first refusal counts. A nested transaction may
-/// only use what those around it left of `budget`.
+/// Checks the operations in order, because the first error is returned. A nested transaction may use only what its
+/// parents left of `budget`.
 fn check_operations(request: &Txn, budget: usize) -> Result<(), Status> {
     let mut budget = check_part(request.outermost(), budget)?;
     let mut here = request.outermost().operations();
@@ -87,7 +87,7 @@ fn check_operations(request: &Txn, budget: usize) -> Result<(), Status> {
     }
 }
 
-/// What is left of `budget` for the transactions nested in this one.
+/// Returns the remaining `budget` for this part's nested transactions.
 fn check_part(part: &Part, budget: usize) -> Result<usize, Status> {
     let ops = part.compare.len().max(part.success.len()).max(part.failure.len());
     if ops > budget {
@@ -99,8 +99,8 @@ fn check_part(part: &Part, budget: usize) -> Result<usize, Status> {
     Ok(budget - ops)
 }
 
-/// Whether the order asked for is the order keys are found in. With order NONE this holds for every target:
-/// etcd then fetches in key order first and sorts what it fetched.
+/// Whether keys are fetched in the requested order. With order NONE this is true for every target: etcd fetches in key
+/// order, and sorts only what it fetched.
 pub(crate) fn is_default_order(request: &RangeRequest) -> bool {
     request.sort_order == SortOrder::None as i32
         || (request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Ascend as i32)

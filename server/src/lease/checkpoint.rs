@@ -1,58 +1,58 @@
-//! Lease checkpoints: the log's record of how much of a time to live is left, from which the next leader goes on.
+//! Lease checkpoints record the remaining TTL in the log, so that a new leader continues from it.
 //!
-//! A checkpoint may overstate what is left, and never understates what a client was promised: a renewal is acknowledged
-//! only after the checkpoint is cleared. That takes an entry, so a lease that is being kept alive gets no checkpoint
-//! until its client is overdue.
+//! A checkpoint may overstate the remaining TTL, but never understates what a client was promised: a renewal is
+//! acknowledged only after the checkpoint is cleared. Clearing costs a log entry, so a lease that is kept alive gets no
+//! checkpoint until its client is overdue.
 
 use std::time::Duration;
 
 use mutants::fault;
 
-/// A checkpoint is renewed when it is off by a fiftieth of the time to live, within these bounds in seconds.
+/// A checkpoint is updated when it is off by 1/50 of the TTL, clamped to these bounds in seconds.
 const MIN_DRIFT: i64 = 5;
 const MAX_DRIFT: i64 = 300;
 
-/// The time between two looks at so many leases: about 100 of them a second.
+/// The time between two checkpoint passes, for about 100 leases a second.
 pub(crate) fn checkpoint_interval(leases: usize) -> Duration {
     Duration::from_secs((leases as u64 / 100).clamp(1, MAX_DRIFT.unsigned_abs()))
 }
 
-/// What a leader does about checkpoints.
+/// How a leader treats checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointMode {
-    /// It keeps them up to date.
+    /// Keep them up to date.
     Kept,
-    /// It clears them: a leader of etcd's honors a checkpoint, but by default does not clear it when it renews the lease.
+    /// Clear them: an etcd leader honors a checkpoint, but by default does not clear it on renewal.
     Cleared,
 }
 
-/// That of one lease.
+/// The checkpoint state of one lease.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoint {
-    /// As applied; 0 without one.
+    /// The applied remaining TTL; 0 if there is no checkpoint.
     pub(super) seconds: i64,
-    /// Another is on its way into the log.
+    /// A new checkpoint is proposed and not applied yet.
     pub(super) proposed: bool,
     /// This member has seen the lease renewed.
     pub(super) renewed: bool,
 }
 
 impl Checkpoint {
-    /// Whether the next leader may find one.
+    /// Whether the next leader may find a checkpoint.
     pub(super) fn may_exist(&self) -> bool {
         self.seconds > 0 || self.proposed
     }
 
-    /// The seconds that a new leader gives the lease.
+    /// The TTL that a new leader gives the lease.
     pub(super) fn remaining_ttl(&self, ttl: i64) -> i64 {
         fault!(Mutant::TimeToLiveReset, return ttl);
         if self.seconds > 0 { self.seconds.min(ttl) } else { ttl }
     }
 
-    /// The seconds to record, if it is time for that.
+    /// The remaining TTL to record, if a checkpoint is due.
     pub(super) fn due(&self, mode: CheckpointMode, ttl: i64, left: Duration) -> Option<i64> {
         let left = left.as_secs().cast_signed() + 1;
-        // Clients renew after a third or a half of the time.
+        // Clients renew after a third or half of the TTL.
         if mode == CheckpointMode::Cleared || left >= ttl || (self.renewed && left > ttl / 5 * 2) {
             return (self.seconds > 0).then_some(0);
         }

@@ -1,7 +1,7 @@
-//! When leases expire, as this member counts. Time comes in as a value.
+//! The expiry times of leases. The caller passes in the time.
 //!
-//! Only the leader counts. A member that becomes leader gives every lease what its checkpoint says is left, or else its
-//! full time to live, plus an election timeout; a member that stops leading forgets all deadlines.
+//! Only the primary lessor, on the leader, tracks expiry. A new leader gives every lease the remaining TTL of its
+//! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -12,29 +12,29 @@ use mutants::fault;
 
 use super::checkpoint::{Checkpoint, CheckpointMode};
 
-/// How long an expired lease that is still there is left alone before its revocation is proposed again.
+/// The delay before the revocation of an expired lease is proposed again.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// From this many leases on, a new leader spreads their deadlines.
+/// With at least this many leases, a new leader spreads out their deadlines.
 const SPREAD_THRESHOLD: usize = 1000;
 
-/// How many of a crowd may expire in one second.
+/// The rate to which they are spread.
 const MAX_EXPIRIES_PER_SECOND: usize = 750;
 
 /// Leases and their deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     leases: HashMap<i64, Lease>,
-    /// (when to look, lease): the deadline, or for an expired lease the next attempt.
+    /// (check time, lease id). The time is the deadline, or the next retry for an expired lease.
     queue: BTreeSet<(Instant, i64)>,
-    /// The term in which this member counts.
+    /// The term in which this member is primary.
     term: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Lease {
     ttl: i64,
-    /// `None` while this member doesn't count.
+    /// `None` while this member is not primary.
     expiry: Option<Instant>,
     check_at: Option<Instant>,
     checkpoint: Checkpoint,
@@ -46,27 +46,27 @@ impl Lease {
     }
 }
 
-/// What became of a renewal.
+/// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// Runs for this many seconds more.
+    /// Renewed, with this TTL in seconds.
     Renewed(i64),
-    /// Renewed, but the next leader would give it less: nobody may be told before its checkpoint is cleared in `term`.
+    /// Renewed, but a new leader would give it less time. Clear the checkpoint in `term` before responding.
     Checkpointed { term: u64 },
     /// No such lease.
     Unknown,
-    /// Expired, and its revocation isn't applied yet: the answer is known only then.
+    /// Expired, but not revoked yet. The response must wait for the revocation.
     Expiring,
-    /// Another member counts.
+    /// This member is not the primary lessor.
     NotPrimary,
 }
 
-/// What is left of a lease, in whole seconds.
+/// The TTL of a lease, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Remaining {
-    /// As granted.
+    /// The granted TTL.
     pub(crate) ttl: i64,
-    /// Until the deadline, rounded towards zero; negative after it.
+    /// Seconds until the deadline, rounded toward zero; negative after it.
     pub(crate) seconds: i64,
 }
 
@@ -79,7 +79,7 @@ impl Deadlines {
         }
     }
 
-    /// These leases are all there are.
+    /// Replaces all leases.
     pub(crate) fn replace(&mut self, leases: Vec<leasepb::Lease>, now: Instant) {
         *self = Deadlines { term: self.term, ..Deadlines::default() };
         for lease in leases {
@@ -88,7 +88,7 @@ impl Deadlines {
         }
     }
 
-    /// Whether the lease was there.
+    /// Returns whether the lease existed.
     pub(crate) fn revoked(&mut self, id: i64) -> bool {
         let Some(lease) = self.leases.remove(&id) else { return false };
         if let Some(at) = lease.check_at {
@@ -101,7 +101,7 @@ impl Deadlines {
         self.term
     }
 
-    /// Starts to count: this member leads now.
+    /// Makes this member primary, and sets all deadlines.
     pub(crate) fn promote(&mut self, term: u64, extend: Duration, now: Instant) {
         self.term = Some(term);
         let left = |lease: &Lease| seconds(lease.checkpoint.remaining_ttl(lease.ttl));
@@ -116,7 +116,7 @@ impl Deadlines {
         }
     }
 
-    /// Stops counting.
+    /// Forgets all deadlines.
     pub(crate) fn demote(&mut self) {
         if self.term.take().is_none() {
             return;
@@ -146,7 +146,7 @@ impl Deadlines {
         self.leases.len()
     }
 
-    /// A checkpoint was applied.
+    /// Records an applied checkpoint.
     pub(crate) fn checkpointed(&mut self, id: i64, seconds: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.checkpoint.seconds = seconds;
@@ -158,7 +158,7 @@ impl Deadlines {
         self.leases.iter().filter(|(_, lease)| lease.due(mode, now).is_some()).map(|(&id, _)| id).collect()
     }
 
-    /// The checkpoint to propose for a lease now. It stands until `end_checkpoint`, whether it is applied or not.
+    /// Returns the checkpoint to propose for a lease. Until `end_checkpoint`, renewals assume that it exists.
     pub(crate) fn begin_checkpoint(
         &mut self,
         id: i64,
@@ -188,7 +188,7 @@ impl Deadlines {
         Some(Remaining { ttl: lease.ttl, seconds })
     }
 
-    /// All leases, the one that expires first at the front; expired ones that are still there included.
+    /// All leases by deadline, including expired ones that are not revoked yet.
     pub(crate) fn by_deadline(&self) -> Vec<i64> {
         let mut all: Vec<(Option<Instant>, i64)> =
             self.leases.iter().map(|(&id, l)| (l.expiry, id)).collect();
@@ -196,14 +196,14 @@ impl Deadlines {
         all.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// At most `limit` leases whose time is up and whose revocation is to be proposed now.
+    /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
     pub(crate) fn expired(&mut self, limit: usize, now: Instant) -> Vec<i64> {
         let mut found = Vec::new();
         while found.len() < limit {
             match self.queue.first().copied() {
                 Some((at, id)) if at <= now => {
                     self.queue.remove(&(at, id));
-                    let lease = self.leases.get_mut(&id).expect("the agenda holds only leases that exist");
+                    let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
                     lease.check_at = Some(now + REVOKE_RETRY_INTERVAL);
                     self.queue.insert((now + REVOKE_RETRY_INTERVAL, id));
                     found.push(id);
@@ -224,7 +224,7 @@ impl Deadlines {
     }
 }
 
-/// Moves sorted deadlines back so that no second holds more than [`MAX_EXPIRIES_PER_SECOND`] of them.
+/// Delays sorted deadlines so that no second has more than [`MAX_EXPIRIES_PER_SECOND`].
 fn spread(due: &mut [(Instant, i64)]) {
     let Some(&(mut window, _)) = due.first() else { return };
     let mut in_window = 0;
@@ -241,7 +241,7 @@ fn spread(due: &mut [(Instant, i64)]) {
     }
 }
 
-/// A time to live as a duration. At most 9,000,000,000 s are granted, which the clock can carry.
+/// A granted TTL is at most 9,000,000,000 s, which does not overflow an `Instant`.
 fn seconds(ttl: i64) -> Duration {
     Duration::from_secs(ttl.max(0).unsigned_abs())
 }
@@ -270,7 +270,7 @@ mod tests {
         let end = start + 19 * SECOND;
         assert_eq!(d.renew(7, end), Renewal::Expiring);
         assert_eq!(d.expired(500, end), [7]);
-        // Not again at once, but after three seconds.
+        // The retry comes after three seconds.
         assert!(d.expired(500, end + 2 * SECOND).is_empty());
         assert_eq!(d.remaining(7, end + SECOND * 3 / 2), Some(Remaining { ttl: 10, seconds: -1 }));
         assert_eq!(d.expired(500, end + 3 * SECOND), [7]);
@@ -287,7 +287,7 @@ mod tests {
         d.granted(1, 5, start);
         assert!(d.expired(10, start + 100 * SECOND).is_empty());
         assert_eq!(d.renew(1, start), Renewal::NotPrimary);
-        // From promotion on the whole time runs again, and an election timeout.
+        // A promotion restarts the full TTL, plus an election timeout.
         let later = start + 100 * SECOND;
         d.promote(1, SECOND, later);
         assert!(d.expired(10, later + 5 * SECOND).is_empty());

@@ -1,4 +1,4 @@
-//! The lessor: deadlines shared between the driver's thread, the loops and the timer.
+//! The lessor shares lease deadlines between the apply thread, the event loops and the expiry task.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -11,20 +11,19 @@ use mutants::fault;
 use super::CheckpointMode;
 use super::deadlines::{Deadlines, Remaining, Renewal};
 
-/// Where the time comes from.
+/// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
-/// Most leases found expired by one scan.
 const MAX_EXPIRED_PER_SCAN: usize = 500;
 
-/// Most revocations under way.
+/// The maximum number of proposed revocations that are not applied yet.
 const MAX_IN_FLIGHT: usize = 16;
 
-/// A lease whose time is up. It is revoked only in the term of the leader that found it: one that was away for a while
-/// must not revoke what its successor has renewed. Logs of the first format have such messages in them.
+/// An expired lease. It is revoked only in the term of the leader that detected the expiry, because a paused leader
+/// must not revoke a lease that its successor has renewed. Logs of format 1 contain this message.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ExpiredLease {
-    /// The lease.
+    /// The lease id.
     #[prost(int64, tag = "1")]
     pub id: i64,
     /// The leader's term.
@@ -32,32 +31,31 @@ pub struct ExpiredLease {
     pub term: u64,
 }
 
-/// Counts leases down. Cheap to share; every call takes one short lock.
+/// Tracks the TTLs of leases. Every call takes one short lock.
 pub struct Lessor {
     clock: Clock,
-    /// What a new leader adds to every lease.
+    /// The time that a new leader adds to every lease.
     extend: Duration,
     state: Mutex<State>,
-    /// Rung when a revocation has ended and more are due, and at the end.
+    /// Notified when a revocation finishes while more are due, and on close.
     wakeup: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     deadlines: Deadlines,
-    /// Expired, not proposed yet.
+    /// Expired leases whose revocation is not proposed yet.
     due: VecDeque<i64>,
     in_flight: usize,
     closed: bool,
 }
 
 impl Lessor {
-    /// A lessor without leases that doesn't count yet. `election_timeout` is what a new leader adds to every lease.
+    /// Creates a lessor that has no leases and is not primary. A new leader adds `election_timeout` to every lease.
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
         Lessor { clock, extend: election_timeout, state: Mutex::default(), wakeup: Condvar::new() }
     }
 
-    /// The lessor's time.
     pub(crate) fn now(&self) -> Instant {
         (self.clock)()
     }
@@ -71,7 +69,7 @@ impl Lessor {
         self.state().deadlines.granted(id, ttl, now);
     }
 
-    /// The state is another one: these leases are all there are.
+    /// Replaces all leases, at startup or after a snapshot.
     pub(crate) fn replace(&self, leases: Vec<leasepb::Lease>) {
         let now = (self.clock)();
         let mut state = self.state();
@@ -90,13 +88,13 @@ impl Lessor {
         self.state().deadlines.checkpointed(id, seconds);
     }
 
-    /// This member leads in `term`, and has applied everything from before it.
+    /// This member is leader in `term`, and has applied all entries of earlier terms.
     pub(crate) fn promote(&self, term: u64) {
         let now = (self.clock)();
         self.state().deadlines.promote(term, self.extend, now);
     }
 
-    /// This member doesn't lead any more.
+    /// This member is no longer leader.
     pub(crate) fn demote(&self) {
         fault!(Mutant::FormerLeaderKeepsLeases, return);
         let mut state = self.state();
@@ -104,12 +102,11 @@ impl Lessor {
         state.due.clear();
     }
 
-    /// The term in which this member counts.
+    /// The term in which this member is primary.
     pub(crate) fn term(&self) -> Option<u64> {
         self.state().deadlines.term()
     }
 
-    /// Whether this member counts.
     pub(crate) fn is_primary(&self) -> bool {
         self.term().is_some()
     }
@@ -129,14 +126,14 @@ impl Lessor {
         self.state().deadlines.outdated(mode, now)
     }
 
-    /// Checkpoints for those of `ids` that still need one, to be proposed before any further renewal clears one.
+    /// Returns checkpoints for those `ids` that still need one. Propose them before any later renewal clears one.
     pub(crate) fn begin_checkpoints(&self, ids: &[i64], mode: CheckpointMode) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
         let mut state = self.state();
         ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, mode, now)).collect()
     }
 
-    /// They were applied or refused.
+    /// The checkpoints were applied or rejected.
     pub(crate) fn end_checkpoints(&self, ids: &[i64]) {
         let mut state = self.state();
         ids.iter().for_each(|&id| state.deadlines.end_checkpoint(id));
@@ -147,16 +144,16 @@ impl Lessor {
         self.state().deadlines.remaining(id, now)
     }
 
-    /// All leases, the one that expires first at the front.
+    /// All leases by deadline.
     pub(crate) fn list(&self) -> Vec<i64> {
         self.state().deadlines.by_deadline()
     }
 
-    /// Looks for expired leases; to be called every 500 ms. Returns those to propose now.
+    /// Finds expired leases, and returns those to revoke now. Call it every 500 ms.
     pub(crate) fn scan(&self) -> Vec<ExpiredLease> {
         let now = (self.clock)();
         let mut state = self.state();
-        // Like etcd: while one scan's leases are still waiting to be proposed, the next finds nothing new.
+        // As in etcd, a scan finds nothing new until all leases of the previous scan are proposed.
         if state.due.is_empty() {
             let found = state.deadlines.expired(MAX_EXPIRED_PER_SCAN, now);
             state.due.extend(found);
@@ -164,7 +161,7 @@ impl Lessor {
         state.take_due()
     }
 
-    /// One proposed revocation was applied or refused.
+    /// One proposed revocation was applied or rejected.
     pub(crate) fn revocation_ended(&self) {
         let mut state = self.state();
         state.in_flight = state.in_flight.saturating_sub(1);
@@ -173,7 +170,7 @@ impl Lessor {
         }
     }
 
-    /// Waits until more can be proposed, at most `limit`; returns that. `None` once closed.
+    /// Waits at most `limit` for more leases to revoke, and returns them. `None` after `close`.
     pub(crate) fn wait(&self, limit: Duration) -> Option<Vec<ExpiredLease>> {
         let idle =
             |state: &mut State| !state.closed && (state.due.is_empty() || state.in_flight >= MAX_IN_FLIGHT);
@@ -182,7 +179,7 @@ impl Lessor {
         if state.closed { None } else { Some(state.take_due()) }
     }
 
-    /// Ends whoever is in `wait`.
+    /// Makes `wait` return `None`.
     pub(crate) fn close(&self) {
         self.state().closed = true;
         self.wakeup.notify_all();
@@ -216,7 +213,7 @@ mod tests {
         (lessor, clock)
     }
 
-    /// while the revocation of an expired lease is under way nobody is told that it was renewed.
+    /// a lease is never reported as renewed while its revocation is in flight.
     #[test]
     fn renewing_an_expired_lease_waits_for_its_revocation() {
         let (lessor, clock) = lessor();

@@ -1,8 +1,8 @@
-//! Leases: keys that live only as long as somebody says so.
+//! Leases: keys that are deleted unless a client keeps them alive.
 //!
-//! What must be the same on every member (which leases exist, which keys belong to them) is in the store and
-//! changes through the log alone. When a lease expires is a matter of the leader's clock: the [`Lessor`] counts
-//! down and proposes revocations.
+//! Which leases exist, and which keys they have, is replicated state that changes only through the log. Expiry depends
+//! on the leader's clock: the [`Lessor`] tracks the deadlines, and `tasks/lease_expiry.rs` proposes the revocations.
+//! `member/lease_renewal.rs` handles keep-alives.
 
 mod checkpoint;
 mod deadlines;
@@ -12,5 +12,5 @@ pub(crate) use checkpoint::{CheckpointMode, checkpoint_interval};
 pub(crate) use deadlines::Renewal;
 pub use lessor::{Clock, ExpiredLease, Lessor};
 
-/// Longest time to live that is granted, in seconds: 285 years.
+/// The maximum TTL in seconds: 285 years.
 pub(crate) const MAX_TTL_SECONDS: i64 = 9_000_000_000;

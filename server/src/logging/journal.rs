@@ -1,4 +1,4 @@
-//! systemd's journal, by its own protocol: one datagram a line, with fields that the journal can filter by.
+//! Logs to systemd's journal by its native protocol: one datagram for each line, with fields to filter by.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -8,12 +8,11 @@ use tracing::Level;
 
 use super::line::Line;
 
-/// Where systemd listens.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
 pub(super) struct Journal {
     socket: UnixDatagram,
-    /// The name of this program as it was called.
+    /// The name by which the program was called.
     identifier: String,
 }
 
@@ -27,7 +26,7 @@ impl Journal {
     }
 
     pub(super) fn write(&self, line: &Line) -> io::Result<()> {
-        // Those of syslog.
+        // syslog's priorities.
         let priority = match line.level {
             Level::ERROR => 3,
             Level::WARN => 4,
@@ -51,7 +50,7 @@ mod tests {
     fn the_journal_gets_fields() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
-        Journal::connect(&path).err().expect("nobody listens");
+        Journal::connect(&path).err().expect("the socket has no listener");
         let systemd = UnixDatagram::bind(&path).unwrap();
         let journal = Journal::connect(&path).unwrap();
         let line =

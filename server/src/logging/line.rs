@@ -1,4 +1,4 @@
-//! What a line of the log looks like.
+//! Formats a log line.
 
 use std::fmt::Write as _;
 use std::time::SystemTime;
@@ -48,11 +48,11 @@ impl Visit for Fields {
     }
 }
 
-/// One event, written down.
+/// One formatted event.
 pub(super) struct Line {
     pub(super) level: Level,
     pub(super) caller: String,
-    /// With its end.
+    /// Including the newline.
     pub(super) text: String,
 }
 

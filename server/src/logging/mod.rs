@@ -1,4 +1,4 @@
-//! Log lines in the form etcd's users parse: one JSON object a line with `level`, `ts`, `caller`, `msg` and fields.
+//! Logging in etcd's format: one JSON object a line, with `level`, `ts`, `caller`, `msg` and further fields.
 
 mod journal;
 mod line;
@@ -17,8 +17,7 @@ use self::line::{Fields, Line};
 use self::sinks::Sink;
 use crate::config::{LogFormat, LogOutput, Logging};
 
-/// Sets the process's log up; called once it is known that all of its outputs can be written. The error says which one
-/// can't, and why.
+/// Opens all outputs and installs the process's logger. The error names the outputs that cannot be opened.
 pub fn start(logging: &Logging) -> Result<(), String> {
     let sinks = sinks::open(logging)?;
     let max = match logging.level.as_str() {
@@ -32,15 +31,15 @@ pub fn start(logging: &Logging) -> Result<(), String> {
     tracing::subscriber::set_global_default(subscriber).map_err(|error| error.to_string())
 }
 
-/// The log of a process whose flags can't be used: as if there were none.
+/// Starts logging with the default settings, for a process whose flags are invalid.
 pub fn start_default() {
     let outputs = vec![LogOutput::Stderr];
     let logging = Logging { level: "info".to_owned(), format: LogFormat::Json, outputs, rotation: None };
-    // There may be a log already, which is as good.
+    // Logging may have started already.
     let _ = start(&logging);
 }
 
-/// An error with its causes in one line. Many errors name their cause themselves: it is not said again.
+/// Formats an error and its causes as one line. A cause that an error already quotes is not repeated.
 pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -63,7 +62,7 @@ struct Lines {
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
     fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
-        // The libraries below us speak of every frame at debug; that is their business.
+        // These libraries log every frame at debug level.
         let ours = !metadata.target().starts_with("h2") && !metadata.target().starts_with("mio");
         *metadata.level() <= if ours { self.max } else { Level::WARN }
     }
@@ -74,7 +73,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         let line = Line::new(self.format, SystemTime::now(), event.metadata(), &fields);
         let mut sinks = self.sinks.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         for sink in sinks.iter_mut() {
-            // A log that can't be written has nowhere to complain to.
+            // A failure to log cannot be reported.
             let _ = sink.write(&line);
         }
     }

@@ -1,7 +1,7 @@
-//! A log file that is put aside when it is full: named, kept, compressed and removed as etcd does it (lumberjack).
+//! A log file with rotation. Old files are named, kept, compressed and removed as by etcd (lumberjack).
 //!
-//! `etcd.log` becomes `etcd-2025-01-31T10-11-12.123.log`, in UTC, and later perhaps `...log.gz`. A line is never divided. What
-//! becomes of old files is a thread's own business, so that nobody who logs waits for it.
+//! `etcd.log` becomes `etcd-2025-01-31T10-11-12.123.log`, in UTC, and later perhaps `...log.gz`. A line is never split.
+//! A separate thread cleans up old files, so logging never waits for that.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -20,7 +20,7 @@ use crate::config::Rotation;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// As long as [`timestamp::for_file_name`].
+/// The length of [`timestamp::for_file_name`].
 const STAMP_BYTES: usize = "2025-01-31T10-11-12.123".len();
 
 pub(super) struct RotatedFile {
@@ -28,12 +28,12 @@ pub(super) struct RotatedFile {
     rotation: Rotation,
     file: File,
     bytes: u64,
-    /// Asks for a look at old files. One that is due already is enough.
+    /// Requests a cleanup of old files. One pending request is enough.
     clean_up: SyncSender<()>,
 }
 
 impl RotatedFile {
-    /// Goes on with the file that is there.
+    /// Appends to an existing file.
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
@@ -51,7 +51,7 @@ impl RotatedFile {
 
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.bytes > 0 && self.bytes + line.len() as u64 > self.rotation.largest_bytes {
-            // Where that fails, the line still has a place in the file that is too long already.
+            // If rotation fails, the line goes into the oversized file.
             let _ = self.rotate();
         }
         self.file.write_all(line)?;
@@ -64,7 +64,7 @@ impl RotatedFile {
         let (before, after) = name_prefix_and_suffix(&self.path);
         let stamp = timestamp::for_file_name(SystemTime::now());
         match fs::rename(&self.path, self.path.with_file_name(format!("{before}{stamp}{after}"))) {
-            // Somebody has taken it away: a new one begins all the same.
+            // If the file was removed, just start a new one.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -76,17 +76,17 @@ impl RotatedFile {
     }
 }
 
-/// What stands before and after the time in the name of a file that was put aside.
+/// The parts of a rotated file's name before and after its timestamp.
 fn name_prefix_and_suffix(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
     (format!("{}-", text(path.file_stem())), extension.unwrap_or_default())
 }
 
-/// Until the file is closed.
+/// Runs until the log file is closed.
 fn run_cleanup(path: &Path, rotation: Rotation, due: &Receiver<()>) {
     while due.recv().is_ok() {
-        // What can't be removed or compressed stays, and is tried again after the next rotation.
+        // A failed cleanup is retried after the next rotation.
         let _ = clean_up(path, rotation, SystemTime::now());
     }
 }
@@ -100,7 +100,7 @@ fn clean_up(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> 
         }
     };
     let max = if rotation.backups == 0 { usize::MAX } else { rotation.backups };
-    // From the oldest, for what is removed makes room for what is compressed.
+    // Oldest first, so that removals free space for compression.
     for (number, (stamp, file)) in rotated_files(path)?.into_iter().enumerate().rev() {
         if number >= max || stamp < oldest {
             fs::remove_file(&file)?;
@@ -111,7 +111,7 @@ fn clean_up(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> 
     Ok(())
 }
 
-/// The files that were put aside, with their times, the newest first.
+/// The rotated files with their timestamps, newest first.
 fn rotated_files(path: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let (before, after) = name_prefix_and_suffix(path);
@@ -140,14 +140,14 @@ fn is_stamp(text: &str) -> bool {
     text.len() == STAMP_BYTES && text.bytes().enumerate().all(form)
 }
 
-/// The file goes once its compressed form is whole. Half a one is written anew the next time.
+/// Compresses a file and then removes it. An interrupted compression is redone the next time.
 fn compress(path: &Path) -> io::Result<()> {
     let named = |end: &str| {
         let mut name = path.as_os_str().to_owned();
         name.push(end);
         PathBuf::from(name)
     };
-    // Half a one is none of the files that were put aside.
+    // The temporary name does not match the rotated files.
     let (half, whole) = (named(".gz.new"), named(".gz"));
     let mut plain = File::open(path)?;
     let mode = plain.metadata()?.permissions().mode();

@@ -1,4 +1,4 @@
-//! The places that log lines go to.
+//! The destinations of log lines.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -22,13 +22,13 @@ impl Sink {
         match self {
             Sink::Stream(stream) => stream.write_all(text),
             Sink::Rotated(file) => file.write(text),
-            // What the journal does not take, a line that is too long for instance, must not be lost.
+            // Do not lose a line that the journal rejects, for example because it is too long.
             Sink::Journal(journal) => journal.write(line).or_else(|_| io::stderr().write_all(text)),
         }
     }
 }
 
-/// Opens all of them, or says which can't be and why.
+/// Opens all outputs. The error names each one that fails.
 pub(super) fn open(logging: &Logging) -> Result<Vec<Sink>, String> {
     let (mut sinks, mut failures) = (Vec::new(), Vec::new());
     for output in &logging.outputs {

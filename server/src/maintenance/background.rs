@@ -1,7 +1,6 @@
-//! The thread that reads through a lot and is in no hurry: hashes at compactions, what slices of upkeep are going to look
-//! at, and scrubbing.
+//! A low-priority thread for long reads: compaction hashes, read-ahead for maintenance slices, and scrubbing.
 //!
-//! It is not the writer's, so that a long hash never delays a checkpoint.
+//! It is separate from the writer thread, so that a long hash never delays a checkpoint.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ enum Done {
     Damaged(Corruption, Box<Scrubber>),
 }
 
-/// Hands over to the thread. It ends some time after this is dropped; it only reads.
+/// The handle to the thread. The thread only reads, and exits some time after this is dropped.
 pub(super) struct Background {
     jobs: Sender<Job>,
     done: Receiver<Done>,
@@ -36,11 +35,11 @@ pub(super) struct Background {
     waiting: Option<Job>,
 }
 
-/// What was finished and somebody has to know of.
+/// A finished job that the maintainer must handle.
 pub(super) enum Completion {
-    /// It was read.
+    /// The read-ahead is done.
     Warmed(ReadAhead),
-    /// Scrubbing has found damage, with which it has ended.
+    /// Scrubbing found corruption and stopped.
     Damaged(Corruption, Box<Scrubber>),
 }
 
@@ -62,8 +61,8 @@ impl Background {
         Background { jobs, done, hashing: false, waiting: None }
     }
 
-    /// Computes the hash at a compaction. Until it is done nothing may be dropped. One waits at most: when compactions come
-    /// faster than hashes are computed, those between have none, and their views are let go.
+    /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
+    /// compactions outpace hashing, the ones in between get no hash and their views are released.
     pub(super) fn hash(
         &mut self,
         before: View,
@@ -79,12 +78,12 @@ impl Background {
         }
     }
 
-    /// Reads what slices are going to look at; one stretch at a time.
+    /// Reads ahead the pages that the next slices need, one range at a time.
     pub(super) fn warm(&self, ahead: ReadAhead, reader: Reader) {
         self.submit(Job::Warm { ahead, reader });
     }
 
-    /// Begins to scrub, for as long as the thread runs and nothing is damaged.
+    /// Starts scrubbing, which continues until it finds corruption.
     pub(super) fn scrub(&self, scrubber: Box<Scrubber>) {
         self.submit(Job::Scrub(scrubber));
     }
@@ -93,12 +92,11 @@ impl Background {
         self.jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
     }
 
-    /// Whether a hash is being computed.
     pub(super) fn is_hashing(&self) -> bool {
         self.hashing
     }
 
-    /// Takes note of what was finished, until it is something that somebody else has to know.
+    /// Collects finished jobs, up to the first that the caller must handle.
     pub(super) fn collect(&mut self) -> Result<Option<Completion>, engine::Error> {
         loop {
             match self.done.try_recv() {
@@ -120,7 +118,7 @@ impl Background {
     }
 }
 
-/// Until nobody can ask for anything any more.
+/// Runs until the job channel is closed.
 fn run(work: &Receiver<Job>, report: &Sender<Done>) {
     let mut scrubber = None;
     loop {
@@ -142,7 +140,7 @@ fn run(work: &Receiver<Job>, report: &Sender<Done>) {
                         scrubber = Some(running);
                         continue;
                     }
-                    // Once is enough, until something has been done about it.
+                    // Stop scrubbing until the corruption is handled.
                     Err(corruption) => Done::Damaged(corruption, running),
                 }
             }

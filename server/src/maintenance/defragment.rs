@@ -1,7 +1,7 @@
-//! Defragmentation from the first request to the last answer.
+//! Tracks Defragment calls from request to response.
 //!
-//! What a run does is the engine's to say (`engine::Keeper`): slices and checkpoints in turn, beside everything else. Here
-//! is who asks for one. Who asks while a run is under way waits for that one: the file is one.
+//! The engine (`engine::Keeper`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
+//! during a run waits for that run.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -15,7 +15,7 @@ use front::loops::Completions;
 use super::events::{Event, Events};
 use crate::metrics::Metrics;
 
-/// Calls on their way to the driver and back. Loops put them in, the driver takes them.
+/// The queue of Defragment calls from the event loops to the driver.
 pub struct DefragmentRequests {
     completions: Completions,
     queued: Mutex<Queued>,
@@ -28,7 +28,7 @@ struct Queued {
 }
 
 impl DefragmentRequests {
-    /// Nobody has asked yet.
+    /// An empty queue.
     pub fn new(completions: Completions) -> DefragmentRequests {
         DefragmentRequests { completions, queued: Mutex::default() }
     }
@@ -37,8 +37,8 @@ impl DefragmentRequests {
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has this call answered when the file is defragmented.
-    pub(crate) fn ask(&self, call: CallId) -> Result<(), Status> {
+    /// Queues a call, which completes when the file is defragmented.
+    pub(crate) fn enqueue(&self, call: CallId) -> Result<(), Status> {
         let mut queued = self.queued();
         if queued.closed {
             return Err(STOPPED);
@@ -47,7 +47,7 @@ impl DefragmentRequests {
         Ok(())
     }
 
-    /// The member stops: whoever waits is told so, and a run under way ends where it is.
+    /// For shutdown: fails all waiting calls, and stops a run in progress.
     pub fn close(&self) {
         let calls = {
             let mut queued = self.queued();
@@ -67,7 +67,7 @@ impl DefragmentRequests {
     }
 }
 
-/// The driver's side.
+/// The calls that the driver has taken from the queue.
 pub(super) struct DefragmentCalls {
     queued: Arc<DefragmentRequests>,
     waiting: Vec<CallId>,
@@ -80,7 +80,7 @@ impl DefragmentCalls {
         DefragmentCalls { queued, waiting: Vec::new(), metrics, events }
     }
 
-    /// Passes on what was asked for.
+    /// Passes new requests to the engine.
     pub(super) fn poll(&mut self, keeper: &mut Keeper, now: Instant) {
         let (calls, closed) = {
             let mut queued = self.queued.queued();
@@ -102,7 +102,7 @@ impl DefragmentCalls {
         self.metrics.disk_defrag_inflight.set(i64::from(!self.waiting.is_empty()));
     }
 
-    /// Says so.
+    /// Logs the start of a run.
     pub(super) fn begun(run: Defragmenting) {
         tracing::info!(
             automatic = run.automatic,
@@ -112,7 +112,7 @@ impl DefragmentCalls {
         );
     }
 
-    /// Answers whoever waits.
+    /// Logs the end of a run, and responds to the waiting calls.
     pub(super) fn ended(&mut self, Defragmented { before, after, took }: Defragmented) {
         tracing::info!(
             "current-db-size-bytes-diff" = after.file_bytes.cast_signed() - before.file_bytes.cast_signed(),

@@ -1,9 +1,8 @@
-//! Tells when a disk keeps the log or the database waiting, while it does and afterwards.
+//! Reports stalled writes of the log and the database, both while they hang and after they finish.
 //!
-//! A durable write of the log that hangs holds up the driver's thread, so somebody else has to notice: this thread looks at
-//! the log's window a few times a second. Everybody else on the machine may be fine, and a cluster would do better with
-//! another leader: that is what [`OnStall`] is for. A write of the database that hangs holds up nobody until memory for changes
-//! is full. The two may be on different disks.
+//! A hung log write blocks the driver thread, so this separate thread polls the write in flight several times a second.
+//! The rest of the machine may be healthy while the cluster needs another leader, which is what [`OnStall`] is for. A
+//! hung database write blocks nothing until memory is full. The log and the database may be on different disks.
 
 use std::io;
 use std::sync::Arc;
@@ -15,48 +14,48 @@ use prometheus::IntCounter;
 
 use crate::lease::Clock;
 
-/// What is written.
+/// Which writes are watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writes {
-    /// The log, durably.
+    /// Durable writes of the log.
     Log,
-    /// The database: pieces of a checkpoint or of history, and their syncs.
+    /// Writes and syncs of the database, for checkpoints and history.
     Database,
 }
 
-/// Writes that are looked at, and where it is counted that one took too long.
+/// One kind of writes to watch, and its stall counter.
 pub struct WatchedDisk {
-    /// Whose they are.
+    /// The kind of writes.
     pub writes: Writes,
-    /// The window to them.
+    /// Observes the writes.
     pub watch: wal::Watch,
-    /// Those that took too long, once they have ended.
+    /// Counts the stalls that have ended.
     pub stalls: IntCounter,
 }
 
-/// A write that took, or takes, longer than it should.
+/// A write that exceeds the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
-    /// It still hangs, after so long. Told when the limit is passed and whenever that time has doubled.
+    /// Still in flight after this long. Reported at the limit, and again each time the duration doubles.
     Lasting(Duration),
-    /// The slowest one that has ended since the last look.
+    /// The slowest write that finished since the last poll.
     Over(Duration),
 }
 
-/// Called on the watchdog's thread; must not wait for the log.
+/// Called on the watchdog thread. It must not wait for the log.
 pub type OnStall = Arc<dyn Fn(Writes, Stall) + Send + Sync>;
 
-/// How often it is looked, at least and at most: a warning is late by that much.
+/// The bounds of the polling interval, which is also the maximum delay of a warning.
 const CHECKS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 
-/// The running watchdog; it ends when this is dropped.
+/// The watchdog thread. Dropping this stops it.
 pub struct Watchdog {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watchdog {
-    /// Warns of what takes longer than `limit`, counts it and calls `on_stall`.
+    /// Logs and counts writes that take longer than `limit`, and calls `on_stall` for them.
     pub fn start(
         watched: Vec<WatchedDisk>,
         limit: Duration,
@@ -90,7 +89,7 @@ impl Drop for Watchdog {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // A panic there has been reported by the thread itself.
+            // The thread has already reported its panic.
             let _ = thread.join();
         }
     }
@@ -107,13 +106,13 @@ fn report(writes: Writes, stall: Stall, limit: Duration) {
     tracing::warn!(?took, "expected-duration" = ?limit, "{message}");
 }
 
-/// Decides what is worth telling.
+/// Decides which stalls to report.
 #[derive(Debug)]
 struct Detector {
     limit: Duration,
-    /// The write under way is told of when it has taken so long.
+    /// The duration at which the write in flight is reported next.
     next: Duration,
-    /// How long the write under way had taken at the last look.
+    /// The duration of the write in flight at the last poll.
     before: Duration,
 }
 
@@ -126,7 +125,7 @@ impl Detector {
         let over = (slowest > self.limit).then_some(Stall::Over(slowest));
         let taken = in_flight.unwrap_or_default();
         if taken < self.before || !slowest.is_zero() {
-            // One has ended, so this is another.
+            // A write has finished, so this is a new one.
             self.next = self.limit;
         }
         self.before = taken;
@@ -148,10 +147,9 @@ mod tests {
 
     use super::*;
 
-    /// Nobody waits so long.
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// A write that hangs until the watchdog has said that it does: that is told, its end is told, and counted once.
+    /// The write hangs until the watchdog reports it. Its end is reported too.
     #[test]
     fn reports_a_hung_write_and_counts_it_once() {
         let dir = tempfile::tempdir().unwrap();
@@ -163,7 +161,7 @@ mod tests {
         let log_watch = options.watch.clone();
         let release = Arc::new(Mutex::new(None));
         let held = Arc::clone(&release);
-        // One durable write waits until it is let go.
+        // One durable write blocks until it is released.
         let io = Arc::new(Hooked::new(move |operation| {
             if operation == Operation::WriteDurable
                 && let Some(release) = held.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -177,7 +175,7 @@ mod tests {
         let mut log = wal::Wal::create(dir.path(), io, metadata, start, options).unwrap();
         log_watch.take_slowest();
         let (go, wait): (Sender<()>, _) = channel();
-        let (sender, told) = channel();
+        let (sender, events) = channel();
         *release.lock().unwrap() = Some(wait);
         let on_stall: OnStall = Arc::new(move |writes, stall| {
             assert_eq!(writes, Writes::Log);
@@ -188,7 +186,7 @@ mod tests {
         });
         let counter = || IntCounter::new("stalls", "for the test").unwrap();
         let (stalls, others) = (counter(), counter());
-        // Another write of this test may be slow as well, on a machine that is busy, but not as slow as this one waits.
+        // On a busy machine another write of this test may be slow too, but not this slow.
         let limit = Duration::from_millis(300);
         let clock: Clock = Arc::new(Instant::now);
         let watched = vec![
@@ -198,7 +196,7 @@ mod tests {
         let watchdog = Watchdog::start(watched, limit, clock, on_stall).unwrap();
         let entry = wal::Entry { index: 1, term: 1, kind: 0, data: vec![7; 100].into() };
         log.append(&wal::Batch { entries: &[entry], hard_state: None }).unwrap();
-        let next = || told.recv_timeout(TIMEOUT).expect("the watchdog runs");
+        let next = || events.recv_timeout(TIMEOUT).expect("the watchdog runs");
         assert!(matches!(next(), Stall::Lasting(taken) if taken > limit));
         while let Stall::Lasting(_) = next() {}
         drop(watchdog);
@@ -217,15 +215,15 @@ mod tests {
         let samples = [
             (None, 1, [None, None]),
             (Some(50), 99, [None, None]),
-            // The same one hangs, and is told again when it has taken twice as long.
+            // The same write hangs, and is reported again at twice the duration.
             (Some(150), 0, [None, lasting(150)]),
             (Some(250), 0, [None, None]),
             (Some(350), 0, [None, lasting(350)]),
             (Some(701), 0, [None, lasting(701)]),
             (None, 720, [over(720), None]),
-            // Between two looks.
+            // A stall between two polls.
             (None, 120, [over(120), None]),
-            // One after the other.
+            // Two stalls in a row.
             (Some(130), 0, [None, lasting(130)]),
             (Some(120), 150, [over(150), lasting(120)]),
             (None, 130, [over(130), None]),

@@ -1,12 +1,12 @@
-//! Why upkeep ends the member.
+//! Maintenance errors, which stop the member.
 
-/// Storage can't be trusted.
+/// Storage cannot be trusted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The engine's file.
+    /// An error of the database.
     #[error(transparent)]
     Engine(#[from] engine::Error),
-    /// The log.
+    /// An error of the log.
     #[error(transparent)]
     Log(#[from] wal::Error),
 }

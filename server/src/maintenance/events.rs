@@ -1,28 +1,28 @@
-//! What upkeep has come to the end of, for whoever waits for it.
+//! Events that report finished maintenance work, mainly for tests.
 
 use std::sync::Arc;
 
-/// Something that happened once.
+/// A maintenance event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// Everything stored was read again and is sound; so many bytes.
+    /// A scrub pass verified all stored data.
     Verified {
         /// Bytes read.
         bytes: u64,
     },
-    /// The engine's file was made smaller without being asked.
+    /// An automatic defragmentation finished.
     AutoDefragmented,
-    /// The log was damaged and has begun anew.
+    /// The log was corrupt and has been restarted.
     LogRenewed,
-    /// A view of this revision is held for long.
+    /// A view has been held for a long time.
     LongView {
-        /// What it sees.
+        /// The view's revision.
         revision: i64,
     },
-    /// What the load of memory lets in has changed.
+    /// The level of memory pressure changed.
     MemoryLoad,
 }
 
-/// Called on the thread where it happened; must not wait.
+/// Called on the thread of the event. It must not block.
 pub type Events = Arc<dyn Fn(Event) + Send + Sync>;

@@ -1,10 +1,10 @@
-//! The work of the writer and the background thread, done within the turns: a simulation must know when it happens.
+//! Runs the work of the writer and background threads inline, so that the simulation is deterministic.
 
 use engine::{Given, ReadAhead, Store, Turn, WARM_BYTES, Writing};
 
 #[derive(Default)]
 pub(crate) struct Inline {
-    /// Turns until something is written; none while the threads do it.
+    /// The iterations that a write takes; `None` if the threads do the work.
     turns: Option<u32>,
     write: Option<Writing>,
     waited: u32,
@@ -20,7 +20,7 @@ impl Inline {
         self.turns.is_some()
     }
 
-    /// Before a turn: does what is due.
+    /// Before an iteration: finishes the work that is due.
     pub(super) fn give(&mut self, mut given: Given, store: &Store) -> Result<Given, engine::Error> {
         if let Some(ahead) = self.read.take() {
             given.read = Some(ahead.read(&store.reader().view(), WARM_BYTES)?);
@@ -32,7 +32,7 @@ impl Inline {
         Ok(given)
     }
 
-    /// After it: takes what would go to the threads.
+    /// After an iteration: takes the work that would go to the threads.
     pub(super) fn take(&mut self, mut turn: Turn) -> Turn {
         if self.is_on() {
             self.write = self.write.take().or(turn.write.take());

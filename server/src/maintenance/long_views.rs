@@ -1,21 +1,21 @@
-//! Views that somebody holds for too long.
+//! Detects views that are held for too long.
 //!
-//! A view keeps every page it can see from being used again: memory does not shrink and the file grows while one is
-//! held. Reads take theirs for microseconds; whatever reads for long copies a chunk and takes a new one. One that is
-//! held for longer all the same is a mistake somewhere, and is told once.
+//! A view pins every page that it can see, so memory does not shrink and the file grows while it is held. A read holds
+//! its view for microseconds, and a long scan takes a new view for each chunk. A view that is held longer indicates a
+//! bug, and is reported once.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use engine::HeldView;
 
-/// From when on a view is long in a member as it is run.
+/// In production, a view that is held for this long causes a warning.
 pub const LONG_VIEW_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// Looks while a view becomes long.
+/// The number of checks within the threshold.
 const CHECKS: u32 = 10;
 
-/// When each older view that somebody holds was first seen, and whether it was told.
+/// For each old view still held: when it was first seen, and whether it was reported.
 #[derive(Debug)]
 pub(super) struct LongViews {
     seen: BTreeMap<u64, (Instant, bool)>,
@@ -28,13 +28,12 @@ impl LongViews {
         LongViews { seen: BTreeMap::new(), next: now, long }
     }
 
-    /// Whether it is time to look again.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         now >= self.next
     }
 
-    /// The views that have become long since the last look, with their ages. The newest view is none of them: it hinders
-    /// nobody as long as it is that.
+    /// Returns the views that crossed the threshold since the last check, with their ages. `held` excludes the newest
+    /// view, which pins no extra pages.
     pub(super) fn poll(
         &mut self,
         held: impl IntoIterator<Item = HeldView>,

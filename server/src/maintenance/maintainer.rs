@@ -1,4 +1,4 @@
-//! Maintainer as the driver does it: the engine's turns, counted and told.
+//! Runs the engine's maintenance slices on the driver thread, and reports them to the metrics and the log.
 
 use std::io;
 use std::sync::Arc;
@@ -22,41 +22,41 @@ use crate::kv::{CompactionHashes, StoreSizes};
 use crate::lease::Clock;
 use crate::metrics::Metrics;
 
-/// What upkeep works with besides the store.
+/// The components of a [`Maintainer`].
 pub struct Parts {
-    /// When to store the state.
+    /// When to checkpoint.
     pub checkpoints: CheckpointPolicy,
-    /// Whether the engine's file is kept small without being asked.
+    /// Whether to defragment automatically.
     pub auto_defragment: bool,
-    /// What is read again and verified, if anything.
+    /// What to scrub, if scrubbing is on.
     pub scrub: Option<ScrubParts>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Where it is counted.
+    /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// Where everybody finds how full memory is.
+    /// Publishes the memory pressure.
     pub gauge: Arc<MemoryPressure>,
-    /// Who asks for the file to be defragmented.
+    /// The queue of Defragment calls.
     pub defragments: Arc<DefragmentRequests>,
-    /// From when on a view that somebody holds is told.
+    /// A view that is held for this long causes a warning.
     pub long_view: Duration,
-    /// Who wants to know what has come to its end.
+    /// Receives maintenance events.
     pub events: Events,
 }
 
-/// Keeps the store small and its log short.
+/// Runs checkpoints, compaction, defragmentation and scrubbing.
 pub struct Maintainer {
     keeper: Keeper,
     writer: Writer,
     writes: wal::Watch,
     background: Background,
-    /// Waits for the next turn: before the first, the log may not be open.
+    /// Started at the next iteration, because the log may not be open before the first.
     scrubber: Option<Box<Scrubber>>,
     clock: Clock,
     metrics: Arc<Metrics>,
     gauge: Arc<MemoryPressure>,
     callers: DefragmentCalls,
-    /// The log is damaged and has not begun anew yet; what goes on reading once it has.
+    /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
     log_corruption: Option<Box<Scrubber>>,
     events: Events,
     long_views: LongViews,
@@ -66,7 +66,7 @@ pub struct Maintainer {
 }
 
 impl Maintainer {
-    /// Starts the threads that belong to it.
+    /// Starts the writer and background threads.
     pub fn start(parts: Parts) -> io::Result<Maintainer> {
         let Parts {
             checkpoints,
@@ -95,7 +95,7 @@ impl Maintainer {
             "graven-writer",
             keeper.rate(),
             || priority::lower(priority::WRITER),
-            move |told| match told {
+            move |event| match event {
                 Told::Waits(now) => watch.begin(now),
                 Told::Waited(latency) => watch.end(latency),
                 Told::Checkpoint(took) => duration.observe(took.as_secs_f64()),
@@ -120,31 +120,30 @@ impl Maintainer {
         })
     }
 
-    /// What the database's disk is asked to write, for a watchdog.
+    /// Observes the database's writes, for a watchdog.
     pub fn writes(&self) -> wal::Watch {
         self.writes.clone()
     }
 
-    /// Computes the hash at a compaction, in the background. What the compaction makes useless stays until then.
+    /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
     pub(crate) fn hash(&mut self, reader: Reader, revision: i64, hashes: Arc<CompactionHashes>) {
         #[cfg(test)]
         if self.inline.is_on() {
-            return hashes.compute(reader.view(), &reader, revision).expect("a sound store");
+            return hashes.compute(reader.view(), &reader, revision).expect("an intact store");
         }
         self.background.hash(reader.view(), reader, revision, hashes);
     }
 
-    /// Whether a hash is being computed.
     pub(crate) fn is_hashing(&self) -> bool {
         self.background.is_hashing()
     }
 
-    /// Whether so many changes are in memory that a running member takes no more.
+    /// Whether so much dirty data is in memory that the member rejects writes.
     pub(crate) fn is_full(&self, store: &Store) -> bool {
         self.keeper.load(store.checkpoint_due().dirty_bytes) >= Load::Full
     }
 
-    /// One turn, at most about a millisecond.
+    /// One iteration, of about a millisecond at most.
     pub(crate) fn turn(&mut self, store: &mut Store, sizes: &StoreSizes) -> Result<Maintenance, Error> {
         if let Some(scrubber) = self.scrubber.take() {
             self.background.scrub(scrubber);
@@ -178,7 +177,7 @@ impl Maintainer {
         Ok(self.handle_outcome(turn, store, sizes))
     }
 
-    /// Counts and tells what has happened, and hands over what is to be done beside the next turns.
+    /// Records the outcome of an iteration, and passes its background work to the threads.
     fn handle_outcome(&mut self, turn: Turn, store: &Store, sizes: &StoreSizes) -> Maintenance {
         let mut maintenance = Maintenance { again_soon: turn.again, ..Maintenance::default() };
         if let Some(writing) = turn.write {
@@ -195,12 +194,12 @@ impl Maintainer {
         }
         if self.log_corruption.is_some() {
             maintenance.log_damaged = true;
-            // Again in every turn: nobody but the log's owner knows whether that is all there is in it.
+            // Repeat this in every iteration: only the log's owner knows whether the checkpoint covers all its entries.
             maintenance.release_before = Some(next);
         }
         turn.defragmenting.into_iter().for_each(DefragmentCalls::begun);
         if let Some(run) = turn.defragmented {
-            // Whoever waits may have been refused for the old size, and tries again now.
+            // Update the size first: a caller that was rejected for the quota retries immediately.
             sizes.set(store);
             self.callers.ended(run);
         }
@@ -211,7 +210,7 @@ impl Maintainer {
         maintenance
     }
 
-    /// The engine's damage stops the member at once; the log is replaced: see `scrub`.
+    /// A corrupt database stops the member. A corrupt log is replaced; see `scrub`.
     fn handle_corruption(&mut self, corruption: Corruption, scrubber: Box<Scrubber>) -> Result<(), Error> {
         self.metrics.scrub_damage_total.inc();
         match corruption {
@@ -230,7 +229,7 @@ impl Maintainer {
         }
     }
 
-    /// None of the log's damaged bytes are needed any more.
+    /// The corrupt part of the log is no longer needed.
     pub(crate) fn log_restarted(&mut self) {
         if let Some(mut scrubber) = self.log_corruption.take() {
             tracing::warn!(

@@ -1,29 +1,29 @@
-//! How full memory is, for those who decide whether to take one more write.
+//! Backpressure on writes when too much dirty data is in memory.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use engine::Load;
 
-/// Set by the driver between batches, read wherever a request comes in.
+/// The driver sets it between batches, and the event loops read it for each proposal.
 #[derive(Debug, Default)]
 pub struct MemoryPressure(AtomicU8);
 
-/// What a proposal would do to memory.
+/// The effect of a proposal on memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoryEffect {
-    /// Adds to it.
+    /// Adds data.
     Grows,
-    /// Makes room in the end: deletes, compactions, revocations.
+    /// Eventually frees memory: deletes, compactions and revocations.
     Frees,
 }
 
 impl MemoryPressure {
-    /// Whether that is another load than before.
+    /// Returns whether the level changed.
     pub(crate) fn set(&self, load: Load) -> bool {
         self.0.swap(load as u8, Ordering::Relaxed) != load as u8
     }
 
-    /// Whether a proposal has to be refused because what came before it is not on disk yet.
+    /// Whether a proposal must be rejected until earlier writes are checkpointed.
     pub(crate) fn rejects(&self, memory_effect: MemoryEffect) -> bool {
         let bound = match memory_effect {
             MemoryEffect::Grows => Load::Full,

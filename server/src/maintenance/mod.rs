@@ -1,22 +1,22 @@
-//! What keeps a member small, quick to start and sure of its data, without anybody noticing.
+//! Background maintenance of a member's storage: checkpoints, compaction, defragmentation and scrubbing.
 //!
 //! ```text
-//!  driver's thread, between batches      graven-writer             graven-background
-//!  keeper: slices of about 1 ms          checkpoints, paced        hashes at compactions
-//!    swap, compact, defragment      -->  begin ... done            reads what slices will look at
-//!    checkpoints begin and end      <--                            scrubbing
+//!  driver thread, between batches        graven-writer             graven-background
+//!  Maintainer: slices of about 1 ms      paced checkpoint writes   hashes at compactions
+//!    swap, compact, defragment      -->  begin ... done            prefetches pages for slices
+//!    begins and ends checkpoints    <--                            scrubbing
 //! ```
 //!
-//! What is decided is decided from numbers and times alone and tested that way. What a turn does, and when a checkpoint or
-//! a defragmentation is due, is the engine's to say (`engine::Keeper`); here it is counted and told (`keeper`), callers get
-//! their answers (`defragment`), and it is said how fast everything is read again (`scrub_plan`), when a disk stalls
-//! (`watchdog`), and which views are held for too long (`long_views`).
+//! All decisions depend only on numbers and times, and are tested that way. The engine (`engine::Keeper`) decides what
+//! an iteration does, and when a checkpoint or defragmentation is due. This module adds metrics and logging
+//! (`maintainer`), responds to callers (`defragment`), paces scrubbing (`scrub_rate`), and detects disk stalls
+//! (`disk_watchdog`) and long-lived views (`long_views`).
 //!
-//! Slices of compaction and defragmentation look at nothing that the background thread has not read and verified before
-//! (`engine::ReadAhead`): a page that comes from the device now would hold the next request up.
+//! A compaction or defragmentation slice touches only pages that the background thread has already read and verified
+//! (`engine::ReadAhead`), because a read from the device would delay the next request.
 //!
-//! Nothing here changes what clients see. A crash at any point is harmless because every step is the engine's own: a
-//! checkpoint that did not end was never there, a slice is part of the next checkpoint or did not happen.
+//! Maintenance never changes what clients see. A crash at any point is harmless: an unfinished checkpoint is ignored,
+//! and a slice is either part of the next checkpoint or lost entirely.
 
 mod background;
 mod defragment;

@@ -1,20 +1,19 @@
-//! Reading everything that is stored, again and again, so that damage is found while something can be done about it.
+//! Scrubbing: rereads and verifies all stored data periodically, to find corruption while it can still be repaired.
 //!
-//! One pass walks the engine's pages and then the log, in slices with pauses between them, and begins anew when the
-//! interval is over. What happens when it finds damage:
+//! A pass reads the database's pages and then the log, in paced slices, and repeats after the interval. On corruption:
 //!
-//! - *A page of the engine.* No answer may come from it, and the next request may need it: the member ends, like for all damage of
-//!   its file. Restarting tells the same, with the file untouched; what is in the log is kept.
-//! - *The log.* What the damaged bytes say is in memory, which is right, and perhaps nowhere else; going down would lose it.
-//!   And a restart refuses a log with damage in it, so that what is written behind it is not safe either. So from the turn
-//!   that hears of it, the driver refuses every proposal (reads go on), until a checkpoint holds every entry of the log; then
-//!   the log begins a new segment whose first frames say that nothing before is needed, recovery passes over the rest, and
-//!   writes are taken again (`replication::Maintenance::log_damaged`, `wal::Wal::release_all`). What a kill between the
-//!   damage and the new segment leaves can't be opened by itself; scrubbing makes that time short, it can't make it none.
-//!   The disk has returned other bytes than it was given: the log and `graven_scrub_damage_total` tell a person.
+//! - *In a database page.* The next request may need the page, so the member stops, as for any corruption of the
+//!   database. A restart reports the same error and leaves the file and the log unchanged.
+//! - *In the log.* The entries are still correct in memory, and perhaps nowhere else, so stopping would lose them. A
+//!   restart rejects a corrupt log, so new entries would not be safe either. The driver therefore rejects all proposals
+//!   (reads continue) until a checkpoint covers the whole log. The log then starts a new segment whose first frames
+//!   mark everything earlier as obsolete, recovery skips that part, and writes resume
+//!   (`replication::Maintenance::log_damaged`, `wal::Wal::release_all`). A member that is killed between the corruption
+//!   and the new segment cannot open its log; scrubbing shortens that window but cannot close it. The log output and
+//!   `graven_scrub_damage_total` alert the operator to the faulty disk.
 //!
-//! Only bytes that can't be read or are not what was written are damage. That a file could not be opened for want of a
-//! descriptor, or read for want of memory, says nothing about the disk: the scrub rests for a while and tries again.
+//! Only unreadable or wrong bytes count as corruption. After a lack of descriptors or memory, scrubbing backs off and
+//! retries.
 
 use std::io;
 use std::sync::Arc;
@@ -28,29 +27,29 @@ use crate::kv::StoreSizes;
 use crate::lease::Clock;
 use crate::metrics::Metrics;
 
-/// What is read.
+/// What to scrub.
 pub struct ScrubParts {
-    /// Time between the beginnings of two passes.
+    /// The time between the starts of two passes.
     pub interval: Duration,
-    /// The engine.
+    /// Reads the database.
     pub reader: Reader,
-    /// The log.
+    /// Reads the log.
     pub log: wal::Scrub,
-    /// How large the engine's file is; the log is asked itself.
+    /// The size of the database. The log reports its own size.
     pub sizes: Arc<StoreSizes>,
 }
 
-/// Where stored bytes were found damaged.
+/// Where corruption was found.
 #[derive(Debug)]
 pub(super) enum Corruption {
     Engine(engine::Error),
     Log(wal::Error),
 }
 
-/// How long reading rests when something was in the way of it that says nothing about what is stored.
+/// The retry delay after a transient error.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Why a slice was not read.
+/// Why a slice could not be read.
 #[derive(Debug)]
 enum ScrubError {
     Engine(engine::Error),
@@ -58,7 +57,7 @@ enum ScrubError {
 }
 
 impl ScrubError {
-    /// Damage, or what was only in the way.
+    /// Returns the corruption, or `Err` for a transient error.
     fn classify(self) -> Result<Corruption, ScrubError> {
         match self {
             ScrubError::Engine(engine::Error::Io { ref source, .. }) if !is_media_error(source) => Err(self),
@@ -78,14 +77,13 @@ impl std::fmt::Display for ScrubError {
     }
 }
 
-/// What the system says where a device can't give what it holds, or a file system finds that its own is damaged.
+/// The errors for an unreadable device or a corrupt file system.
 fn is_media_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let medium = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::UCLEAN, Errno::BADMSG];
     Errno::from_io_error(error).is_some_and(|errno| medium.contains(&errno))
 }
 
-/// The reading.
 pub(super) struct Scrubber {
     parts: ScrubParts,
     metrics: Arc<Metrics>,
@@ -114,7 +112,7 @@ impl Scrubber {
         Scrubber { parts, metrics, clock, events, pass: None, due }
     }
 
-    /// After damage that has been dealt with: nothing of the pass that found it counts.
+    /// Discards the current pass, after its corruption was handled.
     pub(super) fn restart(&mut self) {
         self.pass = None;
         self.due = (self.clock)();
@@ -192,8 +190,8 @@ mod tests {
 
     use super::*;
 
-    /// A log of a few megabytes in a segment of 64 MiB, an empty store, and a clock that stands still: what is waited for is
-    /// what the scrubber asks for.
+    /// A log of a few MiB in a 64 MiB segment, an empty store, and a stopped clock, so that `wait` is the scrubber's
+    /// own delay.
     fn scrubber(dir: &Path, interval: Duration, io: Arc<dyn wal::Io>) -> Scrubber {
         let file = engine::OsFile::open(&dir.join("db")).unwrap();
         let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
@@ -226,7 +224,7 @@ mod tests {
         matches!(&scrubber.pass, Some(Pass { phase: Phase::Log, .. }))
     }
 
-    /// How long the scrubber waits after its first piece of the log.
+    /// The scrubber's delay after its first slice of the log.
     fn pause_in_the_log(interval: Duration) -> Duration {
         let dir = tempfile::tempdir().unwrap();
         let mut scrubber = scrubber(dir.path(), interval, Arc::new(wal::OsIo::default()));
@@ -238,10 +236,10 @@ mod tests {
                 return scrubber.wait();
             }
         }
-        panic!("the scrub never comes to the log");
+        panic!("the scrub never reaches the log");
     }
 
-    /// How many operations until one fails, and the system's error number.
+    /// The number of operations until one fails, and its errno.
     type Fault = Arc<Mutex<Option<(usize, i32)>>>;
 
     fn step(fault: &Fault) -> io::Result<()> {
@@ -251,7 +249,6 @@ mod tests {
         if left == 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(()) }
     }
 
-    /// Whatever is in the way says nothing about the disk, unless the system says that it is the disk.
     #[test]
     fn only_media_errors_count_as_corruption() {
         const EIO: i32 = 5;
@@ -274,7 +271,7 @@ mod tests {
             }
             assert!(retries >= 3, "{retries} rests for {errno}");
         }
-        // And it goes on afterwards.
+        // Scrubbing continues afterward.
         *fault.lock().unwrap() = None;
         scrubber.restart();
         while !is_in_log(&scrubber) {
@@ -293,12 +290,12 @@ mod tests {
 
     #[test]
     fn the_rate_covers_the_log() {
-        // Without the log's bytes it would be the least rate, a megabyte a second.
+        // Without the log's bytes the rate would be the minimum, 1 MiB a second.
         let slice_seconds = SLICE_BYTES as f64 / f64::from(32 << 20);
         let pause = pause_in_the_log(Duration::from_secs(2));
-        assert!(pause.as_secs_f64() < 2.0 * slice_seconds, "{pause:?} after a piece");
-        // And the rate does say something.
+        assert!(pause.as_secs_f64() < 2.0 * slice_seconds, "{pause:?} after a slice");
+        // A longer interval lowers the rate.
         let pause = pause_in_the_log(Duration::from_secs(60));
-        assert!(pause.as_secs_f64() > 3.0 * slice_seconds, "{pause:?} after a piece");
+        assert!(pause.as_secs_f64() > 3.0 * slice_seconds, "{pause:?} after a slice");
     }
 }

@@ -1,19 +1,19 @@
-//! How fast to read through everything, so that it is done in time and nobody notices.
+//! The rate of scrubbing: fast enough to finish in time, slow enough not to affect requests.
 
 use std::time::Duration;
 
-/// Bytes a second, however little there is: a small store is done soon.
+/// The minimum in bytes a second, so that a small store finishes quickly.
 const MIN_RATE: u64 = 1 << 20;
 
-/// Bytes a second, however little time there is: nobody should feel it. A store too large for its interval takes longer.
+/// The maximum in bytes a second. A store that is too large for its interval takes longer.
 const MAX_RATE: u64 = 64 << 20;
 
-/// Bytes read in one go.
+/// The bytes read in one slice.
 pub(super) const SLICE_BYTES: usize = 256 << 10;
 
-/// Bytes a second for a pass over `bytes` that begins every `interval`.
+/// Bytes a second for a pass over `bytes` that starts every `interval`.
 pub(super) fn rate(bytes: u64, interval: Duration) -> u64 {
-    // A tenth of the time is left for what comes between.
+    // Leave a tenth of the time for interruptions.
     let seconds = (interval.as_secs_f64() * 0.9).max(1.0);
     ((bytes as f64 / seconds) as u64).clamp(MIN_RATE, MAX_RATE)
 }

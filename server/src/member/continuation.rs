@@ -1,33 +1,33 @@
-//! Calls that wait for something on another thread and go on from there on their own loop.
+//! Resumes a call on its event loop after work on another thread.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Weak};
 
 use front::grpc::{CallId, Status};
 
 use super::Member;
+use crate::watch::Post;
 
-type Work = Box<dyn FnOnce(&Arc<Member>) + Send>;
-
-/// What is left to do for a call, on the way to its loop.
-pub(crate) struct Continuation(Mutex<Option<Work>>);
-
-impl Continuation {
-    /// Goes on.
-    pub(crate) fn resume(&self, member: &Arc<Member>) {
-        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(work) = work {
-            work(member);
+/// A post that runs `rest`, unless the member is gone by then.
+pub(super) fn resume(member: Weak<Member>, rest: impl FnOnce(&Arc<Member>) + Send + 'static) -> Post {
+    Post::Resume(Box::new(move || {
+        if let Some(member) = member.upgrade() {
+            rest(&member);
         }
-    }
+    }))
 }
 
 impl Member {
-    /// Does the rest of a call's work on its loop.
-    pub(crate) fn resume_on_loop(&self, call: CallId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
-        self.inbox.post(call.loop_id(), Arc::new(Continuation(Mutex::new(Some(Box::new(rest))))));
+    /// Runs `rest` on the call's event loop.
+    pub(crate) fn resume_on_loop(
+        self: &Arc<Self>,
+        call: CallId,
+        rest: impl FnOnce(&Arc<Member>) + Send + 'static,
+    ) {
+        self.hub.posts.post(call.loop_id(), resume(Arc::downgrade(self), rest));
     }
 
-    /// Has a thread for passwords do `slow`, and the call's loop do what it returns. False if too many wait already.
+    /// Runs `slow` on a password thread, then runs the closure that it returns on the call's event loop. Returns false
+    /// if the queue is full.
     pub(crate) fn run_on_password_thread<W>(
         self: &Arc<Self>,
         call: CallId,

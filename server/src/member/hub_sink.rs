@@ -1,11 +1,11 @@
-//! The watch hub as apply sees it.
+//! Connects apply to the watch hub.
 
 use std::sync::Arc;
 
 use crate::apply::EventSink;
 use crate::watch::{EventBatch, Hub};
 
-/// Hands the changes of a batch to whoever watches.
+/// Passes the changes of each batch to the watch hub.
 pub struct HubSink(pub Arc<Hub>);
 
 impl EventSink for HubSink {

@@ -1,4 +1,4 @@
-//! Another member's state takes the place of this one's, under everybody who looks at it.
+//! Tests of installing a snapshot under concurrent readers and watchers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,8 +8,8 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use engine::{OsFile, Store};
-use front::loops::{LoopId, Loops, Prepared};
-use front::testing::{StreamEnd, posts};
+use front::loops::{LoopId, Loops};
+use front::testing::FakeStreamClient;
 use prost::Message;
 use replication::{
     Apply, Leadership, Maintain, MembershipChange, MembershipKind, Position, Progress, Snapshot, Snapshots,
@@ -35,18 +35,17 @@ fn in_place(store: Store) -> Received {
     Received { store, keep: Box::new(|| Ok(())) }
 }
 
-/// A client that watches, on the only loop.
+/// A watch client on the only event loop.
 struct Client {
-    loops: Prepared,
     hub: Arc<Hub>,
     stream: WatchStream,
-    end: StreamEnd,
+    end: FakeStreamClient,
 }
 
 impl Client {
-    fn new(loops: Prepared, hub: Arc<Hub>) -> Client {
-        let end = StreamEnd::new(1 << 20);
-        Client { loops, stream: hub.open(end.waker()), hub, end }
+    fn new(hub: Arc<Hub>) -> Client {
+        let end = FakeStreamClient::new(1 << 20);
+        Client { stream: hub.open(end.waker()), hub, end }
     }
 
     fn watch(&mut self, key: &[u8], range_end: &[u8]) {
@@ -57,9 +56,9 @@ impl Client {
         self.end.take_sent();
     }
 
-    /// What the loop does: watch id, revision and key of each event that is sent.
+    /// Runs the loop, and returns the watch id, revision and key of each event sent.
     fn events(&mut self) -> Vec<(i64, i64, String)> {
-        posts(&self.loops).into_iter().for_each(|item| self.hub.on_post(LoopId(0), item));
+        self.hub.drain_posts(LoopId(0));
         while self.end.run(Instant::now(), |out| self.stream.advance(out)) {}
         let mut events = Vec::new();
         for frame in self.end.take_sent() {
@@ -86,7 +85,7 @@ fn watched() -> (Rig, Client) {
         hub = Some(Arc::clone(&made));
         Box::new(HubSink(made))
     });
-    (rig, Client::new(loops, hub.unwrap()))
+    (rig, Client::new(hub.unwrap()))
 }
 
 /// Entries that both members have.
@@ -108,7 +107,7 @@ fn store(rig: &mut Rig) {
     });
 }
 
-/// A member that has gone on by itself: its state, what it says of it, and the folder of its file.
+/// A member that is ahead, and its snapshot.
 fn ahead() -> (Rig, Snapshot<engine::View>) {
     let mut rig = Rig::new();
     begin(&mut rig);
@@ -148,7 +147,7 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     rig.machine.leadership_changed(leadership);
     let before = rig.view();
     let (old_revision, old_hash) = (before.revision(), before.hash_all().unwrap());
-    // A checkpoint is under way, or has ended and nobody knows.
+    // A checkpoint is in progress, or has finished and is not collected yet.
     rig.pass(CheckpointPolicy::default().interval);
     rig.machine.run_maintenance();
 
@@ -181,7 +180,7 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     let leases = |rig: &Rig| [7, 8, 9].map(|id| rig.lessor.remaining(id).map(|left| left.ttl));
     assert_eq!(leases(&rig), [Some(60), None, Some(90)]);
 
-    // The put of `b` was on its way to the watchers.
+    // The event for `b` was still in flight.
     let history = saved.state.changes(old_revision).map(Result::unwrap);
     let history =
         history.map(|change| (change.revision.main, String::from_utf8(change.key.to_vec()).unwrap()));
@@ -189,7 +188,7 @@ fn readers_watchers_and_leases_continue_after_an_install() {
     let many = many.into_iter().filter(|(.., key)| key == "many");
     assert_eq!(client.events(), all.into_iter().chain(many).collect::<Vec<_>>(), "once each, in order");
 
-    // It leads, and what the old store had written is not taken for this one's.
+    // The member becomes leader. The old store's checkpoint must not count for the new store.
     rig.at = Position { index: saved.at.index + 1, term: saved.at.term + 1 };
     rig.machine.leadership_changed(Leadership { leader: 0x3e, term: rig.at.term, is_leader: true });
     rig.machine.apply_empty(rig.at);

@@ -1,4 +1,4 @@
-//! Giving up the lead on purpose, and noticing that nobody has it.
+//! Leader transfer, and detection of leader loss.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,17 +10,17 @@ use tokio::time::{sleep, timeout};
 use super::Member;
 use super::peering::RETRY_INTERVAL;
 
-/// Where all disks are slow, the lead must not go round.
+/// Keeps leadership from circulating when all disks are slow.
 const STALL_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Election timeouts without a leader after which streams end that require one, as in etcd.
+/// Streams with `require-leader` close after this many election timeouts without a leader, as in etcd.
 const LEADER_LOSS_ELECTIONS: u32 = 3;
 
 const TRANSFER_TOO_LONG: Status =
     Status::fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
 
 impl Member {
-    /// Hands the lead to a voter, and waits until that has it.
+    /// Transfers leadership to a voter, and waits until it is leader.
     pub(crate) async fn move_leader(&self, to: u64) -> Result<(), Status> {
         if !self.status.is_leader() {
             return Err(grpc::NOT_LEADER);
@@ -31,7 +31,8 @@ impl Member {
         self.transfer(to, self.limits.request_timeout, |leader| leader == to).await
     }
 
-    /// Before it stops, a leader hands over, which spares the others an election timeout. Blocks for two of those at most.
+    /// Transfers leadership before a shutdown, which saves the cluster an election timeout. Blocks for at most two
+    /// election timeouts.
     pub fn transfer_leadership_before_stop(self: &Arc<Self>) {
         let Some(to) = self.status.successor() else { return };
         let (member, limit) = (Arc::clone(self), 2 * self.members.options().election);
@@ -57,8 +58,8 @@ impl Member {
         Ok(())
     }
 
-    /// A write of the log is slow: a leader hands over after it, once a minute at most. Does not wait. While a write hangs
-    /// no heartbeats leave, so that the others elect a leader by themselves.
+    /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block. While a
+    /// write hangs the leader sends no heartbeats, so the followers elect a new leader anyway.
     pub fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
         let mut last = self.peering.last_stall_transfer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -73,7 +74,7 @@ impl Member {
         self.proposer.transfer_leader(to);
     }
 
-    /// Tells [`LeaderLossListeners`] when there has been no leader for a while.
+    /// Notifies the [`LeaderLossListeners`] when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
         let mut leadership = self.peering.notices.leadership();
         let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
@@ -89,7 +90,7 @@ impl Member {
 
 type Listeners = HashMap<u64, Box<dyn FnOnce() + Send>>;
 
-/// Who wants to hear of the next time without a leader.
+/// Callbacks for the next loss of the leader.
 #[derive(Default)]
 pub(crate) struct LeaderLossListeners(Mutex<Listeners>);
 

@@ -1,8 +1,8 @@
-//! Leases in a cluster: only the leader counts their time, and followers pass questions on to it.
+//! Lease renewals and TTL queries. Only the leader tracks TTLs, so followers forward both to it.
 //!
-//! A leader answers only after a quorum has confirmed it since the question came. So each successor begins to count
-//! after the question, and gives a renewed lease at least what its client was promised; and a leader that was paused
-//! renews nothing that a successor has revoked.
+//! The leader responds only after a quorum has confirmed its leadership since the request arrived. So any successor
+//! starts its countdown after the request, and gives a renewed lease at least the promised TTL. A paused leader cannot
+//! renew a lease that its successor has revoked.
 
 use api::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -19,21 +19,21 @@ use super::peering::RETRY_INTERVAL;
 use crate::kv::{Operation, Proposal};
 use crate::lease::Renewal;
 
-/// By this header a follower offers to wait for a revocation itself. etcd's would ask again and again.
+/// With this header a follower offers to wait for a revocation locally. An etcd follower would keep retrying.
 pub(crate) const WAITS_HEADER: &str = "x-graven-waits";
 
-/// How such a follower is told [`RenewResult::Expiring`], with status 503.
+/// The body of the 503 response that means [`RenewResult::Expiring`] to such a follower.
 pub(crate) const EXPIRING: &str = "lease is being revoked";
 
-/// What a lease has before it after a renewal.
+/// The result of a renewal on the leader.
 pub(crate) enum RenewResult {
-    /// 0 if there is no such lease.
+    /// The new TTL; 0 if the lease does not exist.
     Seconds(i64),
-    /// Its time is up, which its client may hear only when its keys are gone.
+    /// The lease has expired. Its client may learn that only after its keys are deleted.
     Expiring,
 }
 
-/// What is known of a lease; `None` if there is no such lease.
+/// `None` if the lease does not exist.
 type TimeToLive = Result<Option<LeaseTimeToLiveResponse>, Status>;
 
 fn post(path: &'static str, request: &impl Message) -> Request {
@@ -41,7 +41,7 @@ fn post(path: &'static str, request: &impl Message) -> Request {
 }
 
 impl Member {
-    /// Renews a lease if that needs no waiting: its time to live, or 0 if there is no such lease.
+    /// Renews a lease if that is possible without waiting. Returns its TTL, or 0 if it does not exist.
     pub(crate) fn try_renew(&self, id: i64) -> Option<i64> {
         self.can_read_locally().then(|| self.acknowledge(self.lessor.renew(id)))?
     }
@@ -57,7 +57,7 @@ impl Member {
         }
     }
 
-    /// As `try_renew`, by whoever leads.
+    /// Renews a lease on the leader. Returns its TTL, or 0 if it does not exist.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, Status> {
         let read = |response: Answer| match response.status {
             200 => {
@@ -69,7 +69,7 @@ impl Member {
             _ => None,
         };
         let here = || async { self.renew_as_leader(id).await.map(Ok) };
-        // As often as it takes: an expired lease may have to queue for its revocation.
+        // No retry limit: the revocation of an expired lease may be queued for a while.
         loop {
             let term = self.status.term();
             match self
@@ -88,8 +88,8 @@ impl Member {
         }
     }
 
-    /// Waits until the lease is gone or the term is over, without asking the leader: when thousands of leases expire together,
-    /// their renewals would take the few connections to it from those of the living.
+    /// Waits until the lease is revoked or the term changes. It polls locally: when thousands of leases expire
+    /// together, their renewals would otherwise occupy the few connections to the leader.
     pub(crate) async fn wait_for_revocation(&self, id: i64, term: u64) {
         sleep(RETRY_INTERVAL).await;
         while self.lessor.remaining(id).is_some() && self.status.term() == term {
@@ -97,9 +97,9 @@ impl Member {
         }
     }
 
-    /// `None`: this member does not lead, or can't answer for it now.
+    /// `None` if this member is not the leader, or cannot confirm that it is.
     pub(crate) async fn renew_as_leader(&self, id: i64) -> Option<RenewResult> {
-        // At once, so that it does not expire while the quorum is asked. A longer life breaks no promise.
+        // Renew first, so that the lease does not expire during the ReadIndex request. Extending it is always safe.
         if self.lessor.renew(id) == Renewal::NotPrimary {
             return None;
         }
@@ -115,7 +115,7 @@ impl Member {
         }
     }
 
-    /// What whoever leads knows of a lease.
+    /// Queries the leader for a lease's TTL.
     pub(crate) async fn time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
         let read = |response: Answer| match response.status {
             200 => {
@@ -130,20 +130,20 @@ impl Member {
         self.run_on_leader(|| self.time_to_live_as_leader(request), forwarded, read).await
     }
 
-    /// `None`: this member does not lead.
+    /// `None` if this member is not the leader.
     pub(crate) async fn time_to_live_as_leader(&self, request: LeaseTimeToLiveRequest) -> Option<TimeToLive> {
         let term = self.catch_up().await.ok().and(self.lessor.term())?;
         let found = self.local_time_to_live(request);
         (self.lessor.term() == Some(term)).then_some(found)
     }
 
-    /// As this member counts.
+    /// The TTL according to the local lessor.
     pub(crate) fn local_time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
         let (id, view) = (request.id, self.reader.view());
         let Some(left) = self.lessor.remaining(id) else { return Ok(None) };
         let keys = if request.keys { view.lease_keys(id) } else { Ok(Vec::new()) };
         let keys = keys.map_err(|error| self.status_of(error.into()))?;
-        // Whoever answers the client fills it in; etcd's followers need it to be there.
+        // The member that responds to the client fills in the header. etcd followers require it to be present.
         let header = Some(Default::default());
         Ok(Some(LeaseTimeToLiveResponse { header, id, ttl: left.seconds, granted_ttl: left.ttl, keys }))
     }
@@ -153,7 +153,7 @@ impl Member {
         checkpoints: Vec<LeaseCheckpoint>,
         term: u64,
     ) -> Result<(), Status> {
-        // Only clearing may use what a full disk has in reserve.
+        // Only clearing may use the reserve of a full disk.
         let clears = checkpoints.iter().all(|checkpoint| checkpoint.remaining_ttl == 0);
         let space_effect =
             if clears { replication::SpaceEffect::Frees } else { replication::SpaceEffect::Needs };

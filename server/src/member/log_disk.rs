@@ -1,13 +1,13 @@
-//! Whether the log's disk takes writes, for those who ask from outside.
+//! Detects a hung log disk, for health probes and metrics.
 
 use std::time::Duration;
 
 use crate::lease::Clock;
 
-/// A durable write that has taken so long is no slow one: clients are being told that their requests timed out.
+/// A durable write that takes this long is hung: client requests are timing out.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// A look at the log while it works. The thread that writes it may hang, and does not answer then.
+/// Observes the log's writes from another thread, because the writing thread may be blocked.
 #[derive(Clone)]
 pub struct LogDisk {
     log: wal::Watch,
@@ -15,17 +15,17 @@ pub struct LogDisk {
 }
 
 impl LogDisk {
-    /// Looks at the log that was given the same `log` in its options.
+    /// Observes the log that has the same `log` in its options.
     pub fn new(log: wal::Watch, clock: Clock) -> LogDisk {
         LogDisk { log, clock }
     }
 
-    /// How long the durable write under way has taken so far; zero while there is none.
+    /// How long the durable write in flight has taken; zero if there is none.
     pub(crate) fn stall_duration(&self) -> Duration {
         self.log.in_flight((self.clock)()).unwrap_or_default()
     }
 
-    /// The reason why nothing can be written now, if the disk is one.
+    /// Returns an error if the disk hangs.
     pub(crate) fn check(&self) -> Result<(), String> {
         match self.stall_duration() {
             stall_duration if stall_duration < STALL_THRESHOLD => Ok(()),

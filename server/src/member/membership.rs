@@ -1,4 +1,4 @@
-//! Proposing changes of the membership: those that operators ask for, and what a member says of itself.
+//! Proposes membership changes: add, remove, update and promote.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::Member;
 use crate::cluster::{Connections, context_of, is_caught_up, members_from_json, promotion_context};
 use crate::metrics;
 
-/// How the leader's refusals of a promotion travel between peers: etcd's members know the first three by status and text.
+/// The HTTP status and text of each promotion error between peers. etcd recognizes the first three by status and text.
 pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
     (grpc::MEMBER_NOT_FOUND, 404, "membership: ID not found"),
     (grpc::MEMBER_NOT_LEARNER, 412, "membership: can only promote a learner member"),
@@ -45,14 +45,15 @@ impl Member {
     }
 
     pub(crate) async fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Result<(), Status> {
-        // Older versions of etcd take this flag from the change, too.
+        // Older versions of etcd also take `is_learner` from the change.
         self.catch_up().await?;
         let is_learner = self.members.get().member(id).is_some_and(|member| member.is_learner);
         let updated = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
         self.change(MembershipKind::Update, id, context_of(&updated)).await
     }
 
-    /// Has the leader promote a learner, for only it knows how far that has come. It asks for the caller's `token`.
+    /// Promotes a learner on the leader, which alone knows the learner's progress. The leader authorizes the caller's
+    /// `token`.
     pub(crate) async fn promote_member(
         &self,
         id: u64,
@@ -74,9 +75,9 @@ impl Member {
         self.run_on_leader(|| self.promote_as_leader(id), || request.clone(), read).await
     }
 
-    /// The members after the promotion. `None`: this member does not lead.
+    /// Returns the members after the promotion. `None` if this member is not the leader.
     pub(crate) async fn promote_as_leader(&self, id: u64) -> Option<Result<Vec<MemberRecord>, Status>> {
-        // Before the round, in which a learner that keeps up gets this far.
+        // Read before the ReadIndex request, during which a healthy learner reaches this index.
         let goal = self.status.commit();
         self.catch_up().await.ok().and(self.lessor.term())?;
         let matched = self.status.matched(id).unwrap_or_default();
@@ -113,7 +114,7 @@ impl Member {
         self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await
     }
 
-    /// A strict check's verdict, where it counts.
+    /// Returns the result of a check if `--strict-reconfig-check` is on.
     fn check_strict_reconfig(&self, what: &str, result: Result<(), Status>) -> Result<(), Status> {
         if !self.members.options().strict_reconfig_check {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Gauges and counters that are looked up when somebody asks for the metrics.
+//! Metrics that are sampled at each scrape.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use crate::config::FeatureGate;
 use crate::metrics::{init_for_member, render_wal_sync};
 
 impl Member {
-    /// Has every scrape of its metrics read the member's own counters.
+    /// Registers the callbacks that sample the member's state at each scrape.
     pub fn connect_metrics(&self, gates: &[FeatureGate]) {
         let metrics = &self.metrics;
         let id = format!("{:x}", self.member_id);
@@ -61,13 +61,13 @@ impl Member {
             advance_counter(&families.debugging_mvcc_events_total, watch.events.load(Ordering::Relaxed));
             if let Some(wal) = status.wal() {
                 families.disk_wal_write_bytes_total.set(signed(wal.bytes));
-                // It changes when the file system begins to refuse one.
+                // The method changes if the file system starts to reject it.
                 families.wal_sync_method.reset();
                 families.wal_sync_method.with_label_values(&[wal.chosen.method.word()]).set(1);
                 let mut seen = syncs_seen.lock().unwrap_or_else(PoisonError::into_inner);
                 observe_new_samples(&wal.sync_latency, &mut seen, |seconds| {
                     families.disk_wal_fsync_duration_seconds.observe(seconds);
-                    // One call writes and syncs; etcd's second histogram has nothing else to show.
+                    // One call writes and syncs, so both of etcd's histograms get the same samples.
                     families.disk_wal_write_duration_seconds.observe(seconds);
                 });
             }
@@ -88,7 +88,7 @@ impl Member {
     }
 }
 
-/// Reports what a histogram of the log gained since the last scrape, at the resolution it was counted with.
+/// Observes the samples that a histogram of the log gained since the last scrape, at its bucket resolution.
 fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut observe: impl FnMut(f64)) {
     let longest = latencies.max();
     for (at, (bound, count)) in latencies.buckets().enumerate() {
@@ -103,7 +103,7 @@ fn observe_new_samples(latencies: &wal::Histogram, seen: &mut Vec<u64>, mut obse
     }
 }
 
-/// Brings a counter up to what was counted elsewhere.
+/// Advances a counter to a total that is kept elsewhere.
 fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
 }

@@ -1,4 +1,5 @@
-//! What every service of a member shares.
+//! The state and operations that all services share. Writes start in `propose.rs`, linearizable reads in
+//! `read_index.rs`.
 
 mod continuation;
 mod hub_sink;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
-use front::grpc::{self, Patience, Status};
+use front::grpc::{self, Status, Timeout};
 use front::loops::{Completions, LoopInbox};
 use replication::{Proposer, Reads};
 
@@ -36,31 +37,30 @@ use crate::metrics::Metrics;
 use crate::watch::Hub;
 
 pub use crate::deprecated::member::*;
-pub(crate) use continuation::Continuation;
 pub use hub_sink::HubSink;
 use leadership::LeaderLossListeners;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub use log_disk::LogDisk;
 pub(crate) use membership::PROMOTION_ERRORS;
 pub use peering::Peering;
-pub(crate) use read_index::{ParkedRead, ReadCaller, read_rejection};
+pub(crate) use read_index::{ReadCaller, read_rejection};
 pub use snapshot_slots::SnapshotSlots;
 
-/// Bounds on what clients may ask.
+/// Limits on client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// `--max-request-bytes`, of the encoded proposal.
+    /// `--max-request-bytes`, which applies to the encoded proposal.
     pub max_request_bytes: usize,
     /// `--max-txn-ops`.
     pub max_txn_ops: usize,
-    /// How long a proposal or a read may take: 5 s and two election timeouts.
+    /// The timeout of a proposal or a read: 5 s plus two election timeouts.
     pub request_timeout: Duration,
-    /// Shortest time to live that is granted, in seconds: one and a half election timeouts, rounded up.
+    /// The minimum lease TTL in seconds: 1.5 election timeouts, rounded up.
     pub min_lease_ttl: i64,
 }
 
 impl RequestLimits {
-    /// etcd's values for an election timeout.
+    /// Derives the timeout and the minimum TTL from the election timeout, as etcd does.
     pub fn new(max_request_bytes: usize, max_txn_ops: usize, election_timeout: Duration) -> RequestLimits {
         let half_more = election_timeout + election_timeout / 2;
         let whole = half_more.as_secs() + u64::from(half_more.subsec_nanos() > 0);
@@ -73,64 +73,63 @@ impl RequestLimits {
     }
 }
 
-/// What a member's services work with.
+/// The components that a member's services use.
 pub struct Member {
     /// The cluster's id.
     pub cluster_id: u64,
     /// This member's id.
     pub member_id: u64,
-    /// Bounds on requests.
+    /// Limits on requests.
     pub limits: RequestLimits,
-    /// Who may do what.
+    /// Authenticates and authorizes requests.
     pub rights: Arc<Authorizer>,
-    /// Numbers for proposals and leases.
+    /// Generates ids for proposals and leases.
     pub ids: RequestIds,
-    /// Published views.
+    /// Reads the published state.
     pub reader: engine::Reader,
-    /// The way into the log.
+    /// Queues proposals for raft.
     pub proposer: Proposer<Waiter>,
-    /// Linearizable reads.
+    /// Makes ReadIndex requests.
     pub reads: Reads,
-    /// The driver's state.
+    /// The raft status.
     pub status: replication::Status,
-    /// Leases.
+    /// Tracks lease TTLs.
     pub lessor: Arc<Lessor>,
     /// The membership.
     pub members: Members,
-    /// Its peers, and its tasks.
+    /// The peer transport and the task queue.
     pub peering: Peering,
-    /// Alarms that stand.
+    /// The active alarms.
     pub alarms: Alarms,
-    /// Hashes made at compactions.
+    /// Hashes computed at compactions.
     pub hashes: Arc<CompactionHashes>,
-    /// How its own compactions ended.
+    /// The result of the last auto-compaction.
     pub compactions: Arc<AutoCompactionResult>,
-    /// How large the store is.
+    /// The size of the store.
     pub sizes: Arc<StoreSizes>,
-    /// Whether the log's disk answers.
+    /// Detects a hung log disk.
     pub log_disk: LogDisk,
-    /// How much it may store.
+    /// The backend quota.
     pub quota: Arc<Quota>,
-    /// How full memory is.
+    /// The memory pressure, for backpressure.
     pub memory: Arc<MemoryPressure>,
-    /// The way to have the engine's file defragmented.
+    /// Queues defragmentation requests.
     pub defragments: Arc<DefragmentRequests>,
-    /// Snapshots on their way to clients.
+    /// Limits concurrent client snapshots.
     pub snapshots: SnapshotSlots,
-    /// Where everything is counted.
+    /// The member's metrics.
     pub metrics: Arc<Metrics>,
-    /// Watchers.
+    /// The watchers.
     pub hub: Arc<Hub>,
-    /// The way back to a call.
+    /// Delivers responses to calls.
     pub completions: Completions,
-    /// The way to a loop.
+    /// The event loops' inboxes.
     pub inbox: LoopInbox,
-    /// What to do when storage is damaged.
+    /// Called when storage is corrupt.
     pub fail_stop: FailStop,
 }
 
 impl Member {
-    /// A header at a revision.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.cluster_id,
@@ -140,12 +139,12 @@ impl Member {
         }
     }
 
-    /// A header at the newest revision.
+    /// A response header at the current revision.
     pub(crate) fn header_now(&self) -> ResponseHeader {
         self.header(self.reader.view().revision())
     }
 
-    /// What a caller is told. Damaged storage ends the member.
+    /// Converts a failure to the client's error. Corrupt storage stops the member.
     pub(crate) fn status_of(&self, failure: Failure) -> Status {
         match failure {
             Failure::Rejected(status) => status,
@@ -156,8 +155,8 @@ impl Member {
         }
     }
 
-    /// What a caller is told who waits for the log or for other members.
-    pub(crate) fn request_timeout(&self) -> Patience {
-        Patience { limit: self.limits.request_timeout, late: grpc::TIMEOUT }
+    /// The timeout of a call that waits for the log or for other members.
+    pub(crate) fn request_timeout(&self) -> Timeout {
+        Timeout { limit: self.limits.request_timeout, late: grpc::TIMEOUT }
     }
 }

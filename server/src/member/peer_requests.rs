@@ -1,7 +1,9 @@
-//! Bounds the requests on their way to the leader: each takes a connection.
+//! HTTP requests to other members, and forwarding of lease renewals, TTL queries and promotions to the leader.
+//! Proposals do not come here: raft forwards them (`propose.rs`).
 //!
-//! A few are enough while the leader answers at once. But an etcd leader holds the renewal of an expired lease until that is
-//! revoked, which may take many seconds, and the renewals of living leases must get past it.
+//! Each forwarded request needs a connection, so their number is limited. A few suffice while the leader responds
+//! quickly. But an etcd leader holds the renewal of an expired lease until the revocation, which may take many seconds,
+//! and that must not block the renewals of live leases.
 
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use super::Member;
 use super::peering::RETRY_INTERVAL;
 
-/// Requests at once that are not slow.
+/// The maximum number of concurrent requests that are not slow.
 const MAX_FAST: usize = 32;
 
-/// A request that takes so long is slow.
+/// After this time a request counts as slow.
 const SLOW: Duration = Duration::from_millis(20);
 
 pub(super) struct ForwardLimiter {
@@ -30,7 +32,7 @@ impl ForwardLimiter {
         ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
     }
 
-    /// Runs `request` when there is a place for it.
+    /// Runs `request` once a permit is available.
     pub(super) async fn run<T>(&self, request: impl Future<Output = T>) -> T {
         let permit = self.fast.acquire().await;
         let move_to_slow = async {
@@ -47,8 +49,8 @@ impl ForwardLimiter {
 }
 
 impl Member {
-    /// A peer's answer, if it gives one.
-    pub(crate) fn ask(
+    /// Sends a request to a peer. `None` if it fails.
+    pub(crate) fn request_peer(
         &self,
         id: u64,
         request: Request,
@@ -66,7 +68,7 @@ impl Member {
         }
     }
 
-    /// Asks all other members at once.
+    /// Sends a request to all other members concurrently.
     pub(crate) async fn request_all_peers(
         &self,
         request: &Request,
@@ -74,14 +76,15 @@ impl Member {
     ) -> Vec<(u64, Option<Answer>)> {
         let mut requests = JoinSet::new();
         for peer in self.members.get().others(self.member_id) {
-            let (id, response) = (peer.id, self.ask(peer.id, request.clone(), limit));
+            let (id, response) = (peer.id, self.request_peer(peer.id, request.clone(), limit));
             requests.spawn(async move { (id, response.await) });
         }
         requests.join_all().await
     }
 
-    /// Has whoever leads do something, through all changes of the leader until the time is up: this member by `here`,
-    /// another by `request`, whose answer `read` understands. Either says `None` to have it tried again.
+    /// Runs an operation on the leader, and retries across leader changes until the request timeout. It calls `here` if
+    /// this member is leader. Otherwise it sends `request` and parses the response with `read`. Either returns `None`
+    /// for a retry.
     pub(super) async fn run_on_leader<T, F: Future<Output = Option<Result<T, Status>>>>(
         &self,
         here: impl Fn() -> F,
@@ -95,7 +98,7 @@ impl Member {
                 let outcome = if leader == self.member_id {
                     here().await
                 } else {
-                    // A leader that hangs must not keep the request from its successor.
+                    // A hung leader must not keep the request from its successor.
                     tokio::select! {
                         response = self.forward(leader, request()) => response.and_then(&read),
                         _ = leadership.changed() => continue,
@@ -112,7 +115,7 @@ impl Member {
     }
 
     async fn forward(&self, leader: u64, request: Request) -> Option<Answer> {
-        self.peering.forwarding.run(self.ask(leader, request, self.limits.request_timeout)).await
+        self.peering.forwarding.run(self.request_peer(leader, request, self.limits.request_timeout)).await
     }
 }
 
@@ -129,7 +132,7 @@ mod tests {
         const MAX_SLOW: usize = 100;
         let (forwarding, (begins, mut started)) =
             (Arc::new(ForwardLimiter::new(MAX_SLOW)), mpsc::unbounded_channel());
-        let ask = |_| {
+        let send = |_| {
             let (forwarding, begins) = (Arc::clone(&forwarding), begins.clone());
             let stalled = async move {
                 begins.send(()).unwrap();
@@ -137,13 +140,13 @@ mod tests {
             };
             tokio::spawn(async move { forwarding.run(stalled).await })
         };
-        let requests: Vec<_> = (0..=MAX_FAST + MAX_SLOW).map(ask).collect();
-        let mut one_begins = async |within| timeout(within, started.recv()).await.is_ok();
+        let requests: Vec<_> = (0..=MAX_FAST + MAX_SLOW).map(send).collect();
+        let mut next_starts = async |within| timeout(within, started.recv()).await.is_ok();
         for _ in 0..MAX_FAST + MAX_SLOW {
-            assert!(one_begins(Duration::from_secs(60)).await);
+            assert!(next_starts(Duration::from_secs(60)).await);
         }
-        assert!(!one_begins(3 * SLOW).await, "all places are taken");
+        assert!(!next_starts(3 * SLOW).await, "all places are taken");
         requests[0].abort();
-        assert!(one_begins(Duration::from_secs(60)).await);
+        assert!(next_starts(Duration::from_secs(60)).await);
     }
 }

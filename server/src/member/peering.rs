@@ -1,15 +1,14 @@
-//! What a member's tasks work with: they propose and wait, catch up with the cluster, and ask peers.
+//! Runs async tasks for the member, and holds its connection to the peers.
 //!
-//! A task is whatever waits for several things in a row: a change of the membership, a renewal that the leader must
-//! grant, a check of hashes. All of them run on one thread, `graven-cluster`, so nothing comes between two steps of a task
-//! unless it waits there.
+//! A task is work that waits for several things in sequence: a membership change, a forwarded lease renewal, a hash
+//! check. All tasks run on the one thread `graven-cluster`, so they interleave only at `.await`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use front::grpc::{self, CallId, Frame, Outcome, Patience, Status};
+use front::grpc::{self, CallId, Frame, Outcome, Status, Timeout};
 use peers::Peers;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
@@ -20,16 +19,15 @@ use super::peer_requests::ForwardLimiter;
 use crate::apply::TaskNotifier;
 use crate::descriptors;
 
-/// The pause before something is asked again that could not be answered yet.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A member's ties to its peers, and the way to the thread of its tasks.
+/// The peer transport, and the queue of tasks for the cluster thread.
 pub struct Peering {
     pub(crate) notices: Arc<TaskNotifier>,
     pub(super) peers: OnceLock<Peers>,
-    /// When it last gave up the lead because of its disk.
+    /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
     pub(crate) leader_loss: super::LeaderLossListeners,
     pub(super) forwarding: ForwardLimiter,
@@ -38,7 +36,7 @@ pub struct Peering {
 }
 
 impl Peering {
-    /// With the `notices` that the machine was given. No peer can be reached before [`Peering::connect`].
+    /// `notices` must be the notifier of the state machine. Peers are unreachable until [`Peering::connect`].
     pub fn new(notices: Arc<TaskNotifier>) -> Peering {
         let (tasks, queued) = mpsc::unbounded_channel();
         Peering {
@@ -46,14 +44,14 @@ impl Peering {
             peers: OnceLock::new(),
             last_stall_transfer: Mutex::default(),
             leader_loss: super::LeaderLossListeners::default(),
-            // Nobody forwards to a follower, so it has these descriptors to spare.
+            // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
             tasks,
             queued: Mutex::new(Some(queued)),
         }
     }
 
-    /// Gives it the transport, once.
+    /// Sets the transport. Call it once.
     pub fn connect(&self, peers: Peers) {
         assert!(self.peers.set(peers).is_ok(), "a member has one transport");
     }
@@ -67,7 +65,7 @@ impl Peering {
         let _ = self.tasks.send(Box::pin(task));
     }
 
-    /// Starts a task that goes on only while somebody waits for its result, and calls `done` once that can be taken.
+    /// Starts a task that is canceled when the receiver is dropped. Calls `done` when the result is ready.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -86,7 +84,7 @@ impl Peering {
         receiver
     }
 
-    /// Blocks until a task has ended; `None` if the member has stopped.
+    /// Blocks until a task finishes. `None` if the member has stopped.
     pub(crate) fn wait_for<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -98,7 +96,7 @@ impl Peering {
 }
 
 impl Member {
-    /// Answers a call with what a task comes to. The task has its own time limits.
+    /// Responds to a call with the result of a task. The task enforces its own timeouts.
     pub(crate) fn respond_from_task<M: Message, F: Future<Output = Result<M, Status>> + Send + 'static>(
         self: &Arc<Self>,
         call: CallId,
@@ -109,10 +107,10 @@ impl Member {
             let response = task.await.map(|message| Frame::encode(&message, &mut BytesMut::new()));
             completions.complete(call, response);
         });
-        Outcome::Pending(Patience { limit: 2 * self.limits.request_timeout, late: grpc::TIMEOUT })
+        Outcome::Pending(Timeout { limit: 2 * self.limits.request_timeout, late: grpc::TIMEOUT })
     }
 
-    /// Gives up after the time that a request may take.
+    /// Applies the request timeout.
     pub(crate) async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,

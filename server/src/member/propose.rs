@@ -23,11 +23,11 @@ use crate::kv::{Operation, Proposal};
 use crate::maintenance::MemoryEffect;
 use crate::metrics;
 
-/// A proposal is refused while more entries than this are agreed and not yet applied.
+/// Proposals are rejected while more than this many entries are committed but not applied.
 const MAX_UNAPPLIED_ENTRIES: u64 = 5000;
 
 impl Member {
-    /// Sends a request through the log.
+    /// Proposes a client's request.
     pub(crate) fn propose(
         &self,
         call: Call<'_>,
@@ -38,7 +38,7 @@ impl Member {
         self.propose_with_space_effect(call, caller, operation, request, operation.space_effect())
     }
 
-    /// As `propose`, where the operation alone doesn't say what room it needs.
+    /// Like `propose`, for a request whose effect on disk space depends on its contents.
     pub(crate) fn propose_with_space_effect(
         &self,
         call: Call<'_>,
@@ -48,7 +48,7 @@ impl Member {
         space_effect: SpaceEffect,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
-        // What frees space is followed by upkeep, which is the driver's.
+        // A request that frees space triggers maintenance, which must run on the driver thread.
         let alone = call.alone && space_effect == SpaceEffect::Needs;
         match self.submit(
             waiter,
@@ -61,7 +61,7 @@ impl Member {
         }
     }
 
-    /// Sends the request of a call that has waited for something else before. Whatever becomes of it reaches the caller.
+    /// Proposes the request of a call that is already pending. Errors are sent to the caller.
     pub(crate) fn propose_deferred(
         &self,
         waiter: Waiter,
@@ -78,7 +78,7 @@ impl Member {
         }
     }
 
-    /// On the loop of whoever waits.
+    /// Runs on the caller's event loop.
     fn submit(
         &self,
         waiter: Waiter,
@@ -90,13 +90,13 @@ impl Member {
         if is_too_far_behind(self.status.commit().saturating_sub(self.status.applied()), operation) {
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
-        // What was applied waits in memory to be written to the engine's file. etcd says the same when its members apply
-        // slower than they agree, and clients know to slow down.
+        // Backpressure: too much applied data waits in memory for a checkpoint. etcd returns this error when apply lags
+        // behind commit, so clients know to back off.
         if self.memory.rejects(memory_effect(space_effect)) {
             self.metrics.refused_for_memory_total.inc();
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
-        // etcd counts those that end here as well, and one that is too large as no failure.
+        // etcd's metrics include requests that are rejected here, and count an oversized one as a success.
         let id = waiter.ticket.caller().unwrap_or_default();
         let ended = |success| {
             let cells = self.metrics.of_loop(id.loop_id());
@@ -122,8 +122,8 @@ impl Member {
         })
     }
 
-    /// Proposes a request of the member's own, and waits until its effect is published. With a `term` it enters the log
-    /// only if this member leads in it.
+    /// Proposes a request of the member itself, and waits until its effect is published. With a `term`, the proposal
+    /// enters the log only if this member is leader in that term.
     pub(crate) async fn propose_and_wait(
         &self,
         operation: Operation,
@@ -142,7 +142,7 @@ impl Member {
         self.wait_for_proposal(operation.kind(), propose).await
     }
 
-    /// Has `propose` queue something under a new id, and waits for what becomes of it.
+    /// Calls `propose` with a new proposal id, and waits for the result.
     pub(crate) async fn wait_for_proposal(
         &self,
         kind: metrics::Request,
@@ -158,23 +158,23 @@ impl Member {
         result.await.unwrap_or(Err(grpc::STOPPED))
     }
 
-    /// Whoever waits for a request that begins here.
+    /// The waiter for a proposal that this member makes itself.
     pub(crate) fn waiter(&self, ticket: Ticket, operation: Operation) -> Waiter {
         Waiter { ticket, kind: operation.kind(), since: self.lessor.now() }
     }
 }
 
-/// What is to go through the log.
+/// A client's request to propose.
 #[derive(Clone, Copy)]
 struct ProposalRequest<'r> {
     operation: Operation,
     request: &'r [u8],
     space_effect: SpaceEffect,
-    /// Of the call, if its trace is followed.
+    /// The call's span, if it is traced.
     span: Option<&'r Span>,
 }
 
-/// What needs room in the log takes memory too.
+/// A request that needs disk space needs memory too.
 fn memory_effect(space_effect: SpaceEffect) -> MemoryEffect {
     match space_effect {
         SpaceEffect::Needs => MemoryEffect::Grows,
@@ -182,7 +182,7 @@ fn memory_effect(space_effect: SpaceEffect) -> MemoryEffect {
     }
 }
 
-/// Revocations are let in for twice as long, as with etcd's gate `PriorityRequest`: they release locks.
+/// Revocations have twice the limit, as with etcd's gate `PriorityRequest`, because they release locks.
 fn is_too_far_behind(unapplied: u64, operation: Operation) -> bool {
     unapplied > MAX_UNAPPLIED_ENTRIES * if operation == Operation::LeaseRevoke { 2 } else { 1 }
 }

@@ -1,8 +1,8 @@
-//! What a member does that has stored as much as it may: it raises the alarm, and so every member refuses to add data.
+//! A member that exceeds its quota activates the NOSPACE alarm, which makes all members reject requests that add data.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use front::grpc::{self, CallId, Outcome, Patience};
+use front::grpc::{self, CallId, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
 
@@ -11,21 +11,20 @@ use crate::apply::{InternalProposal, Ticket};
 use crate::kv::{Operation, Proposal};
 
 impl Member {
-    /// Refuses a request for which there is no room. As in etcd the caller hears of it after the alarm was raised, and
-    /// finds it when it looks.
+    /// Rejects a request that exceeds the quota. As in etcd, the caller gets the error only after the alarm is active.
     pub(crate) fn reject_over_quota(&self, call: CallId) -> Outcome {
         match self.propose_no_space(Ticket::OverQuota(call)) {
-            true => Outcome::Pending(Patience { late: grpc::NO_SPACE, ..self.request_timeout() }),
+            true => Outcome::Pending(Timeout { late: grpc::NO_SPACE, ..self.request_timeout() }),
             false => grpc::NO_SPACE.into(),
         }
     }
 
-    /// Raises the alarm where no caller waits: data was added that other members had room for.
+    /// Activates the alarm without a caller, after a write proposed by another member exceeded the local quota.
     pub(crate) fn raise_no_space(&self) {
         self.propose_no_space(Ticket::Errand(InternalProposal::NoSpace));
     }
 
-    /// Whether it was proposed: not if it stands.
+    /// Returns whether the alarm was proposed; false if it is already active.
     fn propose_no_space(&self, ticket: Ticket) -> bool {
         let alarm = AlarmMember { member_id: self.member_id, alarm: AlarmType::Nospace as i32 };
         if self.alarms.get().has(&alarm) {

@@ -1,27 +1,29 @@
-//! How a linearizable read waits for its turn: the same for calls, streams and pages.
+//! Linearizable reads with ReadIndex, for unary calls, streams and HTTP endpoints.
 //!
-//! Where this member can't know by itself that it is up to date, it asks the others. Meanwhile the read is parked under
-//! the id of whoever asked. It comes back to their loop, runs there, and its answer goes the way of all answers.
+//! The only voter reads immediately. Any other member makes a ReadIndex request (`replication::Reads`): a quorum
+//! confirms the leader's commit index, and the member applies up to it. Meanwhile the read is parked under its call id.
+//! It is then posted back to the caller's event loop, runs there, and completes like any other call.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use front::grpc::{self, Call, CallId, Frame, Laps, Outcome, Patience, Status};
+use front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
 use replication::{ReadGate, ReadWaiter, RejectReason};
 use tokio::sync::oneshot;
 
 use super::Member;
+use super::continuation::resume;
 use crate::apply::rejection;
 use crate::kv::Describe;
 use crate::metrics::{ReadTimes, Request};
 
-/// A read that has waited so long for its turn counts as slow: etcd asks again then.
+/// A read that waits this long for its read index counts as slow. etcd resends the request at this point.
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
 type Read = Box<dyn FnOnce(&Member, &mut BytesMut) -> Result<Frame, Status> + Send>;
 
-/// Who reads, and what the metrics call it; `None` if they say nothing of it.
+/// The caller of a read. `kind` is its label in the metrics, or `None` if it is not counted.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadCaller {
     pub(crate) id: CallId,
@@ -29,22 +31,14 @@ pub(crate) struct ReadCaller {
     pub(crate) received_at: Instant,
 }
 
-/// A read and its verdict on the way to a loop.
-pub(crate) struct ParkedRead {
-    caller: ReadCaller,
-    result: Result<(), Status>,
-    /// Taken when it runs.
-    read: Mutex<Option<Read>>,
-}
-
 impl Member {
-    /// Whether it knows that it leads and is up to date without asking anybody.
+    /// Whether a linearizable read needs no ReadIndex request: this member is the only voter, and up to date.
     pub(crate) fn can_read_locally(&self) -> bool {
         matches!(self.reads.read_index(), ReadGate::Now)
     }
 
-    /// Waits until everything is published here that was acknowledged anywhere before the call. A member that leads
-    /// afterwards has had that confirmed by a quorum.
+    /// Waits until this member has published every write that was acknowledged before the call. If it is leader
+    /// afterward, a quorum has confirmed that.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
         let ReadGate::Wait(waiter) = self.reads.read_index() else { return Ok(()) };
         let (sender, result) = oneshot::channel();
@@ -52,11 +46,11 @@ impl Member {
         self.with_timeout(async { result.await.unwrap_or(Err(grpc::STOPPED)) }).await
     }
 
-    /// Reads now, and counts how long it takes.
+    /// Runs a read, and records its duration.
     pub(crate) fn read<T, E>(
         &self,
         caller: ReadCaller,
-        laps: &Laps,
+        laps: &CallTimer,
         request: &impl Describe,
         read: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
@@ -80,7 +74,7 @@ impl Member {
         response
     }
 
-    /// Answers a call with `read`, now.
+    /// Responds with a serializable read.
     pub(crate) fn read_now<Q: Describe>(
         &self,
         call: Call<'_>,
@@ -92,9 +86,9 @@ impl Member {
         Outcome::Ready(self.read(caller, call.laps, request, || read(self, request, call.buffer)))
     }
 
-    /// Answers a call with `read`, now or when its turn has come.
+    /// Responds with a linearizable read, immediately or after a ReadIndex request.
     pub(crate) fn read_linearizably<Q: Describe + Send + 'static>(
-        &self,
+        self: &Arc<Self>,
         call: Call<'_>,
         kind: Option<Request>,
         request: Q,
@@ -105,15 +99,15 @@ impl Member {
             ReadGate::Wait(waiter) => {
                 let caller = ReadCaller { id: call.id, kind, received_at: call.now };
                 let parked = move |member: &Member, buffer: &mut BytesMut| {
-                    member.read(caller, &Laps::default(), &request, || read(member, &request, buffer))
+                    member.read(caller, &CallTimer::default(), &request, || read(member, &request, buffer))
                 };
                 Outcome::Pending(self.park(waiter, caller, Box::new(parked)))
             }
         }
     }
 
-    /// For those who read by themselves when it is their turn: `None` says that it is now. Else an empty answer does, later.
-    pub(crate) fn wait_for_read_index(&self, id: CallId) -> Option<Patience> {
+    /// For callers that run the read themselves. `None`: read now. Otherwise wait for an empty completion.
+    pub(crate) fn wait_for_read_index(self: &Arc<Self>, id: CallId) -> Option<Timeout> {
         match self.reads.read_index() {
             ReadGate::Now => None,
             ReadGate::Wait(waiter) => {
@@ -124,21 +118,18 @@ impl Member {
         }
     }
 
-    fn park(&self, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Patience {
-        let inbox = self.inbox.clone();
+    fn park(self: &Arc<Self>, waiter: ReadWaiter, caller: ReadCaller, read: Read) -> Timeout {
+        let (posts, member) = (self.hub.posts.clone(), Arc::downgrade(self));
         waiter.then(move |result| {
-            let result = result.map(|_| ()).map_err(read_rejection);
-            let parked = ParkedRead { caller, result, read: Mutex::new(Some(read)) };
-            inbox.post(caller.id.loop_id(), Arc::new(parked));
+            let result = result.map(drop).map_err(read_rejection);
+            let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
+            posts.post(caller.id.loop_id(), resume(member, rest));
         });
         self.request_timeout()
     }
 
-    /// The turn of a read has come, or never will.
-    pub(crate) fn resume(&self, parked: &ParkedRead) {
-        let read = parked.read.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(read) = read else { return };
-        let ParkedRead { caller, result, .. } = parked;
+    /// Runs a parked read, or fails it if the ReadIndex request failed.
+    fn run_parked_read(&self, caller: ReadCaller, result: Result<(), Status>, read: Read) {
         if caller.received_at.elapsed() > SLOW_READ_INDEX {
             self.metrics.server_slow_read_indexes_total.inc();
         }
@@ -146,19 +137,19 @@ impl Member {
             Ok(()) => read(self, &mut BytesMut::new()),
             Err(status) => {
                 self.metrics.server_read_indexes_failed_total.inc();
-                // etcd counts a transaction only once its turn has come.
+                // etcd counts a read-only transaction only after its ReadIndex request succeeds.
                 if caller.kind == Some(Request::Range) {
                     let cells = self.metrics.of_loop(caller.id.loop_id());
                     cells.request(Request::Range, false, caller.received_at.elapsed(), 1);
                 }
-                Err(status.clone())
+                Err(status)
             }
         };
         self.completions.complete(caller.id, response);
     }
 }
 
-/// A read that failed for lack of a leader may be tried again anywhere.
+/// A read that failed in a leader change can be retried on any member.
 pub(crate) fn read_rejection(why: RejectReason) -> Status {
     match why {
         RejectReason::LeaderChanged | RejectReason::Overwritten => grpc::LEADER_CHANGED,

@@ -1,19 +1,19 @@
-//! How many snapshots are on their way to clients.
+//! Limits the number of snapshots that clients download concurrently.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits::MAX_SNAPSHOTS;
 
-/// How many there are.
+/// Counts the client snapshots in progress.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotSlots(Arc<AtomicUsize>);
 
-/// One of them, until it is dropped.
+/// Releases its slot on drop.
 pub(crate) struct SnapshotPermit(SnapshotSlots);
 
 impl SnapshotSlots {
-    /// None while there are as many as there may be.
+    /// `None` if all slots are in use.
     pub(crate) fn begin(&self) -> Option<SnapshotPermit> {
         let one_more = |running| (running < MAX_SNAPSHOTS).then_some(running + 1);
         let started = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);

@@ -1,6 +1,6 @@
-//! Every metric that other parts of the server set, under etcd's name and with etcd's help text.
+//! The table of metrics that other modules update, with etcd's names and help texts. Add a new metric here.
 //!
-//! Some of etcd's names end in `_total` and are gauges all the same; the type here is the one that etcd shows.
+//! Some of etcd's gauges end in `_total`. The types here are etcd's.
 
 use super::registry::families;
 

@@ -1,12 +1,11 @@
-//! Series that are there before anything has happened.
+//! Series that exist from startup.
 //!
-//! A rate over a series that begins with its first event misses that event, and an alert on an absent one never fires.
-//! So every family has the series that can be named in advance, at zero; what concerns peers begins with the one that
-//! etcd calls `0`, which stands for nobody in particular.
+//! A rate misses the first event of a new series, and an alert on an absent series never fires. So every series that is
+//! known in advance starts at zero. Peer metrics start with etcd's placeholder peer `0`.
 
 use super::Families;
 
-/// etcd's peer that is none.
+/// etcd's placeholder peer.
 const NO_PEER: &str = "0";
 
 pub(super) fn begin(families: &Families) {
@@ -44,14 +43,14 @@ pub(super) fn begin(families: &Families) {
     }
 }
 
-/// Those that name this member, by its id in hexadecimal.
+/// Initializes the series labeled with this member's hexadecimal id.
 pub(crate) fn init_for_member(families: &Families, id: &str) {
     for alarm in ["NOSPACE", "CORRUPT"] {
         families.debugging_server_alarms.with_label_values(&[id, alarm]);
     }
     families.network_active_peers.with_label_values(&[id, NO_PEER]);
     families.network_known_peers.with_label_values(&[id, NO_PEER]);
-    // etcd's members know themselves.
+    // etcd lists a member as its own known peer.
     families.network_known_peers.with_label_values(&[id, id]).set(1);
     families.network_disconnected_peers_total.with_label_values(&[id, NO_PEER]);
 }

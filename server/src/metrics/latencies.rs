@@ -1,13 +1,13 @@
-//! Histograms that cost whoever counts two additions.
+//! Histograms for which an observation costs two additions.
 //!
-//! One thread counts, any may look: the cells are added up when somebody asks for the metrics. As in etcd each bucket ends
-//! at twice the bound of the one before, so that a bucket is found without a search.
+//! Each histogram has one writer thread, and a scrape sums those of all threads. As in etcd, each bucket's bound is
+//! twice the previous one, so no search is needed.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Durations by bucket. The first ends at `FIRST` nanoseconds, the last of the `N` has no end.
+/// A histogram of durations. The first bucket ends at `FIRST` nanoseconds, and the last of the `N` is unbounded.
 pub(super) struct Latencies<const FIRST: u64, const N: usize> {
     buckets: [AtomicU64; N],
     nanos: AtomicU64,
@@ -20,10 +20,10 @@ impl<const FIRST: u64, const N: usize> Default for Latencies<FIRST, N> {
 }
 
 impl<const FIRST: u64, const N: usize> Latencies<FIRST, N> {
-    /// Counts `count` that took as long. Only for the one thread whose cells these are.
+    /// Records `count` observations of this duration. Call it only on the owning thread.
     pub(super) fn add(&self, took: Duration, count: u64) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        // A duration of exactly a bound belongs below it.
+        // Upper bounds are inclusive.
         let steps = nanos.saturating_sub(1) / FIRST;
         let bucket = (u64::BITS - steps.leading_zeros()) as usize;
         add(&self.buckets[bucket.min(N - 1)], count);
@@ -41,8 +41,8 @@ pub(super) fn head(out: &mut String, name: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} histogram");
 }
 
-/// Writes one series, the sum of all threads' cells. `labels` ends with a comma if there are any. What has never been counted
-/// is left out unless it is `expected`.
+/// Writes one series as the sum over all threads. `labels` ends with a comma unless it is empty. A series without
+/// observations is omitted unless it is `expected`.
 pub(super) fn series<'a, const FIRST: u64, const N: usize>(
     out: &mut String,
     name: &str,

@@ -1,8 +1,7 @@
-//! Metrics under etcd's names.
+//! The metrics, under etcd's names. To add one, list it in `definitions.rs`.
 //!
-//! Three kinds: what other parts set through handles ([`Families`], the `prometheus` crate's types), what the front end
-//! counts for every call ([`Counters`]), and how long requests take, which every thread counts for itself (`Times`).
-//! [`Metrics::render`] writes all of it as `/metrics` shows it.
+//! There are three kinds: `prometheus` handles that other modules update ([`Families`]), the front end's per-call
+//! [`Counters`], and per-thread request latencies (`Times`). [`Metrics::render`] writes all of them for `/metrics`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -44,9 +43,9 @@ pub struct Metrics {
     families: Families,
     registry: Registry,
     front: Arc<Counters>,
-    /// Of each loop, and last of whoever applies.
+    /// One for each event loop, and the last for the apply thread.
     times: Box<[Times]>,
-    /// Calls that wait for their proposals, and whose traces are followed.
+    /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
     slow_apply: Duration,
     slow_request: Duration,
@@ -63,7 +62,7 @@ impl std::ops::Deref for Metrics {
 }
 
 impl Metrics {
-    /// Everything at zero, for a front end with that many loops. `server_version` is etcd's, for example `3.7.1`.
+    /// Creates all metrics at zero, for `loops` event loops. `server_version` is etcd's, for example `3.7.1`.
     pub fn new(loops: usize, server_version: &str) -> Metrics {
         let registry = Registry::new();
         let families = Families::register(&registry);
@@ -82,12 +81,12 @@ impl Metrics {
         }
     }
 
-    /// The same with another `--warning-apply-duration` and `--warning-unary-request-duration`.
+    /// Sets `--warning-apply-duration` and `--warning-unary-request-duration`.
     pub fn with_warnings(self, slow_apply: Duration, slow_request: Duration) -> Metrics {
         Metrics { slow_apply, slow_request, ..self }
     }
 
-    /// The same with `--metrics extensive`.
+    /// Enables `--metrics extensive`.
     pub fn extensive(self) -> Metrics {
         let front = Arc::new(Counters::new(self.times.len() - 1).with_durations());
         Metrics { front, ..self }
@@ -108,12 +107,12 @@ impl Metrics {
         self.families.cluster_version.with_label_values(&[shown]).set(1);
     }
 
-    /// What the thread that applies counts in.
+    /// The histograms of the apply thread.
     pub(crate) fn applying(&self) -> &Times {
         &self.times[self.times.len() - 1]
     }
 
-    /// A loop has carried out a read, or could not. How long that took, if it was slow.
+    /// Records a read on an event loop. Returns its duration if it was slow.
     pub(crate) fn read(
         &self,
         at: LoopId,
@@ -124,7 +123,7 @@ impl Metrics {
         let ReadTimes { received_at, started, ended } = times;
         let (whole, read) = (ended.duration_since(received_at), ended.duration_since(started));
         let cells = self.of_loop(at);
-        // etcd's clock for a transaction starts when its turn has come.
+        // etcd times a read-only transaction from when its read index arrives.
         let counted = if kind == Request::ReadonlyTxn { read } else { whole };
         if kind == Request::Range {
             cells.range(success, read);
@@ -133,12 +132,12 @@ impl Metrics {
         self.note_apply(counted).then_some(counted)
     }
 
-    /// What a loop counts in; only on its thread.
+    /// The histograms of an event loop. Use them only on its thread.
     pub(crate) fn of_loop(&self, at: LoopId) -> &Times {
         &self.times[at.index().min(self.times.len() - 2)]
     }
 
-    /// Whether it is slow, which is counted.
+    /// Counts a slow apply, and returns whether this one was slow.
     pub(crate) fn note_apply(&self, took: Duration) -> bool {
         let slow = took > self.slow_apply;
         if slow {
@@ -147,23 +146,23 @@ impl Metrics {
         slow
     }
 
-    /// A compaction has come to its end on disk, now.
+    /// Records the time at which a physical compaction finished.
     pub(crate) fn compaction_ended(&self) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.families.debugging_mvcc_db_compaction_last.set(now.as_secs().cast_signed());
     }
 
-    /// Has `refresh` called before each scrape, for gauges that are cheaper to look up than to keep.
+    /// Calls `refresh` before each scrape, for gauges that are cheaper to sample than to maintain.
     pub fn on_scrape(&self, refresh: impl Fn(&Families) + Send + Sync + 'static) {
         self.refresh.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(refresh));
     }
 
-    /// Has `write` called at each scrape to add families of its own in the text format.
+    /// Calls `write` at each scrape, to add families in the text format.
     pub(crate) fn on_render(&self, write: impl Fn(&mut String) + Send + Sync + 'static) {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(write));
     }
 
-    /// The text format, version 0.0.4.
+    /// Renders all metrics in the text format, version 0.0.4.
     pub fn render(&self) -> String {
         for refresh in &*self.refresh.lock().unwrap_or_else(PoisonError::into_inner) {
             refresh(&self.families);
@@ -185,13 +184,13 @@ impl Metrics {
     /// The content type of `render`.
     pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// What the front end counts in.
+    /// The front end's counters.
     pub fn front(&self) -> Arc<Counters> {
         Arc::clone(&self.front)
     }
 }
 
-/// Bounds of buckets are labels, so that their spelling counts: Go writes a million and more with an exponent.
+/// Bucket bounds are labels, so their spelling matters: Go writes a million and more with an exponent.
 fn with_go_bounds(text: &str) -> String {
     const LABEL: &str = "le=\"";
     let mut out = String::with_capacity(text.len() + (64 << 10));
@@ -220,7 +219,7 @@ fn with_go_bounds(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// As `/metrics` of a member shows them before its first request.
+    /// All families appear in `/metrics` before the first request.
     #[test]
     fn every_family_is_there_from_the_start() {
         let metrics = Metrics::new(1, "3.7.1");
@@ -230,7 +229,7 @@ mod tests {
         let named = include_str!("definitions.rs").lines().filter_map(|line| line.split('"').nth(1));
         let named: Vec<&str> = named.filter(|name| name.starts_with("etcd_")).collect();
         assert!(named.len() > 80);
-        // These are of the member's own id and its flags.
+        // These depend on the member's id and flags.
         for name in ["apply", "range", "request"].map(|part| format!("etcd_server_{part}_duration_seconds")) {
             assert!(
                 text.contains(&format!("\n# TYPE {name} histogram\n{name}_bucket{{")),

@@ -1,23 +1,23 @@
-//! Operations on keys, counted as etcd does: per transaction of its store, each of which may be several operations.
+//! Counts key operations as etcd does: by store transaction, each of which may have several operations.
 //!
-//! `apply` gathers those of a batch and reports them once; a read is reported by itself. Every report is a few relaxed
-//! additions, without any look-up of a label.
+//! `apply` accumulates a batch and reports it once; a read is reported by itself. A report is a few relaxed additions,
+//! without label lookups.
 
 use super::Families;
 
-/// What one transaction of the store has done.
+/// The operations of one store transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Operations {
-    /// Ranges read, those for a compare or a previous value included.
+    /// Ranges, including reads for a compare or a previous value.
     pub(crate) ranges: u64,
     pub(crate) puts: u64,
-    /// Deletes asked for, whether of one key or of many, and whether there was any.
+    /// Delete operations, regardless of how many keys each removed.
     pub(crate) deletes: u64,
     /// Bytes of the keys and values put.
     pub(crate) put_bytes: u64,
 }
 
-/// What transactions have done that nobody was told about yet.
+/// Operations that are not reported yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Executed {
     operations: Operations,
@@ -41,7 +41,7 @@ impl Executed {
         self.operations.puts > 0
     }
 
-    /// Brings it into the metrics, and starts again at nothing.
+    /// Adds the counts to the metrics, and resets them.
     pub(crate) fn report(&mut self, families: &Families) {
         let Executed { operations, txns } = std::mem::take(self);
         for (counter, count) in [
@@ -61,7 +61,7 @@ impl Executed {
 }
 
 impl Operations {
-    /// One transaction, reported by itself.
+    /// Reports a single transaction.
     pub(crate) fn report(self, families: &Families) {
         let mut executed = Executed::default();
         executed.add(self);

@@ -1,4 +1,4 @@
-//! `process_*` and `os_*`: what the kernel says about this process, read at each scrape.
+//! `process_*` and `os_*`: the kernel's statistics for this process, read at each scrape.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -6,7 +6,7 @@ use std::fs;
 
 use rustix::process::{Resource, getrlimit};
 
-/// Writes the families in the text format; leaves out what can not be read.
+/// Writes the families in the text format, and omits those that cannot be read.
 pub(super) fn render(out: &mut String) {
     let mut gauge = |name: &str, kind: &str, help: &str, value: f64| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
@@ -14,7 +14,7 @@ pub(super) fn render(out: &mut String) {
     let limit = |resource| getrlimit(resource).current.map_or(f64::INFINITY, |limit| limit as f64);
     let files = limit(Resource::Nofile);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        // The directory being read is one of them.
+        // Exclude the descriptor that reads this directory.
         let open = open.count().saturating_sub(1) as f64;
         gauge("os_fd_limit", "gauge", "The file descriptor limit.", files);
         gauge("os_fd_used", "gauge", "The number of used file descriptors.", open);
@@ -49,10 +49,10 @@ pub(super) fn render(out: &mut String) {
     gauge("process_virtual_memory_max_bytes", "gauge", help, if max.is_finite() { max } else { -1.0 });
 }
 
-/// Bytes that have come in and gone out, of all processes that share this one's network, as etcd counts them.
+/// The bytes received and sent in this process's network namespace, as etcd counts them.
 fn network_bytes() -> Option<(u64, u64)> {
     let text = fs::read_to_string("/proc/self/net/netstat").ok()?;
-    // A line of names, and below it one of numbers.
+    // A line of names, followed by a line of numbers.
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (names, numbers) = (lines.next()?.split(' '), lines.next()?.split(' '));
     let found: BTreeMap<&str, &str> = names.zip(numbers).collect();
@@ -69,7 +69,7 @@ struct Stat {
 impl Stat {
     fn read() -> Option<Stat> {
         let text = fs::read_to_string("/proc/self/stat").ok()?;
-        // The second field is the name in parentheses and may contain anything; the third follows the last one.
+        // The second field is the name in parentheses, which may contain anything. The third starts after the last `)`.
         let fields: Vec<&str> = text[text.rfind(')')? + 1..].split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         Some(Stat {

@@ -1,4 +1,4 @@
-//! Making the families of `names` and keeping them in one registry.
+//! Creates and registers the families in `definitions.rs`.
 
 use prometheus::core::Collector;
 use prometheus::{
@@ -6,7 +6,7 @@ use prometheus::{
     IntGaugeVec, Opts, Registry, exponential_buckets,
 };
 
-/// What a line of the table can become.
+/// A metric type that the table can use.
 pub(crate) trait Family: Collector + Clone + 'static {
     fn make(opts: Opts, labels: &[&str], buckets: Option<(f64, f64, usize)>) -> prometheus::Result<Self>;
 
@@ -83,7 +83,7 @@ fn histogram(opts: Opts, buckets: Buckets) -> prometheus::Result<HistogramOpts> 
 
 macro_rules! families {
     ($($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
-        /// Handles to all of them; cheap to clone one by one.
+        /// Handles to all metrics. Each is cheap to clone.
         pub struct Families {
             $(#[doc = $help] pub $field: prometheus::$kind,)+
         }

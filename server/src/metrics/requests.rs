@@ -1,7 +1,7 @@
-//! How long requests take, by kind: as a whole, while they are applied, and while a range is read.
+//! Latency histograms by request kind: for the whole request, for its apply, and for range reads.
 //!
-//! What is a success is etcd's idea of it. A request has failed if it was not agreed on, even where what was agreed on is
-//! then refused; only of a read the answer counts. An apply has failed if it was refused, but for what is compacted.
+//! Success is defined as in etcd. A write succeeds if it was committed, even if apply then rejects it. A read succeeds
+//! if its response does. An apply fails if it returns any error except "compacted".
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ macro_rules! requests {
     };
 }
 
-// Those up to `Alarm` have their series from the start.
+// The kinds up to `Alarm` have their series from the start.
 requests! {
     Range ReadonlyTxn Put DeleteRange Txn Compaction LeaseGrant LeaseRevoke Alarm
     LeaseCheckpoint Authenticate AuthEnable AuthDisable AuthStatus AuthUserAdd AuthUserDelete
@@ -40,10 +40,10 @@ const KINDS: usize = Request::ALL.len();
 type Whole = Latencies<1_000_000, 15>;
 /// Upper bounds from 0.1 ms to 52.4288 s.
 type Part = Latencies<100_000, 21>;
-/// Of what has failed, and of what has not.
+/// Index 0 for failures, 1 for successes.
 type BySuccess<L> = [L; 2];
 
-/// What one thread has counted, on cache lines of its own.
+/// One thread's histograms, on their own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct Times {
@@ -60,7 +60,7 @@ impl<L: Default> Default for PerKind<L> {
     }
 }
 
-/// When a read was asked for, and when it was carried out.
+/// When a read arrived, started and ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadTimes {
     pub(crate) received_at: Instant,
@@ -68,25 +68,25 @@ pub(crate) struct ReadTimes {
     pub(crate) ended: Instant,
 }
 
-/// For the one thread whose cells these are.
+/// Call these only on the owning thread.
 impl Times {
-    /// So many requests of a kind have ended.
+    /// Records `count` finished requests.
     pub(crate) fn request(&self, kind: Request, success: bool, took: Duration, count: u64) {
         self.requests.0[kind as usize][usize::from(success)].add(took, count);
     }
 
-    /// A proposal was applied.
+    /// Records an applied proposal.
     pub(crate) fn apply(&self, kind: Request, success: bool, took: Duration) {
         self.applies.0[kind as usize][usize::from(success)].add(took, 1);
     }
 
-    /// A range was read.
+    /// Records a range read.
     pub(crate) fn range(&self, success: bool, took: Duration) {
         self.ranges[usize::from(success)].add(took, 1);
     }
 }
 
-/// Writes etcd's families. Each thread's are in `threads`.
+/// Writes etcd's families, summed over `threads`.
 pub(super) fn render(threads: &[Times], out: &mut String) {
     const APPLY: &str = "etcd_server_apply_duration_seconds";
     const RANGE: &str = "etcd_server_range_duration_seconds";
@@ -116,7 +116,7 @@ pub(super) fn render(threads: &[Times], out: &mut String) {
     }
 }
 
-/// A rate over a series that begins with its first event misses that event.
+/// A rate misses the first event of a series that did not exist before it.
 fn is_expected(kind: Request) -> bool {
     kind as usize <= Request::Alarm as usize
 }

@@ -1,4 +1,4 @@
-//! Spans of calls whose proposals are on their way through the log: whoever applies these can say where the time went.
+//! The spans of traced calls whose proposals are in flight, so that apply can add its phases to them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,22 +9,22 @@ use spans::Span;
 
 #[derive(Default)]
 pub(crate) struct Traced {
-    /// Without any, which is nearly always, nobody takes the lock.
+    /// Avoids the lock when no call is traced, which is the usual case.
     count: AtomicUsize,
     spans: Mutex<HashMap<CallId, Span>>,
 }
 
 impl Traced {
-    /// Before the call's proposal is made.
+    /// Call this before proposing.
     pub(crate) fn add(&self, call: CallId, span: Span) {
         let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
         spans.insert(call, span);
         self.count.store(spans.len(), Ordering::Relaxed);
     }
 
-    /// The proposal has come out of the log, or will not go into it.
+    /// Removes the span when its proposal is applied or rejected.
     pub(crate) fn take(&self, call: CallId) -> Option<Span> {
-        // The proposal itself has carried what was stored before it to this thread.
+        // Relaxed is enough: passing the proposal to this thread already ordered the store before this load.
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }

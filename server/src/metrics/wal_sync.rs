@@ -1,7 +1,7 @@
-//! `graven_wal_sync_duration_seconds`: durable writes of the log, in steps of 10 us where a disk lives.
+//! `graven_wal_sync_duration_seconds`: the latency of durable log writes, in steps of 10 us up to 1 ms.
 //!
-//! `etcd_disk_wal_fsync_duration_seconds` has etcd's buckets, the first of which ends at a millisecond: a disk that takes
-//! 80 us and one that takes 800 look the same there.
+//! `etcd_disk_wal_fsync_duration_seconds` has etcd's buckets, the first of which ends at 1 ms. It cannot distinguish a
+//! disk that takes 80 us from one that takes 800.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn render(latencies: &wal::Histogram, out: &mut String) {
     let mut counted = latencies.buckets().peekable();
     let mut below = 0;
     for bound in bounds {
-        // The log's own buckets end at these bounds or between them, never beyond.
+        // No bucket of the log's histogram straddles one of these bounds.
         while let Some((_, count)) = counted.next_if(|(end, _)| end.is_some_and(|end| end <= bound)) {
             below += count;
         }

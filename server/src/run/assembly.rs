@@ -1,4 +1,5 @@
-//! The state machine on the driver's thread and the services on the loops, over what both have in common.
+//! Assembles a member: the state machine for the driver thread, the services for the event loops, and the components
+//! that they share.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -35,7 +36,7 @@ use crate::tasks::BackgroundTasks;
 use crate::transport::RaftTransport;
 use crate::watch::{Hub, WatchOptions};
 
-/// A member that runs and listens to nobody yet. Its parts stand in the order in which they must end.
+/// A running member that accepts no connections yet. The fields are in shutdown order.
 pub(super) struct Assembled {
     pub(super) member: Arc<Member>,
     tasks: BackgroundTasks,
@@ -153,7 +154,7 @@ pub struct Components {
     memory: Arc<MemoryPressure>,
     defragments: Arc<DefragmentRequests>,
     hub: Arc<Hub>,
-    /// There is one as soon as the driver runs.
+    /// Set once the driver runs.
     status: Arc<OnceLock<replication::Status>>,
     metrics: Arc<Metrics>,
 }
@@ -309,7 +310,7 @@ impl Components {
     }
 }
 
-/// Watches the disks of log and database, unless the flag says not to.
+/// Watches the disks of the log and the database, unless `--disk-stall-warning` is 0.
 fn start_watchdog(
     config: &Config,
     member: &Arc<Member>,
@@ -319,7 +320,7 @@ fn start_watchdog(
     let Some(limit) = config.storage.disk_stall_warning else { return Ok(None) };
     let stalled = Arc::clone(member);
     let on_stall: OnStall = Arc::new(move |writes, (Stall::Lasting(took) | Stall::Over(took))| {
-        // A hiccup is worth a warning, and no election.
+        // A short stall deserves a warning, but not a leader transfer.
         if writes == Writes::Log && took / 5 >= limit {
             stalled.disk_stalled();
         }
@@ -337,7 +338,7 @@ fn start_watchdog(
     Ok(Some(watchdog.context("no thread for the watchdog")?))
 }
 
-/// Applies what the log calls committed.
+/// Applies the entries that the log marks as committed.
 fn replay(opener: LogOpener, machine: &mut Applier) -> Result<replication::Log, replication::Error> {
     let (started, before) = (Instant::now(), machine.last_applied().index);
     let log = opener.replay(machine)?;

@@ -1,4 +1,4 @@
-//! A continuous backup in the steps of a member's start, and its metrics.
+//! Starts the continuous backup, and exports its metrics.
 
 use std::fmt::Write as _;
 
@@ -8,21 +8,21 @@ use backup::{Backup, Health, Key, Prepared, Role, Tap};
 use crate::config::Config;
 use crate::member::Member;
 
-/// Election timeouts within which a leader that was replaced has stepped down, with a margin.
+/// A replaced leader steps down within this many election timeouts, with a margin.
 const STALE_LEADER_ELECTIONS: u32 = 5;
-/// In the data directory: names the history that the member adds to.
+/// The file in the data directory that names the backup history this member appends to.
 const HISTORY_FILE: &str = "member/backup-history";
 
-/// Backs up nothing without `--backup-url`.
+/// Does nothing without `--backup-url`.
 #[derive(Default)]
 pub(super) struct BackupSetup {
-    /// With the size of its buffer.
+    /// With the buffer size in bytes.
     prepared: Option<(Prepared, usize)>,
     tap: Option<Tap>,
 }
 
 impl BackupSetup {
-    /// Refuses a key or credentials that can't be used, before the data directory is touched.
+    /// Validates the key and the credentials before the data directory is touched.
     pub(super) fn prepare(config: &Config) -> Result<BackupSetup> {
         let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
         let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
@@ -30,16 +30,16 @@ impl BackupSetup {
         Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), tap: None })
     }
 
-    /// Before the log is replayed.
+    /// Call before the log is replayed.
     pub(super) fn attach(&mut self, config: &Config, store: &mut engine::Store) {
         if config.cluster.force_new {
-            // The others may have sent entries that this member drops. Fails where there is no such file.
+            // Other members may have backed up entries that this member drops. The file may not exist.
             let _ = std::fs::remove_file(config.storage.data_dir.join(HISTORY_FILE));
         }
         self.tap = self.prepared.as_ref().map(|(_, bytes)| Tap::attach(store, *bytes));
     }
 
-    /// After it was, and before clients come.
+    /// Call after the replay, before clients are served.
     pub(super) fn start(self, config: &Config, member: &Member) -> Result<Option<Backup>> {
         let Some(((prepared, _), tap)) = self.prepared.zip(self.tap) else { return Ok(None) };
         let status = member.status.clone();
@@ -75,6 +75,6 @@ fn render(health: Health, text: &mut String) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let name = format!("graven_backup_{name}");
         writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
-            .expect("a string takes anything");
+            .expect("writing to a String cannot fail");
     }
 }

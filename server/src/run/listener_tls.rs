@@ -1,4 +1,4 @@
-//! Certificates and keys of the listeners, opened if one of them speaks TLS.
+//! Loads the certificates and keys of the listeners that use TLS.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::self_signed;
 use crate::config::{self, Config, Listener, Security};
 
-/// The TLS of clients and of peers.
+/// The TLS settings for clients and for peers.
 #[derive(Default)]
 pub(super) struct ListenerTls {
     clients: Option<Arc<Tls>>,
@@ -17,7 +17,7 @@ pub(super) struct ListenerTls {
 }
 
 impl ListenerTls {
-    /// Opens those that were given. What is wrong with one is found before anything is touched.
+    /// Loads the configured certificates, so that errors appear before any file is touched.
     pub(super) fn open(config: &Config) -> Result<ListenerTls> {
         let (clients, peers) = (&config.client_tls, &config.peer_tls);
         warn_of_unused("client", clients, &config.clients.all_listeners());
@@ -37,7 +37,7 @@ impl ListenerTls {
         })
     }
 
-    /// Makes those that the member has to make, and opens them.
+    /// Generates and loads the self-signed certificates.
     pub(super) fn make(&mut self, config: &Config) -> Result<()> {
         let make = |kind, tls: &config::Tls, listeners: &[Listener]| match &tls.made {
             Some(made) if is_needed(listeners) => {
@@ -89,7 +89,7 @@ fn open(kind: &str, tls: &config::Tls) -> Result<Arc<Tls>> {
     Ok(Arc::new(opened))
 }
 
-/// The scheme of a URL wins over certificates, as in etcd.
+/// As in etcd, the scheme of a URL overrides the certificates.
 fn warn_of_unused(kind: &str, tls: &config::Tls, listeners: &[Listener]) {
     if tls.ignores_auto {
         warn!("ignoring {kind} auto TLS since certs given");

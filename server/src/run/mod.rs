@@ -1,4 +1,4 @@
-//! A member put together: storage, state machine and driver, peers, then clients; and taken apart in the opposite order.
+//! Starts a member in this order: storage, state machine and driver, peers, clients. Stops it in reverse order.
 
 mod assembly;
 mod bootstrap;
@@ -38,7 +38,7 @@ use sockets::{Audience, Sockets};
 
 /// A running member.
 pub struct Server {
-    // In the order in which they must end.
+    // In shutdown order.
     loops: Loops,
     backup: Option<backup::Backup>,
     assembled: Assembled,
@@ -51,13 +51,13 @@ impl Server {
     /// Opens the data directory, replays the log, waits for a quorum and serves.
     ///
     /// # Errors
-    /// [`Removed`] among them.
+    /// The error may be [`Removed`].
     pub fn start(config: &Config) -> Result<Server> {
         Server::try_start(config).inspect_err(|error| repair::attempt(error.as_ref()))
     }
 
     fn try_start(config: &Config) -> Result<Server> {
-        // Sockets first: an address in use is found before anything is touched.
+        // Bind first, so that an address in use fails before any file is touched.
         let mut sockets = Sockets::bind(config)?;
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
@@ -69,7 +69,7 @@ impl Server {
         repair::run_pending(config, &metrics)?;
         let mut opened = storage::open(config, &client, &metrics)?;
         backup_setup.attach(config, &mut opened.store);
-        // Those that the member makes lie in its directory, which is its own from here on.
+        // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
         let (assembled, loops) = assembly::assemble(config, opened, client, Arc::new(rights), metrics)?;
         let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
@@ -110,26 +110,27 @@ impl Server {
         })
     }
 
-    /// Where clients connect over the network, with the ports that were chosen.
+    /// The TCP addresses for clients, with the ports actually bound.
     pub fn client_addresses(&self) -> &[SocketAddr] {
         &self.client_addresses
     }
 
-    /// Tells whether the member still serves.
+    /// Returns a probe that checks whether the event loops are running.
     pub fn liveness_probe(&self) -> LivenessProbe {
-        LivenessProbe::new(self.assembled.member.inbox.clone())
+        let member = &self.assembled.member;
+        LivenessProbe::new(member.hub.posts.clone(), member.inbox.loops())
     }
 
-    /// Tells when the cluster has removed it.
+    /// Returns a handle that signals the member's removal from the cluster.
     pub fn removal(&self) -> Removal {
         self.assembled.links.removal.clone()
     }
 
-    /// Hands over if it leads, lets requests in progress end, then closes the log and the engine.
+    /// Transfers leadership, drains requests in progress, then closes the log and the engine.
     pub fn stop(self) -> Result<()> {
         info!("closing etcd server");
         self.assembled.member.transfer_leadership_before_stop();
-        // May take minutes, and nobody is to wait for it now.
+        // A defragmentation may take minutes, so do not wait for it.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
         drop(self.backup);

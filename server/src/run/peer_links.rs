@@ -1,4 +1,4 @@
-//! The member's connections to the others: how they are dialed, who they are, and from when on raft may speak to them.
+//! The connections to the peers: how to dial them, their addresses, and when raft may start to send.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::config::{Config, MemberSource};
 use crate::descriptors;
 use crate::metrics::Metrics;
 
-/// For a peer to say whether this founder has run before.
+/// How long a peer may take to report whether this founder has run before.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn client(config: &Config) -> Result<Client> {
     let (tls, settings) = (&config.peer_tls, &config.peer_tls.settings);
-    // Members that make their own certificates neither ask for one nor can check one.
+    // With self-signed certificates, members neither request nor verify certificates.
     let verify = tls.made.is_none();
     let listens_with =
         (verify && !tls.is_empty()).then(|| (settings.certificate.clone(), settings.key.clone()));
     let authorities = settings.callers.as_ref().and_then(|callers| callers.authorities.clone());
-    // Forged records could name any host that a public authority vouches for.
+    // Forged SRV records could name any host that has a certificate from a public CA.
     let server_name = match &config.cluster.bootstrap.source {
         MemberSource::Dns { domain, .. } if authorities.is_none() => Some(domain.clone()),
         _ => None,
@@ -50,7 +50,7 @@ pub(super) fn client(config: &Config) -> Result<Client> {
     Client::start(dialing).context("cannot prepare connections to peers")
 }
 
-/// The transport, which stops when this is dropped.
+/// The peer transport. Dropping this stops it.
 pub(super) struct PeerLinks {
     pub(super) peers: Peers,
     pub(super) removal: Removal,
@@ -81,7 +81,7 @@ impl PeerLinks {
         PeerLinks { peers, removal, first, may_send }
     }
 
-    /// Keeps the transport told of who the members are.
+    /// Keeps the transport's list of members up to date.
     pub(super) fn follow(&self, members: &Members) {
         let (peers, removal, first) = (self.peers.clone(), self.removal.clone(), self.first.clone());
         let own = first.identity.member_id;
@@ -89,25 +89,26 @@ impl PeerLinks {
             if membership.removed.contains(&own) {
                 return removal.announce();
             }
-            // Until a member that joins finds itself in the log, it reads history: those addresses may be long gone.
+            // A joining member applies old membership entries until it reaches its own. Those addresses may be
+            // obsolete.
             let current = if membership.member(own).is_some() { &membership.members } else { &first.members };
             let urls = current.iter().map(|member| (member.id, member.peer_urls.clone()));
             peers.set_members(urls.collect(), &membership.removed);
         });
     }
 
-    /// `transport`, silent until this member is [confirmed](PeerLinks::confirm).
+    /// Wraps `transport` so that it sends nothing until this member is [confirmed](PeerLinks::confirm).
     pub(super) fn guard<T>(&self, transport: T) -> GatedTransport<T> {
         GatedTransport { transport, may_send: Arc::clone(&self.may_send) }
     }
 
-    /// Lets raft speak if the member is confirmed, and says whether it is. If not yet, the peers are asked once more, and their
-    /// word is kept in `file`.
+    /// Lets raft send if the member is confirmed, and returns whether it is. If it is not, queries the peers again and
+    /// records a confirmation in `file`.
     pub(super) fn confirm(&mut self, file: &Path) -> Result<bool> {
         if self.first.origin == Origin::Unconfirmed
             && bootstrap::confirm(&self.first, self.peers.client(), CONFIRM_TIMEOUT)?
         {
-            // On disk first: as soon as it has spoken, the peers say that it has run.
+            // Persist first: once the member sends, its peers report that it has run.
             self.first.confirm(file)?;
         }
         let may_send = self.first.origin != Origin::Unconfirmed;
@@ -122,7 +123,7 @@ impl Drop for PeerLinks {
     }
 }
 
-/// Loses all votes and acknowledgments of a member that might have been wiped, or has yet to compare its hash.
+/// Drops the votes and acknowledgments of a member that may have been wiped, or has not compared its hash yet.
 pub(super) struct GatedTransport<T> {
     transport: T,
     may_send: Arc<AtomicBool>,

@@ -1,8 +1,8 @@
-//! The quota that a member begins with.
+//! Decides the quota at startup.
 //!
-//! There are stores from before any quota was held to. One that was larger than the default when a version that does so
-//! first opened it goes on growing, until it has once been smaller at a start. So that this is not taken for a store that
-//! has reached its quota, the verdict is kept in a file.
+//! Older versions enforced no quota. A store that already exceeded the default when it was first opened by a version
+//! that does is allowed to keep growing, until it is below the default at some start. A file records this decision, to
+//! distinguish such a store from one that has reached its quota.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,11 +15,11 @@ use crate::config::Storage;
 use crate::kv::{Quota, StoreSizes};
 use crate::limits::{ADVISED_QUOTA_BYTES, DEFAULT_QUOTA_BYTES};
 
-/// Whether the default quota holds.
+/// Whether the default quota is enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DefaultQuota {
     Enforced,
-    /// The store was larger before there was one.
+    /// The store exceeded the default before it was enforced.
     Lifted,
 }
 
@@ -31,7 +31,7 @@ impl DefaultQuota {
         Self::TEXTS[self as usize].1
     }
 
-    /// What holds for a store, by what was kept about it.
+    /// Decides from the file's contents and the store's size.
     fn of(stored_text: Option<&str>, is_larger: bool) -> DefaultQuota {
         let stored_text = Self::TEXTS
             .iter()
@@ -45,7 +45,7 @@ impl DefaultQuota {
     }
 }
 
-/// What holds for this store, and whether the file that keeps it says so.
+/// The decision for this store, and whether the file already has it.
 pub(super) struct QuotaDecision {
     path: PathBuf,
     default: DefaultQuota,
@@ -59,18 +59,18 @@ impl QuotaDecision {
         QuotaDecision { is_stored: stored_text.as_deref() == Some(default.text()), path, default }
     }
 
-    /// Writes to the data directory, which nobody may before it is known to be sound.
+    /// Writes to the data directory, so call it only after the directory has been validated.
     pub(super) fn keep(&self) {
         if !self.is_stored
             && let Err(error) = files::write_atomic(&self.path, 0o600, self.default.text().as_bytes())
         {
-            // A full disk is no reason not to start.
+            // A full disk must not prevent the start.
             warn!(%error, path = %self.path.display(), "can't remember whether the default quota holds");
         }
     }
 }
 
-/// The quota by its flag, for a store of these sizes. `path` is the file that keeps the verdict about the default.
+/// The quota from the flag, for a store of these sizes. `path` is the file with the decision about the default.
 pub(super) fn initial_quota(
     storage: &Storage,
     path: PathBuf,
@@ -148,7 +148,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("quota");
         assert_eq!([false, true].map(|is_larger| start(&path, is_larger)), [DefaultQuota::Enforced; 2]);
-        // Of a file that says nothing nobody is refused.
+        // With an unreadable file the quota is lifted.
         fs::write(&path, b"\xff").unwrap();
         assert_eq!(start(&path, true), DefaultQuota::Lifted);
     }

@@ -1,5 +1,5 @@
-//! The time between a member's start and its first client. Without a quorum it lasts for ever, as in etcd: peers, metrics
-//! and probes are served, clients wait in the kernel's queue, and a signal ends the process at once.
+//! Waits until a started member can serve clients. Without a quorum it waits forever, as etcd does. Meanwhile peers,
+//! metrics and probes are served, clients wait in the listen backlog, and a signal exits immediately.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -14,14 +14,14 @@ use super::peer_links::PeerLinks;
 use crate::config::Config;
 use crate::member::Member;
 
-/// How long a member without peers may take, once its log is read, to apply the rest and become the leader of itself.
+/// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
 const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks: a tenth of the time waited so far, within these.
+/// The polling interval is a tenth of the time waited so far, within these bounds.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until the driver has applied what the log calls committed: before that, peers would be told of a past membership.
+/// Waits until the driver has applied the committed entries, so that peers are not served an outdated membership.
 pub(super) fn finish_replay(member: &Member) {
     let (started, committed) = (Instant::now(), member.status.commit());
     while member.status.applied() < committed && started.elapsed() < SINGLE_MEMBER_TIMEOUT {
@@ -29,7 +29,7 @@ pub(super) fn finish_replay(member: &Member) {
     }
 }
 
-/// Waits until the cluster knows this member, and the member has all that was committed before.
+/// Waits until the member's attributes are published, and it has applied all earlier entries.
 pub(super) fn wait(
     config: &Config,
     member: &Arc<Member>,
@@ -64,10 +64,10 @@ pub(super) fn wait(
     Ok(())
 }
 
-/// Compares hashes before raft speaks, so that a member with other data neither votes nor leads. Returns whether that was
-/// possible: peers may be down, or have compacted since. The quorum may be waiting, so they get little time.
+/// Compares hashes before raft sends, so that a diverged member neither votes nor leads. Returns false if no hash was
+/// comparable: peers may be down, or may have compacted. The timeout is short, because the quorum may need this member.
 fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<bool> {
-    // Without a living key the hash differs from the one that a peer has kept of a compaction at this revision.
+    // Without a live key, the hash differs from a peer's cached hash of a compaction at this revision.
     let has_keys = {
         let view = member.reader.view();
         view.count(&KeyRange::all(), view.revision())? > 0
@@ -78,7 +78,7 @@ fn check_hashes_before_raft(config: &Config, member: &Arc<Member>) -> Result<boo
 fn not_ready_reason(config: &Config, member: &Member) -> Option<&'static str> {
     let membership = member.members.get();
     let is_published = membership.member(member.member_id).is_some_and(|known| {
-        // A sole member whose disk is full can't publish new URLs, and needs a client to delete something.
+        // A single member with a full disk cannot publish new URLs, and needs a client to delete data.
         let has_urls = known.client_urls == config.clients.advertise_urls
             || is_single_member(member) && !known.client_urls.is_empty();
         known.name == config.name && has_urls

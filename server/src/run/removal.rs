@@ -1,24 +1,24 @@
-//! The end of a member that its cluster has removed.
+//! Stops a member that was removed from its cluster.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tracing::warn;
 
-/// For the answer to whoever asked for the removal, and for the others to hear that it is committed.
+/// Time to respond to the removal request, and for the peers to learn that it is committed.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// Why a member does not start. Nothing is wrong: as etcd's, the process ends with status 0.
+/// The member was removed, so it does not start. As with etcd, the exit status is 0.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the member has been permanently removed from the cluster")]
 pub struct Removed;
 
-/// The news of it, from the log or from a peer.
+/// Signals the member's removal, which comes from the log or from a peer.
 #[derive(Clone, Debug, Default)]
 pub struct Removal(Arc<OnceLock<Removed>>);
 
 impl Removal {
-    /// Returns when the member was removed and should stop, which may be never.
+    /// Blocks until the member is removed and should stop.
     pub fn wait(&self) {
         self.0.wait();
         std::thread::sleep(SHUTDOWN_GRACE);

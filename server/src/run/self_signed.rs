@@ -1,4 +1,4 @@
-//! Certificates that a member makes for itself: traffic is encrypted, and nobody knows who is at the other end.
+//! Self-signed certificates for `--auto-tls`: traffic is encrypted, but not authenticated.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -15,10 +15,10 @@ use tracing::{info, warn};
 use crate::config::SelfSigned;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Certificates can't name a year of five digits.
+/// Certificates cannot express a five-digit year.
 const MAX_YEARS: u32 = 1000;
 
-/// Puts a certificate and its key there, unless both are there.
+/// Writes a certificate and its key, unless both exist.
 pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<()> {
     if certificate.exists() && key.exists() {
         return Ok(());
@@ -40,7 +40,7 @@ pub(super) fn make(certificate: &Path, key: &Path, made: &SelfSigned) -> Result<
     );
     let pair = KeyPair::generate()?;
     let text = params.self_signed(&pair)?.pem();
-    let dir = certificate.parent().context("a file lies in a folder")?;
+    let dir = certificate.parent().context("the path has no parent directory")?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let write = |path: &Path, mode, text: &str| {
         files::write_atomic(path, mode, text.as_bytes())

@@ -1,4 +1,4 @@
-//! Sockets to listen on, and what is served on them.
+//! Binds the listening sockets, and records what each one serves.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,19 +20,18 @@ use crate::memory;
 use crate::os_error::reason;
 use crate::services::METRICS;
 
-/// Connections that the kernel keeps until they are accepted.
+/// The length of the kernel's accept queue.
 const BACKLOG: i32 = 4096;
 
-/// Longer than any member runs, and short enough to be added to a time.
+/// Longer than any member runs, but does not overflow an `Instant`.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Bound, and not served yet.
+/// Sockets that are bound but not served yet.
 pub(super) struct Sockets(Vec<BoundSocket>);
 
-/// What is served at one address.
 struct BoundSocket {
     socket: Bound,
-    /// With the port that was chosen.
+    /// With the port actually bound.
     address: Address,
     security: Security,
     audience: Audience,
@@ -69,7 +68,7 @@ impl Sockets {
         Ok(Sockets(sockets))
     }
 
-    /// Where clients connect over the network.
+    /// The TCP addresses for clients.
     pub(super) fn of_clients(&self) -> Vec<SocketAddr> {
         let of_clients = self.0.iter().filter(|bound| bound.audience == Audience::Clients);
         let address = |bound: &BoundSocket| match bound.address {
@@ -79,7 +78,7 @@ impl Sockets {
         of_clients.filter_map(address).collect()
     }
 
-    /// Those for some, which the log is told are served from now on.
+    /// Removes the sockets of one audience, and logs that they are served.
     pub(super) fn take(&mut self, audience: Audience, listener_tls: &ListenerTls) -> Vec<loops::Listener> {
         let taken = self.0.extract_if(.., |bound| bound.audience == audience);
         taken.inspect(BoundSocket::log).map(|bound| bound.open(listener_tls)).collect()
@@ -141,7 +140,7 @@ fn bind(address: &Address, reuse_port: bool) -> Result<Bound> {
 
 fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<Bound> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
-    // Go's listeners always set it, flag or not, so that a member can start right after it stopped.
+    // Go always sets this, regardless of the flag, so that a member can restart immediately.
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(reuse_port)?;
     socket.bind(&address.into())?;
@@ -149,7 +148,7 @@ fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<Bound> {
     Ok(Bound::Tcp(socket.into()))
 }
 
-/// A socket that an earlier member left is replaced; one that somebody listens on is not, nor is any other file.
+/// Replaces a stale socket, but not one that has a listener, or any other file.
 fn bind_unix(path: &Path) -> io::Result<Bound> {
     let left = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
@@ -185,7 +184,7 @@ mod tests {
     fn disabled_keepalive_uses_a_very_long_interval() {
         let line = ["--grpc-keepalive-interval=0", "--grpc-keepalive-timeout=0"];
         let Parsed::Run(flags) = Flags::parse(line.map(str::to_owned), []).expect("known flags") else {
-            panic!("asked for help");
+            panic!("unexpected --help");
         };
         let options = options(&Config::from_flags(&flags).expect("a configuration"));
         let year = Duration::from_secs(365 * 24 * 3600);

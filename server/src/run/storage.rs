@@ -1,4 +1,4 @@
-//! Opening what is on disk: the directory, the log and the engine, and whether they belong together.
+//! Opens the data directory, the log and the database, and checks that they belong together.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::logging;
 use crate::metrics::Metrics;
 use crate::wal_method;
 
-/// Log and engine of one member. The log is not replayed yet.
+/// A member's log and database. The log is not replayed yet.
 pub(super) struct Opened {
     pub(super) data_dir: DataDir,
     pub(super) io: Arc<dyn wal::Io>,
@@ -28,7 +28,7 @@ pub(super) struct Opened {
     pub(super) first: InitialPeers,
 }
 
-/// Takes the data directory, and makes a member in one that is new.
+/// Locks the data directory, and bootstraps a member if it is new.
 pub(super) fn open(config: &Config, client: &peers::Client, metrics: &Metrics) -> Result<Opened> {
     let is_forced = config.cluster.force_new && has_log(config);
     let (data_dir, mut first) = lock_directory(config, client)?;
@@ -77,8 +77,8 @@ fn has_log(config: &Config) -> bool {
     data_dir::has_wal(&config.storage.data_dir, config.storage.wal_dir.as_deref())
 }
 
-/// A member without a log finds its cluster before a directory is made, so that a refusal leaves nothing behind. One that
-/// is there is taken before: nobody is asked on behalf of a directory that is etcd's or in use.
+/// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.
+/// An existing directory is locked first, so that no peer is contacted for a directory that is etcd's or in use.
 fn lock_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, InitialPeers)> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let take = || DataDir::open(path, wal_dir);
@@ -102,15 +102,16 @@ fn lock_directory(config: &Config, client: &peers::Client) -> Result<(DataDir, I
     Ok((taken, first))
 }
 
-/// What the files say before the disk is measured, which leaves a file, and before the log is opened, which needs the outcome.
+/// The state of the files before the disk is measured (which creates a file) and the log is opened (which needs the
+/// measurement).
 struct Stored {
     applied: replication::Position,
-    /// Up to this revision the database has what is in no log.
+    /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
 }
 
 impl Stored {
-    /// Refuses a member that lacks its log or a readable database. Writes nothing.
+    /// Fails if the log is missing or the database is unreadable. Writes nothing.
     fn find(data_dir: &DataDir, io: &dyn wal::Io) -> Result<Stored> {
         let path = data_dir.engine_file();
         let cannot_open = || format!("cannot open {}", path.display());
@@ -150,13 +151,12 @@ fn check_restored(path: &Path, revision: i64, restored: Option<i64>) -> Result<(
     }
 }
 
-/// Opens the engine, and finds the log, or makes both. The log is made first: an engine file without a log is never a
-/// beginning, but what is left of a member whose log is gone, and with it what was acknowledged since the last
-/// checkpoint.
+/// Opens the database and the log, or creates both. The log is created first, so a database without a log always means
+/// that the log was lost, along with the writes acknowledged since the last checkpoint.
 ///
-/// Of what is refused, state and entries are left as they are. Opening an engine file that holds a state writes
-/// nothing, and neither does the replay of the log, so that such a file is opened before the log is verified; any other
-/// file is touched afterwards. A sound log may have its spare segments put in order although its state is refused.
+/// A rejected member's state and entries stay unchanged. Opening a database that has a state writes nothing, and
+/// neither does the replay, so such a database is opened before the log is verified. Any other database file is touched
+/// only afterward. An intact log may have its spare segments rearranged even if its state is rejected.
 fn open_log_and_database(
     config: &replication::Config,
     io: Arc<dyn wal::Io>,
@@ -182,7 +182,7 @@ fn open_log_and_database(
     Ok((store, opener))
 }
 
-/// Where log and state do not belong together, or one of them holds what is not understood, it is said which.
+/// Adds both paths to an error if the log and the database do not match, or one of them is malformed.
 pub(super) fn add_paths(error: replication::Error, data_dir: &DataDir) -> anyhow::Error {
     use replication::Error::{LogBehindCommit, LogBehindState, Malformed, StateBehindLog, TermMismatch};
     let disagree = matches!(
@@ -204,14 +204,14 @@ pub(super) fn add_paths(error: replication::Error, data_dir: &DataDir) -> anyhow
     }
 }
 
-/// Whether the database lists the member, or has done so.
+/// Whether the database lists the member as current or removed.
 fn lists_member(store: &engine::Store, member_id: u64) -> Result<bool> {
     let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
     Ok(has(engine::SystemBucket::Members)? || has(engine::SystemBucket::MembersRemoved)?)
 }
 
-/// Log and engine must be of one member: after the first applied entry the engine knows who that is, unless the member has
-/// joined and is still reading what happened before.
+/// The log and the database must belong to the same member. The database lists the member after the first applied
+/// entry, unless the member joined and is still applying older entries.
 fn reject_foreign_database(
     store: &engine::Store,
     opener: LogOpener,
@@ -223,7 +223,7 @@ fn reject_foreign_database(
         && !matches!(origin, Origin::Joiner | Origin::Recovering)
         && !lists_member(store, member_id)?
     {
-        // A log with a strange segment among its own is damaged, and is told so.
+        // A log that contains a foreign segment is reported as corrupt instead.
         opener.verify().map_err(|error| add_paths(error, data_dir))?;
         bail!(
             "{} does not know member {member_id:x}, whose log is in {}: they do not belong together",
@@ -234,7 +234,7 @@ fn reject_foreign_database(
     Ok(opener)
 }
 
-/// Storage can't be trusted any more: nothing may be acknowledged from here on, so the process ends.
+/// Exits the process after a storage failure, because nothing more may be acknowledged.
 pub(super) fn fail(error: &(dyn std::error::Error + 'static)) -> ! {
     repair::attempt(error);
     error!(error = logging::error_chain(error), "storage failed; the member stops");

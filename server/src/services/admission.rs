@@ -1,5 +1,5 @@
-//! The one way to a handler: whatever a client sends, on a call or on a stream, is decoded, checked and asked for here,
-//! and no handler sees it before.
+//! Admission: every client message, unary or on a stream, is decoded, validated and authorized here before a handler
+//! sees it.
 
 use std::marker::PhantomData;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::auth::{Access, Caller, Credentials};
 use crate::kv::{QuotaCost, Txn};
 use crate::member::Member;
 
-/// A message of the API, from its bytes.
+/// Decodes an API message.
 pub(super) trait Decode: Sized {
     fn decode(bytes: Bytes) -> Result<Self, Status>;
 }
@@ -31,21 +31,20 @@ impl Decode for Txn {
     }
 }
 
-/// A request that may run.
+/// A validated and authorized request.
 pub(crate) struct Admitted<M> {
     pub(super) request: M,
-    /// As it came, for the log.
+    /// The original encoding, for the log.
     pub(super) bytes: Bytes,
-    /// Whoever asked.
     pub(super) caller: Caller,
 }
 
-/// For requests in which etcd refuses nothing without looking at data.
+/// For requests that etcd does not validate before it reads data.
 pub(super) fn no_validation<M>(_: &M) -> Result<(), Status> {
     Ok(())
 }
 
-/// A unary call on its way to its handler.
+/// A unary call before admission.
 pub(super) struct Admission<'a> {
     pub(super) member: &'a Arc<Member>,
     pub(super) call: Call<'a>,
@@ -53,17 +52,18 @@ pub(super) struct Admission<'a> {
     pub(super) attempt: Attempt,
 }
 
-/// Whether a refusal for want of rights is final.
+/// Whether an authorization error is final.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// Not if the member may be behind.
+    /// Retry if the member may be lagging.
     First,
     /// The member has caught up.
     Last,
 }
 
 impl Admission<'_> {
-    /// `check` is what etcd refuses without looking at data, `access` says what the request is about to do.
+    /// Admits the request and calls `handler`. `check` is etcd's stateless validation, and `access` names the
+    /// permission that the request needs.
     pub(super) fn admit_unary<M: Decode>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
@@ -76,7 +76,7 @@ impl Admission<'_> {
         }
     }
 
-    /// As [`Admission::admit_unary`], for what may add data. Whether there is room for that is asked first, as in etcd.
+    /// Like [`Admission::admit_unary`], for a request that may add data. The quota is checked first, as in etcd.
     pub(super) fn admit_with_quota<M: Decode + QuotaCost>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
@@ -106,7 +106,7 @@ impl Admission<'_> {
         let admitted = member.rights.admit(Credentials::of(&call), access(&request), &member.reader);
         let admitted = admitted.map_err(|failure| member.status_of(failure));
         let may_be_stale = match &admitted {
-            // A token that was passed over may be from after authentication was enabled.
+            // A token that was ignored may date from after authentication was enabled.
             Ok(caller) => !caller.is_authenticated() && member.lags_behind_token(call.metadata),
             Err(_) => member.may_lag() || member.lags_behind_token(call.metadata),
         };
@@ -123,33 +123,33 @@ impl Admission<'_> {
     }
 }
 
-/// Whether somebody may still do something.
+/// Checks whether the stream's caller still has a permission.
 pub(super) type PermissionCheck<'a> = &'a dyn Fn(Access<'_>) -> Result<(), Status>;
 
-/// A streaming RPC behind the gate; see [`Stream`].
+/// The handler of a streaming RPC, which receives only admitted requests; see [`Stream`].
 pub(super) trait Handler<M> {
-    /// Whoever sends the next request, for a handler that has to know.
+    /// Passes the caller of the next request to a handler that needs it.
     fn admitted(&mut self, caller: &Caller) {
         let _ = caller;
     }
 
-    /// Somebody has lost a right since requests of this stream were let in. What goes on and would not be let in any more has
-    /// to end here, before anything else is sent.
+    /// A permission was revoked after earlier requests were admitted. Cancel all work that is no longer allowed, before
+    /// anything else is sent.
     fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
         let _ = (may, out);
     }
 
-    /// The client sent a request, and it may run.
+    /// Handles an admitted request.
     fn request(&mut self, request: M, out: &mut StreamOut<'_>);
 
-    /// The caller has no right to what it asked for.
+    /// A request failed authorization.
     fn denied(&mut self, why: Status, out: &mut StreamOut<'_>) {
         out.finish(why);
     }
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>);
 
-    /// For a handler that waits for an answer under the stream's id.
+    /// Handles a completion addressed to the stream's call id.
     fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
         let _ = (response, out);
     }
@@ -157,7 +157,7 @@ pub(super) trait Handler<M> {
     fn wake(&mut self, out: &mut StreamOut<'_>);
 }
 
-/// What a stream needs to see to its requests.
+/// The context for admitting the requests of a stream.
 pub(super) struct StreamAdmission {
     pub(super) member: Arc<Member>,
     metadata: Metadata,
@@ -168,7 +168,6 @@ pub(super) struct StreamAdmission {
 }
 
 impl StreamAdmission {
-    /// For the stream that this call opens.
     pub(super) fn new(member: &Arc<Member>, call: &Call<'_>) -> StreamAdmission {
         StreamAdmission {
             member: Arc::clone(member),
@@ -180,7 +179,7 @@ impl StreamAdmission {
         }
     }
 
-    /// Each request of the stream passes as the one of a unary call does; see [`Admission::admit_unary`].
+    /// Wraps `handler`, so that each request is admitted as in [`Admission::admit_unary`].
     pub(super) fn guard<M: Decode + 'static>(
         self,
         check: impl Fn(&M) -> Result<(), Status> + 'static,
@@ -205,15 +204,15 @@ struct AdmittedStream<M, C, A, H> {
     check: C,
     access: A,
     handler: H,
-    /// Of the last request that was let in; all are sent with the same token.
+    /// The caller of the last admitted request. All requests of a stream use the same token.
     caller: Caller,
-    /// As of when the handler was last asked to think again.
+    /// The authorizer's count of revocations at the last recheck.
     revocations: u64,
     requests: PhantomData<fn(M)>,
 }
 
 impl<M, C, A, H: Handler<M>> AdmittedStream<M, C, A, H> {
-    /// To be called before the handler may send anything.
+    /// Call this before the handler can send anything.
     fn recheck(&mut self, out: &mut StreamOut<'_>) {
         let member = &self.admission.member;
         let revocations = member.rights.revocations();

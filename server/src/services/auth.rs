@@ -1,5 +1,4 @@
-//! The Auth service. Whatever it does goes through the log, as in etcd, but never a password: what is compared with one later
-//! is its hash, which is made before.
+//! The Auth service. As in etcd, every request goes through the log. Passwords never do: they are hashed first.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,10 +17,10 @@ use crate::auth::{Caller, LoginDecision, LoginRequest, LoginWaiter, check_passwo
 use crate::kv::Operation;
 use crate::member::{Member, read_rejection};
 
-/// A shorter password is taken, as in etcd, with a warning.
+/// A shorter password is accepted, as in etcd, but logs a warning.
 const ADVISED_PASSWORD_CHARS: usize = 8;
 
-/// A request that becomes its entry as it is.
+/// Defines handlers that propose the request unchanged.
 macro_rules! proposed {
     ($($handler:ident $request:ident $operation:ident;)*) => {
         impl Member {
@@ -49,7 +48,7 @@ proposed! {
     role_revoke_permission AuthRoleRevokePermissionRequest AuthRoleRevokePermission;
 }
 
-/// etcd hashes the password before it looks at who asks.
+/// etcd hashes the password before it authorizes the caller.
 pub(super) fn check_user_add(request: &AuthUserAddRequest) -> Result<(), Status> {
     match request.options {
         Some(options) if options.no_password => Ok(()),
@@ -57,7 +56,6 @@ pub(super) fn check_user_add(request: &AuthUserAddRequest) -> Result<(), Status>
     }
 }
 
-/// The same for another password.
 pub(super) fn check_password_change(request: &AuthUserChangePasswordRequest) -> Result<(), Status> {
     check_password(&request.password)
 }
@@ -95,7 +93,7 @@ impl Member {
         })
     }
 
-    /// Proposes what `request` makes of the password's hash.
+    /// Hashes the password on a password thread, then proposes what `request` builds from the hash.
     fn propose_hashed(
         self: &Arc<Self>,
         call: Call<'_>,
@@ -118,7 +116,7 @@ impl Member {
         }
     }
 
-    /// The rules have to be up to date, and then the password is compared where it holds up nobody.
+    /// Waits for a read index so that the policy is current, then verifies the password on a password thread.
     pub(crate) fn authenticate(
         self: &Arc<Self>,
         call: Call<'_>,
@@ -167,8 +165,8 @@ impl Member {
             LoginDecision::Rejected => return Err(grpc::REQUEST_TOO_MANY_REQUESTS),
         }
         let (member, login) = (Arc::clone(self), Arc::new(login));
-        let asked = Arc::clone(&login);
-        if !passwords.run(move || member.compare(asked)) {
+        let queued = Arc::clone(&login);
+        if !passwords.run(move || member.verify_password(queued)) {
             for LoginWaiter { call, .. } in passwords.abandon(&login) {
                 self.completions.complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
             }
@@ -176,13 +174,13 @@ impl Member {
         Ok(())
     }
 
-    /// On a thread for passwords.
-    fn compare(&self, login: Arc<LoginRequest>) {
+    /// Runs on a password thread.
+    fn verify_password(self: &Arc<Self>, login: Arc<LoginRequest>) {
         let (result, all) = self.rights.passwords.verify(&login);
         for waiting in all {
             let login = Arc::clone(&login);
             match &result {
-                // Nobody waits for a thread twice.
+                // Sign here, so that the caller does not queue for a second thread.
                 Ok(()) if self.rights.token_prefix().is_none() => {
                     let response = self.signed_token(login.name(), login.password_id());
                     self.completions.complete(waiting.call, response);
@@ -195,7 +193,8 @@ impl Member {
         }
     }
 
-    /// The password was right. The token has to be known to all members, or says everything itself.
+    /// Issues a token for a verified password. A simple token goes through the log to reach all members; a JWT is
+    /// signed locally.
     fn issue_token(self: &Arc<Self>, waiting: LoginWaiter, login: &LoginRequest) {
         let LoginWaiter { call, since } = waiting;
         let (name, password) = (Arc::clone(login.name()), login.password_id());
@@ -214,7 +213,7 @@ impl Member {
         self.propose_deferred(waiter, &Caller::default(), operation, &request.encode_to_vec());
     }
 
-    /// Under the rules of now, if the password is still the one that was compared.
+    /// Signs a token at the current auth revision, unless the password changed after it was verified.
     fn signed_token(&self, name: &str, password: u64) -> Result<Frame, Status> {
         let policy = self.rights.policy();
         if policy.user(name).is_none_or(|user| user.password_id() != password) {

@@ -1,5 +1,5 @@
-//! A member may be behind the one where a client has just logged in, or was given a right. It catches up before it holds
-//! that against the client.
+//! A member may lag behind the one on which a client just logged in or was granted a permission. So it catches up
+//! before it rejects the client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
-    self, Call, Frame, Laps, Metadata, Method, Outcome, Patience, Status, Stream, StreamOut, StreamWaker,
+    self, Call, CallTimer, Frame, Metadata, Method, Outcome, Status, Stream, StreamOut, StreamWaker, Timeout,
 };
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -16,28 +16,28 @@ use super::router::dispatch;
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 
-/// What a stream may send while the member catches up.
+/// The limit of what a stream may send while the member catches up.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 impl Member {
-    /// Whether there may be something to catch up with, and a leader to ask for it.
+    /// Whether the member may be lagging, and has a leader to catch up with.
     pub(super) fn may_lag(&self) -> bool {
         !self.can_read_locally() && self.status.leader() != 0
     }
 
-    /// Whether a simple token says that its login is not applied here: it ends in the index before that entry.
+    /// Whether a simple token's login is not applied here yet. The token ends with the index before its login entry.
     pub(super) fn lags_behind_token(&self, metadata: &Metadata) -> bool {
         let index = || std::str::from_utf8(metadata.token()?).ok()?.rsplit_once('.')?.1.parse::<u64>().ok();
         index().is_some_and(|index| index >= self.status.applied()) && !self.can_read_locally()
     }
 
-    /// Takes a call through the gate once more, after catching up.
+    /// Catches up, then admits the call again.
     pub(super) fn retry_after_catch_up(self: &Arc<Self>, call: &Call<'_>, request: Bytes) -> Outcome {
         let Call { method, id, address, .. } = *call;
         let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
         let retry = move |member: &Arc<Member>| {
             let (metadata, common_name, now) = (&metadata, common_name.as_deref(), Instant::now());
-            let (laps, buffer) = (&Laps::default(), &mut BytesMut::new());
+            let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
             let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
             if let Outcome::Ready(response) =
                 dispatch(Admission { member, call, request, attempt: Attempt::Last })
@@ -54,18 +54,18 @@ impl Member {
         });
         Outcome::Pending(match method {
             Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
-                Patience { limit: MAINTENANCE_TIMEOUT, ..self.request_timeout() }
+                Timeout { limit: MAINTENANCE_TIMEOUT, ..self.request_timeout() }
             }
             _ => self.request_timeout(),
         })
     }
 }
 
-/// A stream that hears nothing of its client before the member has caught up.
+/// A stream that buffers its client's messages until the member has caught up.
 pub(super) struct BufferedStream {
     stream: Box<dyn Stream>,
     result: Option<oneshot::Receiver<Result<(), Status>>>,
-    /// `None` is the client's last word.
+    /// `None` is the client's half-close.
     buffered: VecDeque<Option<Bytes>>,
     buffered_bytes: usize,
     waker: StreamWaker,
@@ -117,7 +117,7 @@ impl Stream for BufferedStream {
             Some(Ok(Err(status))) => return out.finish(status),
             Some(Ok(Ok(()))) | None => self.result = None,
         }
-        // One at a time, since each may end the stream.
+        // Forward one message at a time, because each may close the stream.
         let Some(input) = self.buffered.pop_front() else { return self.stream.wake(out) };
         self.forward(input, out);
         self.waker.wake();

@@ -1,4 +1,4 @@
-//! The Cluster service. Its headers carry no revision.
+//! The Cluster service. Its response headers have no revision.
 
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -17,13 +17,13 @@ use super::admission::Admitted;
 use crate::cluster::{listed, member_id};
 use crate::member::Member;
 
-/// etcd looks at the URLs before it looks at who asks.
+/// etcd validates the URLs before it authorizes the caller.
 pub(super) fn check_member_add(request: &MemberAddRequest) -> Result<(), Status> {
     peer_urls(&request.peer_urls).map(drop)
 }
 
-/// As flags would give them: in one spelling, and sorted. etcd's members die of a URL in the log that Go can't parse, so
-/// only the characters of host names, addresses and plain paths are let in.
+/// Normalizes and sorts the URLs, as for flags. An etcd member crashes on a URL in the log that Go cannot parse, so
+/// only the characters of host names, addresses and plain paths are allowed.
 fn peer_urls(given: &[String]) -> Result<Vec<String>, Status> {
     let is_plain = |url: &String| url.chars().all(|c| c.is_alphanumeric() || "-._~:/[]".contains(c));
     let parsed = given.iter().map(|url| Url::parse(url.trim()).ok().map(|url| url.text).filter(is_plain));
@@ -43,9 +43,10 @@ impl Member {
             let (peer_urls, is_learner) =
                 (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-            // A member that is replaced within the second in which it was added would get a removed id.
+            // A member that is replaced in the same second in which it was added would get the removed id.
             let mut ids = (now..).map(|second| member_id(&peer_urls, "", Some(second)));
-            let id = ids.find(|id| !member.members.get().removed.contains(id)).expect("seconds do not end");
+            let id =
+                ids.find(|id| !member.members.get().removed.contains(id)).expect("the timestamp is in range");
             let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
             member.add_member(&new).await?;
             let members = member.members.get().listed();

@@ -1,18 +1,17 @@
-//! `/debug/vars`: what a member says about itself to those who look into it.
+//! The `/debug/vars` endpoint.
 
 use serde_json::json;
 
 use crate::descriptors;
 use crate::member::Member;
 
-/// etcd's variables, but for those of Go's memory.
+/// etcd's variables, except Go's memory statistics.
 pub(super) fn vars(member: &Member) -> String {
     let status = &member.status;
     let hex = |id: u64| format!("{id:x}");
     let (id, commit) = (hex(member.member_id), status.commit());
     let state = if status.is_leader() { "StateLeader" } else { "StateFollower" };
-    // Only a leader knows how far the others are. It has voted for itself, and its own log is as long as it is agreed on
-    // while nobody else has one.
+    // Only a leader reports progress. It has voted for itself, and only its own progress is shown, at the commit index.
     let (vote, progress) = match status.is_leader() {
         true => (&*id, json!({ &id: { "match": commit, "next": commit + 1, "state": "StateReplicate" } })),
         false => ("0", json!({})),

@@ -1,7 +1,7 @@
-//! Which refusal a caller hears who has no right to a write that an alarm forbids as well.
+//! Alarm errors precede permission errors.
 //!
-//! etcd asks for the rights to keys at apply only, after the alarms. Here such a request never becomes an entry, but the
-//! caller is told the same.
+//! etcd checks key permissions only during apply, after the alarms. Graven rejects such a request before proposing it,
+//! but returns the same error.
 
 use api::etcdserverpb::AlarmType;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::kv::{QuotaCost, Txn};
 use crate::member::Member;
 
 impl Member {
-    /// What a standing alarm says to this request, where that comes before `rejection`; else `rejection`.
+    /// Returns the error of an active alarm if etcd would return that first, and otherwise `rejection`.
     pub(super) fn alarm_error_or(&self, method: Method, request: Bytes, rejection: Status) -> Status {
         let active = self.alarms.get();
         let permission_errors = [grpc::USER_EMPTY, grpc::PERMISSION_DENIED, grpc::AUTH_OLD_REVISION];

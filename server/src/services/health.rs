@@ -1,4 +1,4 @@
-//! gRPC health (`grpc.health.v1`): this member serves, under the empty service name.
+//! gRPC health (`grpc.health.v1`). The member reports itself under the empty service name.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Member {
         serving(ServingStatus::Serving, call.buffer).into()
     }
 
-    /// Health/List: the one service name there is.
+    /// Health/List: there is only the empty service name.
     pub(crate) fn health_list(self: &Arc<Self>, call: Call<'_>, _: Admitted<HealthListRequest>) -> Outcome {
         Frame::encode(&listed(), call.buffer).into()
     }
@@ -38,15 +38,15 @@ fn serving(status: ServingStatus, buffer: &mut BytesMut) -> Frame {
     Frame::encode(&HealthCheckResponse { status: status as i32 }, buffer)
 }
 
-/// Health/Watch: one message now; there is nothing that would change it before the member stops.
+/// Health/Watch sends one message, because the status does not change until the member stops.
 #[derive(Debug, Default)]
 pub(crate) struct HealthWatch {
-    asked: bool,
+    has_request: bool,
 }
 
 impl Handler<HealthCheckRequest> for HealthWatch {
     fn request(&mut self, request: HealthCheckRequest, out: &mut StreamOut<'_>) {
-        if std::mem::replace(&mut self.asked, true) {
+        if std::mem::replace(&mut self.has_request, true) {
             return;
         }
         let known = request.service.is_empty();
@@ -56,7 +56,7 @@ impl Handler<HealthCheckRequest> for HealthWatch {
     }
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>) {
-        if !self.asked {
+        if !self.has_request {
             out.finish(Status::fixed(Code::Internal, "unexpected EOF"));
         }
     }

@@ -1,6 +1,6 @@
-//! Pages over plain HTTP: which there are depends on the listener.
+//! The plain HTTP endpoints of the client and metrics listeners.
 
-use front::http::{HttpAnswer, HttpOutcome, HttpRequest, Rpc};
+use front::http::{HttpOutcome, HttpRequest, HttpResponse, Rpc};
 use front::loops::Serves;
 
 use super::debug;
@@ -10,22 +10,22 @@ use crate::member::Member;
 use crate::metrics::Metrics;
 use std::sync::Arc;
 
-/// Tag of the listeners for metrics.
+/// The tag of metrics listeners.
 pub(super) const METRICS_TAG: u16 = 2;
 
-/// What a listener for metrics serves.
+/// What a metrics listener serves.
 pub(crate) const METRICS: Serves = Serves::HTTP.tagged(METRICS_TAG);
 
-/// A request to a listener for metrics: who may watch a member need not be able to use it.
+/// Handles a request on a metrics listener, which serves only metrics and health.
 pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let top = request.path.split('/').nth(1).unwrap_or_default();
     match top {
         "metrics" | "health" | "livez" | "readyz" => serve_endpoint(member, request),
-        _ => HttpAnswer::not_found().into(),
+        _ => HttpResponse::not_found().into(),
     }
 }
 
-/// The RPC of a request to a listener for clients, if it asks for one and may.
+/// The RPC that a gateway request maps to, if it is allowed.
 pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -> Option<Rpc> {
     if !browsers.gateway
         || !gateway::is_gateway_path(&head.path)
@@ -37,7 +37,7 @@ pub(super) fn rpc(member: &Member, browsers: &HttpOptions, head: &HttpRequest) -
     Some(Rpc { headers: cors(browsers, head), ..rpc })
 }
 
-/// Any other request to a listener for clients.
+/// Handles any other request on a client listener.
 pub(super) fn for_clients(
     member: &Arc<Member>,
     browsers: &HttpOptions,
@@ -47,23 +47,23 @@ pub(super) fn for_clients(
         return rejection.into();
     }
     let outcome = match request.method.as_str() {
-        "OPTIONS" => HttpAnswer { content_type: "".into(), ..HttpAnswer::text(200, "") }.into(),
-        // As Go's server sends on who leaves out the last slash.
+        "OPTIONS" => HttpResponse { content_type: "".into(), ..HttpResponse::text(200, "") }.into(),
+        // Go's HTTP server redirects a path without its trailing slash.
         _ if browsers.gateway && request.path == "/v3" => {
             let headers = vec![("Location", "/v3/".to_owned())];
-            HttpAnswer { content_type: "".into(), headers, ..HttpAnswer::text(307, "") }.into()
+            HttpResponse { content_type: "".into(), headers, ..HttpResponse::text(307, "") }.into()
         }
         _ if browsers.gateway && gateway::is_gateway_path(&request.path) => match gateway::rpc(request) {
             Err(rejection) => rejection.into(),
-            Ok(_) => HttpAnswer::not_found().into(),
+            Ok(_) => HttpResponse::not_found().into(),
         },
         _ => serve_endpoint(member, request),
     };
     outcome.with_headers(cors(browsers, request))
 }
 
-/// Whom nothing is served here, whatever they ask for.
-fn rejection(member: &Member, browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpAnswer> {
+/// The response for a request that is rejected regardless of its endpoint.
+fn rejection(member: &Member, browsers: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
     let text = if !request.secure {
         let host = host(request);
         if browsers.hosts.allows(&host) {
@@ -82,15 +82,14 @@ fn rejection(member: &Member, browsers: &HttpOptions, request: &HttpRequest) -> 
     Some(plain_error(400, text))
 }
 
-/// Whether it matters who somebody is.
 fn is_auth_enabled(member: &Member) -> bool {
     member.rights.policy().enabled
 }
 
-/// The name under which the member was asked.
+/// The `Host` header without its port.
 fn host(request: &HttpRequest) -> String {
     let given = String::from_utf8_lossy(request.header("host").unwrap_or_default()).into_owned();
-    // An address of IPv6 with a port stands in brackets.
+    // An IPv6 address with a port is in brackets.
     let split = match given.strip_prefix('[') {
         Some(rest) => rest.split_once("]:").map(|(host, _)| host.to_owned()),
         None => given.rsplit_once(':').map(|(host, _)| host.to_owned()).filter(|host| !host.contains(':')),
@@ -98,7 +97,7 @@ fn host(request: &HttpRequest) -> String {
     split.unwrap_or(given)
 }
 
-/// As etcd explains it to whoever uses a name that is not on the list.
+/// etcd's message for a host that is not on the whitelist.
 fn unknown_host(host: &str) -> String {
     format!(
         "
@@ -115,14 +114,14 @@ This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2
     )
 }
 
-/// An error as Go's server writes it.
-pub(super) fn plain_error(status: u16, text: &str) -> HttpAnswer {
-    let mut response = HttpAnswer::text(status, format!("{text}\n"));
+/// An error response as Go's HTTP server writes it.
+pub(super) fn plain_error(status: u16, text: &str) -> HttpResponse {
+    let mut response = HttpResponse::text(status, format!("{text}\n"));
     response.headers.push(("X-Content-Type-Options", "nosniff".into()));
     response
 }
 
-/// What tells a browser whether the page of another site may read the answer.
+/// The CORS headers for the request's origin.
 fn cors(browsers: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, String)> {
     let origin = String::from_utf8_lossy(request.header("origin").unwrap_or_default());
     let allowed = match browsers.origins.allows_all() {
@@ -140,14 +139,14 @@ fn cors(browsers: &HttpOptions, request: &HttpRequest) -> Vec<(&'static str, Str
 fn serve_endpoint(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     match (request.path.as_str(), request.method.as_str()) {
         ("/metrics", "GET" | "HEAD") => {
-            let mut response = HttpAnswer::text(200, member.metrics.render());
+            let mut response = HttpResponse::text(200, member.metrics.render());
             response.content_type = Metrics::CONTENT_TYPE.into();
             response.into()
         }
-        // It has the command line, and nobody says who asks.
-        ("/debug/vars", _) if is_auth_enabled(member) => HttpAnswer::not_found().into(),
-        ("/debug/vars", "GET") => HttpAnswer::json(debug::vars(member)).into(),
-        ("/metrics" | "/debug/vars", _) => HttpAnswer::method_not_allowed().into(),
+        // It shows the command line, and the request is not authenticated.
+        ("/debug/vars", _) if is_auth_enabled(member) => HttpResponse::not_found().into(),
+        ("/debug/vars", "GET") => HttpResponse::json(debug::vars(member)).into(),
+        ("/metrics" | "/debug/vars", _) => HttpResponse::method_not_allowed().into(),
         _ => member.http(request),
     }
 }

@@ -1,4 +1,4 @@
-//! The keep-alive stream: one answer for each request, in order.
+//! The lease keep-alive stream: one response for each request, in order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,29 +12,28 @@ use super::admission::Handler;
 use super::tracing_spans;
 use crate::member::Member;
 
-/// Requests a client may have waiting behind one whose answer isn't known yet.
+/// The maximum number of requests that wait for a response.
 const MAX_WAITING: usize = 65_536;
 
-/// Renewals of one stream that are under way at once. They share rounds to the quorum.
+/// The maximum number of renewals in flight on one stream. They share ReadIndex requests.
 const MAX_IN_FLIGHT: usize = 256;
 
-/// One call of LeaseKeepAlive.
+/// One LeaseKeepAlive stream.
 pub(crate) struct KeepAlive {
     member: Arc<Member>,
     waker: StreamWaker,
     span: Option<Span>,
     waiting: VecDeque<Waiting>,
-    /// For the first of those that wait.
+    /// The renewals of the first requests in `waiting`.
     in_flight: VecDeque<oneshot::Receiver<Result<i64, Status>>>,
     half_closed: bool,
 }
 
 struct Waiting {
     id: i64,
-    /// As of when the request came, before its renewal: a lease that is revoked at a revision must not seem to have
-    /// been renewed at a later one.
+    /// Taken before the renewal: a lease that is revoked at some revision must not appear renewed at a later one.
     header: ResponseHeader,
-    /// Ends with the answer.
+    /// Ends when the response is sent.
     _span: Option<Span>,
 }
 
@@ -50,7 +49,7 @@ impl KeepAlive {
         }
     }
 
-    /// What has become of the first request, which is for this lease.
+    /// The result of the oldest request, which is for lease `id`, if it is ready.
     fn first_outcome(&mut self, id: i64) -> Option<Result<i64, Status>> {
         let Some(first) = self.in_flight.front_mut() else { return self.member.try_renew(id).map(Ok) };
         let outcome = match first.try_recv() {

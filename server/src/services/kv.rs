@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::BytesMut;
-use front::grpc::{self, Call, Frame, Outcome, Patience, Status};
+use front::grpc::{self, Call, Frame, Outcome, Status, Timeout};
 use replication::SpaceEffect;
 
 use super::admission::Admitted;
@@ -95,7 +95,7 @@ impl Member {
         tracing_spans::begin(call.metadata, "compact", || tracing_spans::compact(&admitted.request));
         match self.propose(call, &admitted.caller, Operation::Compaction, &admitted.bytes) {
             Outcome::Pending(timeout) if admitted.request.physical => {
-                Outcome::Pending(Patience { limit: MAINTENANCE_TIMEOUT, ..timeout })
+                Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..timeout })
             }
             outcome => outcome,
         }

@@ -1,4 +1,4 @@
-//! The Lease service, but for the keep-alive stream.
+//! The Lease service, except the keep-alive stream.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::auth::Access;
 use crate::kv::Operation;
 use crate::member::Member;
 
-/// The names of its keys are a secret of those who may read them.
+/// Listing the keys of a lease needs read permission on them.
 pub(super) fn time_to_live_access(request: &LeaseTimeToLiveRequest) -> Access<'_> {
     if request.keys { Access::LeaseKeys(request.id) } else { Access::Identity }
 }
@@ -31,7 +31,7 @@ impl Member {
             request.id = self.ids.next_lease();
         }
         tracing_spans::begin(call.metadata, "lease_grant", || tracing_spans::lease_grant(&request));
-        // Raised here and not in `apply`, so that it doesn't depend on the settings of whoever applies it.
+        // Raise the TTL here and not in `apply`, so that it does not depend on each member's settings.
         request.ttl = request.ttl.max(self.limits.min_lease_ttl);
         self.propose(call, &admitted.caller, Operation::LeaseGrant, &request.encode_to_vec())
     }
@@ -63,7 +63,7 @@ impl Member {
         }
         self.respond_from_task(call.id, async move |member| {
             let found = member.time_to_live(request).await?;
-            // The leader may know of keys that the gate has not seen.
+            // The leader may return keys that admission did not check.
             for key in found.iter().flat_map(|found| &found.keys) {
                 let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
                 let allowed = member.rights.recheck(&caller, Access::Range(&range), &member.reader);

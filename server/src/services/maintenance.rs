@@ -10,7 +10,7 @@ use api::etcdserverpb::{
     HashRequest, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use bytes::BytesMut;
-use front::grpc::{self, Call, Code, Frame, Outcome, Patience, Status};
+use front::grpc::{self, Call, Code, Frame, Outcome, Status, Timeout};
 
 use super::admission::Admitted;
 use crate::alarm::StatusText;
@@ -19,10 +19,10 @@ use crate::kv::{Failure, Operation, hash_all, hash_kv};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Member;
 
-/// An empty file is still a page, and clients take 0 for an error.
+/// Clients treat a size of 0 as an error, so report at least one page.
 const MIN_FILE_BYTES: u64 = 4096;
 
-/// A walk over a whole history may take its time, as in etcd.
+/// Hashing the whole history may take long, as in etcd.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 
 impl Member {
@@ -59,7 +59,7 @@ impl Member {
         Frame::encode(&response, call.buffer).into()
     }
 
-    /// The answer has no header, as in etcd.
+    /// The response has no header, as in etcd.
     pub(crate) fn maintenance_move_leader(
         self: &Arc<Self>,
         call: Call<'_>,
@@ -88,7 +88,7 @@ impl Member {
             member.catch_up().await?;
             let membership = member.members.get();
             target.map_or(Ok(()), |target| membership.may_downgrade(target))?;
-            // To cancel where there is nothing to cancel is no error in etcd.
+            // In etcd, canceling without a downgrade in progress is not an error.
             if action != DowngradeAction::Validate && target.is_some() != membership.downgrade.is_some() {
                 member.set_downgrade(target).await?;
             }
@@ -97,15 +97,15 @@ impl Member {
         })
     }
 
-    /// Even looking goes through the log, as in etcd.
+    /// Even listing alarms goes through the log, as in etcd.
     pub(crate) fn alarm(self: &Arc<Self>, call: Call<'_>, admitted: Admitted<AlarmRequest>) -> Outcome {
         self.propose(call, &admitted.caller, Operation::Alarm, &admitted.bytes)
     }
 
-    /// Local, as in etcd; unlike there, everything else goes on meanwhile.
+    /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
     pub(crate) fn defragment(self: &Arc<Self>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
-        match self.defragments.ask(call.id) {
-            Ok(()) => Outcome::Pending(Patience { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
+        match self.defragments.enqueue(call.id) {
+            Ok(()) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
             Err(status) => status.into(),
         }
     }
@@ -119,7 +119,7 @@ impl Member {
             if let Some(started) = hashing {
                 member.metrics.mvcc_hash_rev_duration_seconds.observe(started.elapsed().as_secs_f64());
             }
-            // Without a revision the hash is of the one that was current when the walk began.
+            // Without a requested revision, the hash is at the revision that was current when hashing started.
             let revision = current.max(response.hash_revision);
             let header = Some(ResponseHeader { revision, ..header });
             Ok(Frame::encode(&api::etcdserverpb::HashKvResponse { header, ..response }, &mut BytesMut::new()))
@@ -138,7 +138,7 @@ impl Member {
         })
     }
 
-    /// Walks the history on a thread of its own: the loop has other connections to serve.
+    /// Runs `work` on its own thread, so that the event loop stays responsive.
     fn in_background(
         self: &Arc<Self>,
         call: Call<'_>,
@@ -151,7 +151,7 @@ impl Member {
             member.completions.complete(id, response);
         });
         match spawned {
-            Ok(_) => Outcome::Pending(Patience { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
+            Ok(_) => Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
             Err(error) => {
                 Status::new(Code::ResourceExhausted, format!("etcdserver: no thread to hash on: {error}"))
                     .into()

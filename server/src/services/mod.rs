@@ -1,4 +1,5 @@
-//! What clients may ask. `admission` decodes and checks each request; the handlers leave the rest to what lies below.
+//! The gRPC services and HTTP endpoints. To add an RPC, start at the tables in `router.rs`. `admission` decodes,
+//! validates and authorizes each request before its handler runs.
 
 mod admission;
 mod auth;

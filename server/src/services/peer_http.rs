@@ -1,4 +1,5 @@
-//! What peers ask beside raft's messages. etcd's members tell answers apart by status and text, so both are etcd's.
+//! The HTTP endpoints for peers, other than raft messages. etcd recognizes responses by status and text, so both match
+//! etcd's.
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -6,7 +7,7 @@ use std::time::Instant;
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use front::grpc::{self, CallId, Metadata, Status};
-use front::http::{HttpAnswer, HttpRequest};
+use front::http::{HttpRequest, HttpResponse};
 use prost::Message;
 
 use super::http::plain_error;
@@ -17,14 +18,14 @@ use crate::tasks::{GRAVEN_HEADER, RevisionBody};
 
 const PROMOTE: &str = "/members/promote/";
 
-/// A refusal is an answer too.
-type Page = Result<HttpAnswer, HttpAnswer>;
+/// An error is an HTTP response too.
+type Page = Result<HttpResponse, HttpResponse>;
 
-/// The pages of a listener for peers.
+/// Handles the HTTP endpoints of a peer listener.
 pub struct PeerHttpHandler(Weak<Member>);
 
 impl PeerHttpHandler {
-    /// Does not keep the member alive, which holds the transport that holds this.
+    /// Keeps a weak reference, because the member owns the transport that owns this handler.
     pub fn new(member: &Arc<Member>) -> PeerHttpHandler {
         PeerHttpHandler(Arc::downgrade(member))
     }
@@ -41,7 +42,7 @@ impl peers::Pages for PeerHttpHandler {
     }
 }
 
-async fn response(member: Arc<Member>, request: HttpRequest) -> HttpAnswer {
+async fn response(member: Arc<Member>, request: HttpRequest) -> HttpResponse {
     let cluster = format!("{:x}", member.cluster_id);
     let (Ok(mut response) | Err(mut response)) = route(&member, &request).await;
     response.headers.push(("X-Etcd-Cluster-ID", cluster));
@@ -56,11 +57,11 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             response.headers.push((GRAVEN_HEADER, env!("CARGO_PKG_VERSION").to_owned()));
             Ok(response)
         }
-        ("GET", "/members") => Ok(HttpAnswer::json(members_to_json(&member.members.get().members))),
+        ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members.get().members))),
         ("GET", "/members/hashkv") => hash(member, request).await,
         ("GET", "/downgrade/enabled") => {
             member.catch_up().await.map_err(unavailable)?;
-            Ok(HttpAnswer::text(200, member.members.get().downgrade.is_some().to_string()))
+            Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
         ("POST", "/leases") => renew(member, request).await,
         ("POST", "/leases/internal") => time_to_live(member, request).await,
@@ -69,14 +70,14 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             known.map_or_else(|| unavailable(status), |(_, code, text)| plain_error(code, text))
         }),
         (_, "/version" | "/members" | "/members/hashkv" | "/downgrade/enabled") => {
-            Err(HttpAnswer::method_not_allowed())
+            Err(HttpResponse::method_not_allowed())
         }
         (_, "/leases" | "/leases/internal" | PROMOTE) => {
             let mut response = plain_error(405, "Method Not Allowed");
             response.headers.push(("Allow", "POST".to_owned()));
             Err(response)
         }
-        _ => Err(HttpAnswer::not_found()),
+        _ => Err(HttpResponse::not_found()),
     }
 }
 
@@ -84,7 +85,7 @@ async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
     let RevisionBody { revision } = serde_json::from_slice(&request.body).map_err(|_| bad_request())?;
     let rejected = |status: Status| plain_error(400, status.message.trim_start_matches("etcdserver: "));
     let page = member.local_hash(revision).await.map_err(rejected)?;
-    Ok(HttpAnswer::json(serde_json::to_string(&page).expect("numbers have a JSON form")))
+    Ok(HttpResponse::json(serde_json::to_string(&page).expect("numbers have a JSON form")))
 }
 
 async fn renew(member: &Member, request: &HttpRequest) -> Page {
@@ -115,38 +116,38 @@ async fn time_to_live(member: &Member, request: &HttpRequest) -> Page {
     Ok(protobuf(&LeaseInternalResponse { lease_time_to_live_response: Some(found) }))
 }
 
-async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpAnswer, Status> {
+async fn promote(member: &Member, request: &HttpRequest) -> Result<HttpResponse, Status> {
     let id = request.path[PROMOTE.len()..].parse().map_err(|_| grpc::MEMBER_NOT_FOUND)?;
-    let metadata = Metadata::of_http(request)?;
-    // The follower may have applied the caller's login first.
+    let metadata = Metadata::from_http(request)?;
+    // The follower may have applied the caller's login before this member.
     member.catch_up().await?;
-    let credentials = Credentials::new(&metadata, None, CallId::nobody().loop_id(), Instant::now());
+    let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), Instant::now());
     member
         .rights
         .admit(credentials, Access::Admin, &member.reader)
         .map_err(|failure| member.status_of(failure))?;
     let members = member.promote_as_leader(id).await.unwrap_or(Err(grpc::NOT_LEADER))?;
-    Ok(HttpAnswer::json(members_to_json(&members)))
+    Ok(HttpResponse::json(members_to_json(&members)))
 }
 
-fn protobuf(message: &impl Message) -> HttpAnswer {
-    HttpAnswer {
+fn protobuf(message: &impl Message) -> HttpResponse {
+    HttpResponse {
         content_type: "application/protobuf".into(),
         body: message.encode_to_vec().into(),
-        ..HttpAnswer::text(200, "")
+        ..HttpResponse::text(200, "")
     }
 }
 
-fn bad_request() -> HttpAnswer {
+fn bad_request() -> HttpResponse {
     plain_error(400, "error unmarshalling request")
 }
 
-/// Clients give up their lease on this, so only a confirmed leader says it.
-fn no_such_lease() -> HttpAnswer {
+/// Clients abandon their lease on this error, so only a confirmed leader returns it.
+fn no_such_lease() -> HttpResponse {
     plain_error(404, "lease not found")
 }
 
-/// Whoever asked tries again.
-fn unavailable(status: Status) -> HttpAnswer {
+/// The peer will retry.
+fn unavailable(status: Status) -> HttpResponse {
     plain_error(503, &status.message)
 }

@@ -1,11 +1,11 @@
-//! `/health`, `/livez`, `/readyz` and `/version` as etcd answers them.
+//! The endpoints `/health`, `/livez`, `/readyz` and `/version`, with etcd's responses.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb::AlarmType;
-use front::grpc::{CallId, Laps, Status};
-use front::http::{HttpAnswer, HttpOutcome, HttpRequest};
+use front::grpc::{CallId, CallTimer, Status};
+use front::http::{HttpOutcome, HttpRequest, HttpResponse};
 
 use crate::alarm::AlarmName;
 use crate::member::{Member, ReadCaller};
@@ -37,7 +37,7 @@ impl Check {
     }
 }
 
-/// The checks' series, before anybody has asked for one: a member that lets clients in has passed them all.
+/// Initializes the metrics of the checks. A member that serves clients has passed all of them.
 pub(super) fn begin(metrics: &Metrics) {
     for (kind, checks) in [("livez", LIVEZ), ("readyz", READYZ)] {
         for name in checks.iter().map(|check| check.name()) {
@@ -57,29 +57,29 @@ impl Member {
             "/version" => |member, _| member.http_version().into(),
             _ => match check_path(path) {
                 Some(_) => Self::http_checks,
-                None => return HttpAnswer::not_found().into(),
+                None => return HttpResponse::not_found().into(),
             },
         };
         if request.method != "GET" {
-            return HttpAnswer::method_not_allowed().into();
+            return HttpResponse::method_not_allowed().into();
         }
         response(self, request)
     }
 
-    pub(super) fn http_version(&self) -> HttpAnswer {
+    pub(super) fn http_version(&self) -> HttpResponse {
         let (membership, server) = (self.members.get(), &self.members.options().version);
         let cluster = membership.cluster_version.as_deref().unwrap_or("not_decided");
         let storage = membership.storage_version().unwrap_or_else(|| "unknown".to_owned());
         let body = serde_json::json!({ "etcdserver": server, "etcdcluster": cluster, "storage": storage });
-        // serde_json sorts by name, etcd has another order.
+        // serde_json sorts the keys, and etcd uses another order.
         let text = format!(
             r#"{{"etcdserver":{},"etcdcluster":{},"storage":{}}}"#,
             body["etcdserver"], body["etcdcluster"], body["storage"]
         );
-        HttpAnswer::json(text)
+        HttpResponse::json(text)
     }
 
-    /// `exclude` names alarms that do not count.
+    /// The query parameter `exclude` names alarms to ignore.
     fn http_health(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
         let excluded = request.query_values("exclude");
         let alarms = self.alarms.get();
@@ -107,7 +107,7 @@ impl Member {
     }
 
     fn http_checks(self: &Arc<Self>, request: &HttpRequest) -> HttpOutcome {
-        let Some(checks) = check_path(&request.path) else { return HttpAnswer::not_found().into() };
+        let Some(checks) = check_path(&request.path) else { return HttpResponse::not_found().into() };
         let whole = !request.path[1..].contains('/');
         let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
         let mut kept = checks.to_vec();
@@ -122,7 +122,7 @@ impl Member {
         if !kept.contains(&Check::LinearizableRead) {
             return self.run_checks(request.id, kind, &kept, Ok(()), verbose).into();
         }
-        // Where a disk hangs, etcd's agreement does as well, and this check is the one that fails.
+        // In etcd a hung disk blocks the ReadIndex request, so this is the check that fails.
         if let Err(reason) = self.log_disk.check() {
             return self.run_checks(request.id, kind, &kept, Err(reason), verbose).into();
         }
@@ -146,7 +146,7 @@ impl Member {
         checks: &[Check],
         read_index: Result<(), String>,
         verbose: bool,
-    ) -> HttpAnswer {
+    ) -> HttpResponse {
         let mut lines = String::new();
         let mut healthy = true;
         for check in checks {
@@ -173,48 +173,48 @@ impl Member {
             }
         }
         let (status, body) = match (healthy, verbose) {
-            // Go ends an error's text with a newline of its own.
+            // Go appends its own newline to an error text.
             (false, _) => (503, lines + "\n"),
             (true, true) => (200, lines + "ok\n"),
             (true, false) => (200, "ok\n".into()),
         };
-        let mut response = HttpAnswer::text(status, body);
+        let mut response = HttpResponse::text(status, body);
         response.headers.push(("X-Content-Type-Options", "nosniff".into()));
         response
     }
 
-    fn health(&self, result: Result<(), String>) -> HttpAnswer {
+    fn health(&self, result: Result<(), String>) -> HttpResponse {
         match result {
             Ok(()) => {
                 self.metrics.server_health_success.inc();
-                HttpAnswer::text(200, r#"{"health":"true","reason":""}"#)
+                HttpResponse::text(200, r#"{"health":"true","reason":""}"#)
             }
             Err(reason) => {
                 self.metrics.server_health_failures.inc();
                 tracing::warn!(reason, "serving /health false");
                 let reason = serde_json::Value::from(reason);
                 let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
-                let mut response = HttpAnswer::text(503, body);
+                let mut response = HttpResponse::text(503, body);
                 response.headers.push(("X-Content-Type-Options", "nosniff".into()));
                 response
             }
         }
     }
 
-    /// What etcd's probes do: read one key.
+    /// Reads one key, as etcd's probes do.
     fn check_read(&self, id: CallId) -> Result<(), String> {
         Operations { ranges: 1, ..Operations::default() }.report(&self.metrics);
         let caller = ReadCaller { id, kind: Some(Request::Range), received_at: Instant::now() };
         let read = || self.reader.view().get(b"health", 0).map(|_| ());
-        self.read(caller, &Laps::default(), &(), read)
+        self.read(caller, &CallTimer::default(), &(), read)
             .map_err(|error| self.status_of(error.into()).to_string())
     }
 
-    /// Runs `response` once a linearizable read may run, or with the reason why it may not.
+    /// Calls `response` when a linearizable read may run, or with the error of the ReadIndex request.
     fn after_read_index(
-        &self,
+        self: &Arc<Self>,
         id: CallId,
-        response: impl FnOnce(Result<(), Status>) -> HttpAnswer + 'static,
+        response: impl FnOnce(Result<(), Status>) -> HttpResponse + 'static,
     ) -> HttpOutcome {
         match self.wait_for_read_index(id) {
             None => response(Ok(())).into(),
@@ -225,7 +225,7 @@ impl Member {
     }
 }
 
-/// The checks behind a path: all of a kind, or one.
+/// The checks for a path: all of one kind, or a single one.
 fn check_path(path: &str) -> Option<&'static [Check]> {
     let (kind, one) = match path.strip_prefix('/')?.split_once('/') {
         Some((kind, one)) => (kind, Some(one)),

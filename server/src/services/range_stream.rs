@@ -1,11 +1,11 @@
 //! RangeStream: a range in chunks, all at one revision.
 //!
-//! Each chunk takes a view of its own, so that a client that reads slowly holds back no page of the store; if the
-//! revision is compacted meanwhile, the stream ends with that error. Chunk sizes are etcd's: 10 keys first, twice
-//! as many while a chunk is smaller than half of `--max-request-bytes`, half as many above twice that.
+//! Each chunk uses a new view, so a slow client does not pin pages of the store. If the revision is compacted
+//! meanwhile, the stream fails with that error. Chunk sizes are etcd's: 10 keys at first, doubled while a chunk is
+//! below half of `--max-request-bytes`, and halved above twice that size.
 //!
-//! With a sort target and no order the answer is that of Range, in ascending order of the target. All keys are gathered
-//! and sorted first, and what belongs to them is read chunk by chunk. (etcd sorts each chunk by itself, and loses keys.)
+//! With a sort target and no order, the result matches Range: ascending by the target. All keys are collected and
+//! sorted first, and their records are read chunk by chunk. (etcd sorts each chunk separately, and loses keys.)
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
 use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use front::grpc::{self, CallId, Frame, Patience, Status, StreamOut};
+use front::grpc::{self, CallId, Frame, Status, StreamOut, Timeout};
 use spans::Span;
 
 use super::admission::Handler;
@@ -36,7 +36,7 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// One call of RangeStream.
+/// One RangeStream call.
 pub(crate) struct RangeStream {
     member: Arc<Member>,
     id: CallId,
@@ -46,9 +46,9 @@ pub(crate) struct RangeStream {
 }
 
 enum State {
-    /// Nothing asked yet.
+    /// No request yet.
     Idle,
-    /// A linearizable read waits for its turn, until then.
+    /// Waiting for the read index, with a deadline and its error.
     Waiting(RangeRequest, Instant, Status),
     Sending(Cursor),
     Ended,
@@ -102,7 +102,7 @@ impl Handler<RangeRequest> for RangeStream {
                 self.state = State::Sending(Cursor::new(request));
                 self.advance(out);
             }
-            Some(Patience { limit, late }) => {
+            Some(Timeout { limit, late }) => {
                 let due = out.now() + limit;
                 out.wake_at(due);
                 self.state = State::Waiting(request, due, late);
@@ -123,7 +123,7 @@ impl Handler<RangeRequest> for RangeStream {
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>) {
         if matches!(self.state, State::Idle) {
-            // The client closed without asking anything.
+            // The client closed the stream without a request.
             out.finish(Status::new(grpc::Code::Internal, "unexpected EOF"));
         }
     }
@@ -136,20 +136,20 @@ impl Handler<RangeRequest> for RangeStream {
     }
 }
 
-/// Where the stream stands between two chunks.
+/// The position of the stream between two chunks.
 struct Cursor {
     request: RangeRequest,
-    /// Keys the client still wants.
+    /// The keys left of the client's limit.
     wanted: usize,
     chunk: usize,
     sent: i64,
-    /// Revision of the store and of the read, as of the first chunk.
+    /// The store's revision and the read revision, fixed by the first chunk.
     pinned: Option<(i64, i64)>,
-    /// What is left to send, unless that is in the order of the keys.
+    /// The remaining keys, if the result is not in key order.
     sorted: Option<SortedKeys>,
 }
 
-/// What the last chunk says of the whole range.
+/// The totals that the last chunk carries.
 struct End {
     more: bool,
     count: i64,
@@ -211,13 +211,13 @@ impl Cursor {
         Ok(Chunk { frame, last })
     }
 
-    /// Appends the next keys and moves on.
+    /// Appends the next keys and advances the cursor.
     fn append(&mut self, view: Contents<'_>, at: i64, out: &mut BytesMut) -> Result<Option<End>, Failure> {
         let range = KeyRange::from_etcd(self.request.key.clone(), self.request.range_end.clone());
         let chunk = self.chunk.min(self.wanted);
         let mut sent = 0;
         let mut more = false;
-        // Where the next chunk begins, or what is left uncounted.
+        // The start of the next chunk, or of the keys that remain to be counted.
         let mut next = Vec::new();
         let keys = view.range(&range, at);
         let mut keys = if self.request.keys_only { keys.heads_only() } else { keys };
@@ -250,7 +250,7 @@ impl Cursor {
         Ok(Some(End { more, count }))
     }
 
-    /// The same for keys that are not sent in their own order.
+    /// Like `append`, for a result that is not in key order.
     fn append_sorted(
         &mut self,
         view: Contents<'_>,
@@ -269,7 +269,7 @@ impl Cursor {
         Ok(end)
     }
 
-    /// The number of keys in the next chunk, after one of `size` bytes.
+    /// Adjusts the keys per chunk after a chunk of `size` bytes.
     fn resize(&mut self, size: usize, target_bytes: usize) {
         if size < target_bytes / 2 {
             self.chunk = self.chunk.saturating_mul(2);

@@ -1,5 +1,5 @@
-//! Streams that were opened with `require-leader` end when their member has had no leader for a while, so that their
-//! clients turn to another.
+//! Closes streams opened with `require-leader` when the member has had no leader for a while, so that their clients
+//! switch to another member.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

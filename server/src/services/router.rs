@@ -1,6 +1,5 @@
-//! Every RPC of a member, and where it goes.
+//! The tables of all RPCs: for each method its validation, its permission and its handler.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,9 +23,9 @@ use super::{lease, watch};
 use crate::auth::Access;
 use crate::config::HttpOptions;
 use crate::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
-use crate::member::{Continuation, Member, ParkedRead};
+use crate::member::Member;
 
-/// A member's services as the front end sees them.
+/// A member's services, as the front end calls them.
 #[derive(Clone)]
 pub struct Router {
     member: Arc<Member>,
@@ -34,13 +33,13 @@ pub struct Router {
 }
 
 impl Router {
-    /// Services over what they share.
+    /// Creates the services of a member.
     pub fn new(member: Arc<Member>, browsers: HttpOptions) -> Router {
         probes::begin(&member.metrics);
         Router { member, browsers: Arc::new(browsers) }
     }
 
-    /// What etcd's interceptors refuse before a handler sees the call.
+    /// The checks of etcd's gRPC interceptors.
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
         let for_learners = matches!(
@@ -97,7 +96,7 @@ impl Router {
         }
     }
 
-    /// A call that asks other services for what it does. They ask for the rights.
+    /// A lock or election call. Its inner requests are authorized individually.
     fn steps<M: Decode + 'static>(
         &self,
         admission: StreamAdmission,
@@ -226,13 +225,7 @@ impl Services for Router {
         }
     }
 
-    fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        if let Some(parked) = item.downcast_ref::<ParkedRead>() {
-            self.member.resume(parked);
-        } else if let Some(later) = item.downcast_ref::<Continuation>() {
-            later.resume(&self.member);
-        } else {
-            self.member.hub.on_post(id, item);
-        }
+    fn drain_posts(&self, id: LoopId) {
+        self.member.hub.drain_posts(id);
     }
 }

@@ -1,13 +1,14 @@
-//! Snapshot: the store as a file in etcd's format, cut into messages.
+//! The Snapshot RPC: streams the store to a client as a file in etcd's format. Snapshots for peers are in
+//! `crate::transport`.
 //!
 //! ```text
-//!   thread of its own                                            loop
-//!   view -> lengths -> file -> pieces, SHA-256 -> [a few] -> StreamOut -> client
+//!   producer thread                                                    event loop
+//!   view -> lengths -> file -> chunks, SHA-256 -> [bounded channel] -> StreamOut -> client
 //! ```
 //!
-//! The file is never anywhere as a whole: the thread goes through one view, which nobody waits for, as fast as the client
-//! takes what comes. Until it has, the view holds its pages. So a client that takes nothing for a minute is given up; a slow
-//! one never is.
+//! The file is never stored as a whole. A thread reads one view as fast as the client consumes the chunks, and the view
+//! pins its pages until then. So the stream is aborted if the client reads nothing for a minute; a slow client is never
+//! aborted.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -30,12 +31,11 @@ use crate::member::Member;
 
 /// Bytes of the file in each message, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Pieces that may wait for the loop.
 const MAX_QUEUED_CHUNKS: usize = 16;
-/// How often it is asked whether the client takes anything.
+/// How often progress is checked within the idle timeout.
 const IDLE_CHECKS: u32 = 6;
 
-/// One call of Snapshot.
+/// One Snapshot call.
 pub(crate) struct SnapshotStream {
     member: Arc<Member>,
     waker: StreamWaker,
@@ -44,9 +44,9 @@ pub(crate) struct SnapshotStream {
 
 struct Sending {
     chunks: Receiver<Chunk>,
-    /// Tells the thread, while that has nothing to send yet, that somebody still waits.
+    /// Shows the thread that the client is still there, before it has anything to send.
     _waiting: Arc<()>,
-    /// Bytes given to the client's connection, and how many of them it had taken when that last changed.
+    /// Bytes passed to the connection, bytes that the client has consumed, and when that count last changed.
     sent: usize,
     consumed: usize,
     changed: Instant,
@@ -79,7 +79,7 @@ impl SnapshotStream {
                 Err(error) => Status::new(Code::Internal, format!("etcdserver: {error}")),
             };
             member.metrics.disk_backend_snapshot_duration_seconds.observe(started.elapsed().as_secs_f64());
-            // Whoever has left needs no end.
+            // This fails only if the client has left.
             let _ = chunks.send_chunk(Chunk::End(end));
         };
         let spawned = thread::Builder::new().name("graven-snapshot".into()).spawn(work);
@@ -105,7 +105,7 @@ impl Handler<SnapshotRequest> for SnapshotStream {
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         let Some(sending) = &mut self.sending else { return };
         if let Some(end) = sending.advance(out) {
-            // The thread ends when it finds that nobody listens.
+            // The thread exits when its channel is closed.
             self.sending = None;
             out.finish(end);
         }
@@ -146,7 +146,7 @@ impl Sending {
     }
 }
 
-/// The thread's way to the loop.
+/// Sends chunks from the thread to the event loop.
 struct ChunkSender {
     out: SyncSender<Chunk>,
     waker: StreamWaker,
@@ -154,7 +154,7 @@ struct ChunkSender {
 }
 
 impl ChunkSender {
-    /// Waits as long as the client does not take what came before.
+    /// Blocks while the queue is full.
     fn send_chunk(&self, chunk: Chunk) -> io::Result<()> {
         self.out.send(chunk).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         self.waker.wake();
@@ -185,11 +185,11 @@ fn send(view: View, chunks: &ChunkSender) -> Result<(), snapshot::Error> {
     sent
 }
 
-/// Cuts the file into messages.
+/// Splits the file into messages.
 struct ChunkWriter<'s> {
     chunks: &'s ChunkSender,
     version: &'s str,
-    /// Bytes that no message had yet.
+    /// Bytes not sent yet.
     left: u64,
     chunk: Vec<u8>,
     hash: Sha256,
@@ -202,7 +202,7 @@ impl ChunkWriter<'_> {
         self.chunks.send_chunk(Chunk::Message(Frame::encode(&response, &mut BytesMut::new())))
     }
 
-    /// Whoever receives it compares what came with this.
+    /// Sends the SHA-256 of the file, which the receiver verifies.
     fn end(mut self) -> io::Result<()> {
         let hash = std::mem::take(&mut self.hash).finalize();
         self.send_chunk(hash.to_vec())
@@ -234,15 +234,15 @@ impl Write for ChunkWriter<'_> {
 mod tests {
     use std::time::Duration;
 
-    use front::testing::StreamEnd;
+    use front::testing::FakeStreamClient;
 
     use super::*;
 
-    /// A client that has room for one message, and what it is sent.
+    /// A client that buffers one message.
     struct Rig {
         out: SyncSender<Chunk>,
         sending: Sending,
-        client: StreamEnd,
+        client: FakeStreamClient,
         now: Instant,
     }
 
@@ -251,7 +251,7 @@ mod tests {
             let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
             let now = Instant::now();
             let sending = Sending { chunks, _waiting: Arc::default(), sent: 0, consumed: 0, changed: now };
-            Rig { out, sending, client: StreamEnd::new(1), now }
+            Rig { out, sending, client: FakeStreamClient::new(1), now }
         }
 
         fn make(&self) {

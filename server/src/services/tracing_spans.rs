@@ -1,4 +1,4 @@
-//! What requests are about, as etcd's traces say it. Asked only where a call's trace is followed.
+//! The span attributes of requests, as in etcd's traces. They are computed only for traced calls.
 
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{
@@ -9,14 +9,14 @@ use front::grpc::Metadata;
 use prost::Message;
 use spans::{Attributes, Span, Value};
 
-/// The handler of a call begins; `describe` says with what.
+/// Starts the handler's span if the call is traced.
 pub(super) fn begin(caller: &Metadata, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = caller.span() {
         span.begin_work(name, describe());
     }
 }
 
-/// The same for a stream that is about one thing.
+/// Like `begin`, for a stream with a single request.
 pub(super) fn begin_stream(span: Option<&Span>, name: &str, describe: impl FnOnce() -> Attributes) {
     if let Some(span) = span {
         span.begin_work(name, describe());
@@ -59,7 +59,7 @@ pub(super) fn lease(id: i64) -> Attributes {
     vec![("id", id.into())]
 }
 
-/// Of a transaction's bytes: what they hold is not kept in this form.
+/// Decodes the request again, because the flat `Txn` has another form.
 pub(super) fn txn(request: &[u8], read_only: bool) -> Attributes {
     let TxnRequest { compare, success, failure } = TxnRequest::decode(request).unwrap_or_default();
     let first_compared = compare.iter().map(|Compare { key, .. }| key).find(|key| !key.is_empty());

@@ -1,4 +1,4 @@
-//! The Watch service: each watcher that a stream creates is asked for by itself.
+//! The Watch service. Each watcher of a stream is authorized separately. `crate::watch` delivers the events.
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -9,7 +9,7 @@ use super::admission::{Handler, PermissionCheck};
 use crate::auth::Access;
 use crate::watch::WatchStream;
 
-/// Canceling a watcher and asking how far the stream has come touch nothing that was not granted before.
+/// Cancel and progress requests need no permission beyond that of the existing watchers.
 pub(super) fn access(request: &WatchRequest) -> Access<'_> {
     match &request.request_union {
         Some(RequestUnion::CreateRequest(create)) => Access::Watch(create),
@@ -18,7 +18,7 @@ pub(super) fn access(request: &WatchRequest) -> Access<'_> {
 }
 
 impl Handler<WatchRequest> for WatchStream {
-    /// Each watcher as if it were asked for now.
+    /// Authorizes each watcher again.
     fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
         let may = |range: &KeyRange| {
             let range_end = match &range.end {
@@ -37,13 +37,13 @@ impl Handler<WatchRequest> for WatchStream {
         WatchStream::request(self, request, out);
     }
 
-    /// The stream goes on: its other watchers have nothing to do with this one.
+    /// The stream stays open for its other watchers.
     fn denied(&mut self, why: Status, out: &mut StreamOut<'_>) {
         self.reject(why.to_string(), out);
     }
 
     fn half_closed(&mut self, _out: &mut StreamOut<'_>) {
-        // etcd goes on sending to a client that has nothing more to ask.
+        // etcd keeps sending after the client half-closes.
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {

@@ -1,4 +1,4 @@
-//! Clients, and a leader's errands for leases. They stand in for the services, which need sockets and a runtime.
+//! Simulated clients, and the leader's lease tasks. They replace the services, which need sockets and a runtime.
 
 use std::mem;
 use std::sync::mpsc::channel;
@@ -17,19 +17,19 @@ use super::world::{Event, World};
 use crate::apply::{Ticket, Waiter};
 use crate::lease::{CheckpointMode, Renewal};
 
-/// Seconds of the leases that nobody renews.
+/// The TTL in seconds of leases that are never renewed.
 const LONG_TTL: i64 = 25;
-/// The disks are looked at for one answer in so many, and for each that comes from a disk in trouble.
+/// Durability is audited for one in this many responses, and for every response from a host with a disk fault.
 const AUDIT_EVERY: u64 = 16;
 
-/// What is answered after a read index.
+/// A call that completes after a ReadIndex request.
 pub(super) enum ReadIndexCall {
     Read { key: Key, floor: i64 },
-    Renew { lease: i64, asked: Millis },
+    Renew { lease: i64, started_at: Millis },
 }
 
 impl World {
-    /// Now and then there are many requests at once, and now and then none for a while.
+    /// Issues requests, with occasional bursts and idle periods.
     pub(super) fn run_clients(&mut self) {
         let (running, is_idle) = (self.running(), self.rng.random_ratio(1, 25));
         if !running.is_empty() {
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// Deletes, and compacts all that it expects to be there then.
+    /// Deletes a key, and compacts up to the expected revision of that deletion.
     fn delete_and_compact(&mut self, member: u64) {
         let model = &self.oracle.model;
         let (key, revision) = (KEYS.max_by_key(|key| model.changed(*key)).unwrap(), model.revision());
@@ -83,11 +83,11 @@ impl World {
             45..48 => model.next_auth_step(key),
             48..62 => return self.renew(lease),
             62..74 => return self.watch(member),
-            74 => return self.process(member).shared.defragments.ask(front::testing::call(0)).unwrap(),
+            74 => return self.process(member).shared.defragments.enqueue(front::testing::call(0)).unwrap(),
             _ => {
                 let floor = self.oracle.acknowledged;
-                let asked = if self.rng.random_ratio(1, 3) { self.running() } else { vec![member] };
-                return asked
+                let targets = if self.rng.random_ratio(1, 3) { self.running() } else { vec![member] };
+                return targets
                     .into_iter()
                     .for_each(|member| self.read_index(member, ReadIndexCall::Read { key, floor }));
             }
@@ -108,11 +108,11 @@ impl World {
         }
     }
 
-    /// With a term, only while the member leads in it.
+    /// With a `term`, the proposal enters the log only if the member is leader in that term.
     pub(super) fn propose(&mut self, member: u64, request: Request, term: Option<u64>) {
         let id = self.oracle.next_id();
         let ((operation, proposal), call) = (request.encode(id), front::testing::call(id as u32));
-        self.oracle.ask(request);
+        self.oracle.submit(request);
         let process = self.process(member);
         let waiter =
             Waiter { ticket: Ticket::Call(call), kind: operation.kind(), since: process.shared.lessor.now() };
@@ -140,12 +140,12 @@ impl World {
         self.wake(member);
     }
 
-    /// At somebody who takes itself for the leader.
+    /// Renews the lease on a member that believes it is leader.
     fn renew(&mut self, lease: i64) {
         let mut members = self.running();
         members.retain(|member| self.process(*member).shared.lessor.is_primary());
         if let Some(member) = members.choose(&mut self.rng) {
-            self.read_index(*member, ReadIndexCall::Renew { lease, asked: self.oracle.now });
+            self.read_index(*member, ReadIndexCall::Renew { lease, started_at: self.oracle.now });
         }
     }
 
@@ -155,21 +155,21 @@ impl World {
                 let view = self.process(member).stepper.state().view();
                 self.oracle.read(key, floor, &view);
             }
-            ReadIndexCall::Renew { lease, asked } => {
+            ReadIndexCall::Renew { lease, started_at } => {
                 if let Renewal::Renewed(ttl) = self.process(member).shared.lessor.renew(lease) {
-                    self.oracle.promised(lease, ttl, asked);
+                    self.oracle.promised(lease, ttl, started_at);
                 }
             }
         }
     }
 
-    /// After a turn: what the member did, and what its clients are told.
+    /// After a step: passes what the member did, and its responses, to the oracle.
     pub(super) fn collect_outputs(&mut self, member: u64) {
         for seen in mem::take(&mut self.process(member).stepper.state().seen) {
             self.trace_line(format_args!("{member}: {seen:?}"));
             match seen {
                 Seen::Rejected(id, _) => self.end_call(member, id),
-                // It has no response.
+                // A lease checkpoint has no response.
                 Seen::Applied(_, Applied::Request(id))
                     if matches!(self.oracle.request(id), Request::Checkpoint { .. }) =>
                 {
@@ -180,13 +180,13 @@ impl World {
             }
             self.oracle.see(member, seen);
         }
-        for (call, respond) in front::testing::answers(&self.process(member).shared.loops) {
+        for (call, respond) in front::testing::take_completions(&self.process(member).shared.loops) {
             if let Some((&id, _)) = self.process(member).calls.iter().find(|(_, waits)| **waits == call) {
-                // Every response begins with its header.
+                // Every response starts with its header.
                 let header = respond
                     .ok()
                     .and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
-                let at = self.oracle.answered(id, header.map(|header| header.revision));
+                let at = self.oracle.check_response(id, header.map(|header| header.revision));
                 if id % AUDIT_EVERY == 0 || self.host(member).has_disk_fault() {
                     self.audit(at);
                 }

@@ -1,4 +1,4 @@
-//! The engine's file on a simulated disk: opened and checked at each start, and replaced by snapshots in etcd's format.
+//! The database on a fake disk. It is opened and checked at each start, and replaced by snapshots in etcd's format.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,20 +31,20 @@ pub(super) fn open(disk: &Disk) -> Result<Store> {
     Ok(store)
 }
 
-/// A snapshot on its way.
+/// A snapshot in transit.
 pub(super) struct Sent {
     head: SnapshotHead,
     database: Vec<u8>,
 }
 
-/// etcd does not tell where the history is.
+/// A snapshot from etcd does not state where its history is.
 pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Sent {
     let (head, saving) = transport::prepare(snapshot).unwrap();
     let head = if as_etcd { SnapshotHead { history: 0..0, ..head } } else { head };
     Sent { head, database: saving.write(Vec::new()).unwrap() }
 }
 
-/// `number` tells it from others that were received.
+/// `number` makes the file name unique.
 pub(super) fn receive(disk: &Disk, sent: &Sent, own: &Reader, number: u64) -> Result<Snapshot<Received>> {
     let name = format!("received-{number}");
     let mut store = open_file(disk, &name)?;

@@ -1,4 +1,4 @@
-//! What must be on the disks, whether or not a crash ever asks for it.
+//! Checks what must be durable, even if no crash happens.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use super::host::Host;
 use super::process::{Process, log_options};
 use super::world::World;
 
-/// What a member finds again at its next start, unless its disk has lost data.
+/// What a member must still have after a restart, unless its disk has lost data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DurableState {
-    /// In which it has voted or acknowledged entries.
+    /// The highest term in which it has voted or acknowledged entries.
     term: u64,
-    /// Of its last checkpoint.
+    /// The index of its last checkpoint.
     stored_index: u64,
 }
 
@@ -38,14 +38,14 @@ impl DurableState {
 }
 
 impl World {
-    /// A client hears of this entry: it must outlast a power cut of all members at this moment.
+    /// Checks that an acknowledged entry would survive a power cut of all members right now.
     pub(super) fn audit(&mut self, at: Position) {
         let holds = |id: &&u64| {
             self.hosts.get(id).is_none_or(|host| host.has_lost_data() || self.has_durably(host, at))
         };
         let has_quorum =
             |members: &Membership| 2 * members.voters.iter().filter(holds).count() > members.voters.len();
-        // An entry may be committed before the change in front of it is applied.
+        // An entry may be committed before the preceding membership change is applied.
         assert!(
             self.oracle.changed_at > at.index
                 || has_quorum(&self.oracle.membership)

@@ -1,4 +1,4 @@
-//! Faults strike. Data is lost on one member at a time, and only where the others are a quorum without it.
+//! Injects faults. Only one member at a time loses data, and only if the others have a quorum without it.
 
 use std::sync::atomic::Ordering;
 
@@ -11,12 +11,12 @@ use super::durability::DurableState;
 use super::plan::{Fault, Kind};
 use super::world::{Event, World};
 
-/// A follower's disk as it was when it began to lie.
+/// A follower's disk at the time when it started to ignore syncs.
 pub(super) struct DiskSnapshot {
     member: u64,
     disk: Disk,
     term: u64,
-    /// The last change of the membership.
+    /// The index of the last membership change.
     changed_at: u64,
 }
 
@@ -100,7 +100,8 @@ impl World {
         self.count(&format!("fault {kind:?}"));
     }
 
-    /// Nobody can notice a lost vote, or the loss of an entry that no quorum has without this member: those are spared.
+    /// Rolls a disk back, unless that would lose a vote or an entry that the quorum needs: raft cannot detect those
+    /// losses.
     pub(super) fn try_roll_back(&mut self, DiskSnapshot { member, disk, term, changed_at }: DiskSnapshot) {
         if !self.is_stable()
             || self.oracle.changed_at != changed_at

@@ -1,4 +1,4 @@
-//! A machine with its disk and clock, and the life of the member on it: starts, turns, ends.
+//! A simulated machine with its disk and clock, and the starts, steps and crashes of its member.
 
 use std::mem;
 use std::sync::Arc;
@@ -24,23 +24,23 @@ pub(super) struct Host {
     pub(super) is_forced: bool,
     pub(super) metrics: Arc<Metrics>,
     pub(super) process: Option<Process>,
-    /// How far its clock has jumped.
+    /// How far its clock has jumped, in milliseconds.
     pub(super) jumped: Arc<AtomicU64>,
     clock: Clock,
-    /// It neither starts nor takes a turn before.
+    /// It neither starts nor steps before this time.
     pub(super) busy_until: Millis,
-    /// For the disk, at the next start or snapshot.
+    /// A sync failure to arm at the next start or snapshot.
     pub(super) later_sync_failure: Option<u32>,
-    /// The ending of the files that were damaged, until it takes part again.
+    /// The suffix of the corrupted files, until the member has recovered.
     pub(super) corrupted: Option<&'static str>,
-    /// Its disk has lied about entries up to this one, until it has them again.
+    /// Its disk lost entries up to this index. Cleared when it has them again.
     pub(super) missing_index: Option<u64>,
     pub(super) durable: DurableState,
-    /// It had an identity before its disk was emptied; and how often it was refused for that.
+    /// Set if its disk was wiped: how often it has been rejected for that.
     pub(super) wiped_rejections: Option<u32>,
     /// The member that had its address before.
     pub(super) predecessor: u64,
-    /// Where its watcher goes on after a restart.
+    /// The revision at which its watcher resumes after a restart.
     watched: i64,
     has_turn: bool,
 }
@@ -54,7 +54,7 @@ impl Host {
         self.process.as_ref().map(|process| &process.stepper.status)
     }
 
-    /// Whether the disk has given a reason to stop.
+    /// Whether the disk has given the member a reason to stop.
     pub(super) fn has_disk_fault(&self) -> bool {
         let faults = self.disk.faults();
         faults.has_failed || faults.has_lied || faults.is_full
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    /// It has something to do; what else comes within a moment shares the turn.
+    /// Schedules a step. Events that arrive before it share that step.
     pub(super) fn wake(&mut self, id: u64) {
         let now = self.now;
         let host = self.host(id);
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// A member ends only for a reason that it was given. A full disk is none for one that runs.
+    /// A member may stop only because of an injected fault. A full disk must not stop a running member.
     pub(super) fn stopped(&mut self, id: u64, error: &anyhow::Error) {
         let host = self.host(id);
         let has_lied = host.disk.faults().has_lied;

@@ -1,20 +1,20 @@
-//! Whole clusters in one thread, with everything decided by one seed.
+//! Deterministic simulation of whole clusters in one thread, driven by one seed.
 //!
 //! ```text
-//!  clients, operator -> replication's turns -> Machine -> engine, lessor, rights, watch hub      production code
-//!                          |          |                     |
-//!                       network      wal -------------->  disk       faults strike here, and at clocks and processes
+//!  clients, operator -> replication driver -> Applier -> engine, lessor, auth, watch hub      production code
+//!                          |          |                    |
+//!                       network      wal ------------->  disk       faults are injected here, and in clocks and processes
 //! ```
 //!
-//! `oracle`, `durability` and `watcher` say what must hold at every moment, `phases` what must hold in the end. A run that fails is
-//! shrunk to fewer faults and printed as a command that repeats it with its trace. For a long search:
+//! `oracle`, `durability` and `watcher` check invariants at every step; `phases` checks the final state. A failing run
+//! is shrunk to fewer faults, and printed as a command that repeats it with a trace. For a long search:
 //!
 //! ```text
 //! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
 //! ```
 //!
-//! `GRAVEN_SIM_FIRST` is the first seed; `GRAVEN_SIM_SHRINK=0` leaves failures as they are; `GRAVEN_SIM_MUTANT`
-//! has `simulation::historical` look for one mutant only.
+//! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
+//! `simulation::historical` to one mutant.
 
 mod clients;
 mod database;
@@ -43,10 +43,10 @@ use plan::Case;
 use world::{Counts, World};
 
 const SEEDS: u64 = 12;
-/// Within so many seeds each mutant is found.
+/// Each mutant must be found within this many seeds.
 const MUTANT_SEEDS: u64 = 60;
 
-/// The world at its end, or what went wrong.
+/// Returns the final world, or the failure.
 fn run(case: Case) -> Result<World, String> {
     let mut world = World::new(case);
     let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.simulate())) else { return Ok(world) };
@@ -54,7 +54,7 @@ fn run(case: Case) -> Result<World, String> {
     Err(format!("at {} ms: {}", world.now, why.unwrap_or_default()))
 }
 
-/// Leaves out faults, many at a time and then fewer, as long as it still fails.
+/// Removes faults, in large groups and then smaller ones, as long as the case still fails.
 fn shrink(mut case: Case) -> Case {
     for width in [16, 4, 1] {
         for first in (0..u64::BITS).step_by(width) {
@@ -90,7 +90,7 @@ fn clusters_keep_their_promises() {
             match run(case) {
                 Ok(world) => {
                     let more =
-                        [("seconds", world.now / 1000), ("answers", world.oracle.answers), ("seeds", 1)];
+                        [("seconds", world.now / 1000), ("responses", world.oracle.responses), ("seeds", 1)];
                     for (what, count) in
                         more.map(|(what, count)| (what.to_owned(), count)).into_iter().chain(world.counts)
                     {
@@ -112,7 +112,7 @@ fn clusters_keep_their_promises() {
     if let Some(case) = failed.into_inner().unwrap().first() {
         panic!("{}", command(if number("GRAVEN_SIM_SHRINK", 1) == 1 { shrink(*case) } else { *case }));
     }
-    assert!(totals["answers"] > 100 * count, "the clusters do little");
+    assert!(totals["responses"] > 100 * count, "the clusters do little");
 }
 
 #[test]

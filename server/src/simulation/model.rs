@@ -1,4 +1,4 @@
-//! The store as it ought to be: maps and a full history, sharing no code with the server.
+//! The reference model of the store: maps and a full history, sharing no code with the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,16 +6,16 @@ use bytes::Bytes;
 
 use super::request::{GUEST, KEYS, Key, ROOT, Request};
 
-/// A put, or a deletion.
+/// A put, or a deletion if the value is `None`.
 pub(super) type Change = (Key, Option<Bytes>);
 
 #[derive(Default)]
 pub(super) struct Model {
-    /// From revision 2 on.
+    /// The changes of each revision, starting at 2.
     history: Vec<Vec<Change>>,
-    /// The revision of its last change, and its lease.
+    /// Each key's mod revision and lease.
     keys: BTreeMap<Key, (i64, i64)>,
-    /// With their times to live.
+    /// Each lease's TTL.
     pub(super) leases: BTreeMap<i64, i64>,
     pub(super) compacted: i64,
     users: BTreeSet<&'static str>,
@@ -47,7 +47,7 @@ impl Model {
         !self.is_auth_enabled || self.permitted.contains(&key) || self.permitted.contains(&(key - 1))
     }
 
-    /// What to ask for next, so that authentication goes on and off and the guest's rights come and go.
+    /// The next auth request, chosen so that authentication is toggled and the guest gains and loses permissions.
     pub(super) fn next_auth_step(&self, key: Key) -> Request {
         match [ROOT, GUEST].into_iter().find(|user| !self.with_role.contains(user)) {
             Some(user) if !self.users.contains(user) => Request::AddUser(user),
@@ -60,7 +60,7 @@ impl Model {
         }
     }
 
-    /// Whether it succeeds.
+    /// Returns whether the request succeeds.
     pub(super) fn apply(&mut self, request: Request) -> bool {
         match request {
             Request::Put { lease, .. } if lease != 0 && !self.leases.contains_key(&lease) => return false,

@@ -1,4 +1,4 @@
-//! Messages and snapshots on their way.
+//! The simulated network for messages and snapshots.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::world::{Event, World};
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// By sender and receiver: until when nothing gets through, and when the last message arrives.
+    /// By (sender, receiver): when a partition ends, and when the last message arrives.
     pub(super) cut_until: BTreeMap<(u64, u64), Millis>,
     arrival: BTreeMap<(u64, u64), Millis>,
 }
@@ -26,7 +26,7 @@ impl World {
         let to = self.listener_at(message.to);
         let is_down = self.hosts.get(&to).and_then(|host| host.status()).is_none();
         if is_down || self.is_cut(from, to) {
-            // A transport hears of a refused connection, and not always of a cut.
+            // A transport notices a refused connection, but not always a partition.
             if self.rng.random_ratio(1, if is_down { 2 } else { 20 }) && self.now > super::plan::FAULTS_START
             {
                 self.process(from).stepper.peers.unreachable(message.to);
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// Who listens at a member's address.
+    /// The member that now listens at this member's address.
     fn listener_at(&self, member: u64) -> u64 {
         self.hosts.values().find(|host| host.predecessor == member).map_or(member, |host| host.id)
     }

@@ -1,4 +1,4 @@
-//! The server's state machine, with a record of what it is told and what it shows.
+//! Wraps the state machine, and records its inputs and published states.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::cluster;
 pub(super) enum Applied {
     Nothing,
     Request(u64),
-    /// After a change.
+    /// The membership after a change.
     Members(Membership),
 }
 
@@ -38,13 +38,13 @@ pub(super) enum Seen {
 pub(super) struct Observed {
     pub(super) machine: Applier,
     pub(super) seen: Vec<Seen>,
-    /// As if scrubbing had found damage.
+    /// Acts as if scrubbing had found corruption in the log.
     pub(super) reports_log_corruption: bool,
     rights: Arc<Authorizer>,
     port: Port,
     disk: Disk,
     leads: bool,
-    /// What is applied during its write counts only once it is shown.
+    /// An entry applied during its log write counts only once it is published.
     unpublished: Vec<Seen>,
 }
 
@@ -95,7 +95,7 @@ impl Observed {
         }
     }
 
-    /// The keys that the gate would let the guest read.
+    /// The keys that the guest is authorized to read.
     fn readable(&self, view: &View) -> Vec<Key> {
         let may_read = |key: &Key| {
             let range = RangeRequest { key: vec![*key].into(), ..RangeRequest::default() };
@@ -105,7 +105,7 @@ impl Observed {
         KEYS.filter(may_read).collect()
     }
 
-    /// The members that clients are told of are those that raft counts.
+    /// Checks that the members listed to clients are raft's voters and learners.
     fn check_members(&self) {
         let listed = cluster::Membership::load(self.machine.store().contents()).unwrap().members;
         let ids = |learns| {
@@ -117,7 +117,7 @@ impl Observed {
 }
 
 impl Apply for Observed {
-    /// With the id of the request; none for a change of the membership.
+    /// The request id and its waiter; `None` for a membership change.
     type Ticket = Option<(u64, Waiter)>;
 
     fn last_applied(&self) -> Position {
@@ -131,7 +131,7 @@ impl Apply for Observed {
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>) {
         let id = self.request_id(&proposal).unwrap();
         let (caller, waiter) = ticket.flatten().unzip();
-        assert_eq!(caller.unwrap_or(id), id, "a caller is told of another's entry");
+        assert_eq!(caller.unwrap_or(id), id, "a caller got the response of another entry");
         self.unpublished.push(Seen::Applied(at, Applied::Request(id)));
         self.machine.apply_proposal(at, proposal, waiter);
     }
@@ -176,7 +176,7 @@ impl Apply for Observed {
         assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
         if self.leads && self.disk.fake.is_writing() {
             let voters = Membership::decode(&self.stored_conf_state()).unwrap().voters;
-            assert!(voters.len() > 1, "a sole voter answers while its log is being written");
+            assert!(voters.len() > 1, "a sole voter responds during its log write");
         }
         if !self.unpublished.is_empty() {
             self.seen.append(&mut self.unpublished);

@@ -1,4 +1,4 @@
-//! An operator who changes the membership: one goal after the other, each asked of any member until it is reached.
+//! A simulated operator who changes the membership: one goal at a time, retried on random members until it is reached.
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub(super) enum Goal {
     Promoted,
     Voter,
     Removed,
-    /// Asked for once.
+    /// Proposed only once.
     Updated,
 }
 
@@ -26,7 +26,7 @@ pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
 }
 
 impl World {
-    /// No change is under way, every member knows of the last one, and none lacks data.
+    /// No change is in progress, every member has applied the last one, and none has lost data.
     pub(super) fn is_stable(&self) -> bool {
         let knows = |status: &replication::Status| status.applied() >= self.oracle.changed_at;
         self.goals.is_empty()
@@ -83,11 +83,10 @@ impl World {
             }
         };
         let running = self.running();
-        if let Some(&asked) = running.get(self.rng.random_range(0..self.hosts.len())) {
+        if let Some(&target) = running.get(self.rng.random_range(0..self.hosts.len())) {
             let change = MembershipChange { id: u64::MAX - self.now, kind, member_id, context };
-            let _asked_again_if_refused =
-                self.process(asked).stepper.proposer.propose_membership(change, None);
-            self.wake(asked);
+            let _retried_if_rejected = self.process(target).stepper.proposer.propose_membership(change, None);
+            self.wake(target);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What must hold in every run. It sees what each member applies and answers, and panics at the first contradiction.
+//! The invariants of every run. The oracle sees what each member applies and responds, and panics at the first
+//! violation.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +11,13 @@ use super::observed::{Applied, Seen};
 use super::plan::Millis;
 use super::request::{KEYS, Key, Request};
 
-/// Seconds that a new leader may count beyond what the last one did: the distance of checkpoints, an election, rounding.
+/// The seconds that a new leader may add to a lease: the checkpoint interval, an election, and rounding.
 const LEASE_SLACK: i64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestState {
     Open,
-    /// Its caller was told that it is not applied.
+    /// The caller was informed that the request was not applied.
     Rejected(RejectReason),
     Applied {
         at: Position,
@@ -37,38 +38,38 @@ struct Chosen {
     what: Applied,
     revision: i64,
     digest: Option<u64>,
-    /// By the guest.
+    /// The keys that the guest may read.
     readable: Vec<Key>,
 }
 
 #[derive(Default)]
 struct Lease {
     promised_until: Millis,
-    /// When it was revoked, and whether for its age.
+    /// When it was revoked, and whether it had expired.
     ended: Option<(Millis, bool)>,
-    /// What a leader has counted, and recorded as far as it does.
+    /// The remaining TTL at the last checkpoint.
     seconds_left: Option<i64>,
 }
 
 #[derive(Default)]
 pub(super) struct Oracle {
     pub(super) model: Model,
-    /// By a clock that takes every jump of any member's.
+    /// Includes the clock jumps of all members.
     pub(super) now: Millis,
-    /// The id of each is its place, counted from 1.
-    asked: Vec<Submitted>,
+    /// A request's id is its position, starting at 1.
+    submitted: Vec<Submitted>,
     log: Vec<Chosen>,
     pub(super) membership: Membership,
     pub(super) former_membership: Membership,
-    /// Index of its last change.
+    /// The index of the last membership change.
     pub(super) changed_at: u64,
     pub(super) leaders: BTreeMap<u64, u64>,
     /// By voter and term.
     votes: BTreeMap<(u64, u64), u64>,
     leases: BTreeMap<i64, Lease>,
-    /// The newest revision that any client was told.
+    /// The highest revision in any response.
     pub(super) acknowledged: i64,
-    pub(super) answers: u64,
+    pub(super) responses: u64,
     pub(super) rejections: u64,
 }
 
@@ -78,15 +79,15 @@ impl Oracle {
     }
 
     pub(super) fn next_id(&self) -> u64 {
-        self.asked.len() as u64 + 1
+        self.submitted.len() as u64 + 1
     }
 
-    pub(super) fn ask(&mut self, request: Request) {
-        self.asked.push(Submitted { request, at: self.now, request_state: RequestState::Open });
+    pub(super) fn submit(&mut self, request: Request) {
+        self.submitted.push(Submitted { request, at: self.now, request_state: RequestState::Open });
     }
 
     pub(super) fn request(&self, id: u64) -> &Request {
-        &self.asked[id as usize - 1].request
+        &self.submitted[id as usize - 1].request
     }
 
     pub(super) fn see(&mut self, member: u64, seen: Seen) {
@@ -119,9 +120,9 @@ impl Oracle {
         }
     }
 
-    /// Nothing is applied twice, or after its caller was told that it is not.
+    /// A request is never applied twice, or after it was reported as rejected.
     fn resolve(&mut self, id: u64, request_state: RequestState) {
-        let before = std::mem::replace(&mut self.asked[id as usize - 1].request_state, request_state);
+        let before = std::mem::replace(&mut self.submitted[id as usize - 1].request_state, request_state);
         assert_eq!(before, RequestState::Open, "request {id} ends again: {request_state:?}");
     }
 
@@ -142,7 +143,7 @@ impl Oracle {
                 let succeeded = self.model.apply(request.clone());
                 self.resolve(*id, RequestState::Applied { at, succeeded, revision: self.model.revision() });
                 if succeeded {
-                    self.follow_leases(request, self.asked[*id as usize - 1].at);
+                    self.follow_leases(request, self.submitted[*id as usize - 1].at);
                 }
             }
         }
@@ -156,9 +157,9 @@ impl Oracle {
         });
     }
 
-    fn follow_leases(&mut self, request: Request, asked: Millis) {
+    fn follow_leases(&mut self, request: Request, started_at: Millis) {
         match request {
-            Request::Grant { lease, ttl } => self.promised(lease, ttl, asked),
+            Request::Grant { lease, ttl } => self.promised(lease, ttl, started_at),
             Request::Revoke(id) => self.leases.entry(id).or_default().ended = Some((self.now, false)),
             Request::Expire(id, _) => {
                 let lease = self.leases.entry(id).or_default();
@@ -178,45 +179,45 @@ impl Oracle {
         }
     }
 
-    /// A client that asked at this moment is told that its lease has so many seconds.
-    pub(super) fn promised(&mut self, id: i64, ttl: i64, asked: Millis) {
+    /// Records that a client, whose request started at `started_at`, was promised this TTL.
+    pub(super) fn promised(&mut self, id: i64, ttl: i64, started_at: Millis) {
         let lease = self.leases.entry(id).or_default();
-        lease.promised_until = lease.promised_until.max(asked + ttl as u64 * 1000);
+        lease.promised_until = lease.promised_until.max(started_at + ttl as u64 * 1000);
         if let Some((ended, expired)) = lease.ended {
             assert!(
-                ended >= if expired { lease.promised_until } else { asked },
+                ended >= if expired { lease.promised_until } else { started_at },
                 "lease {id} is back from the dead"
             );
         }
     }
 
-    /// The newest leader counts so many seconds for a lease that nobody renews.
+    /// Checks the current leader's remaining TTL of a lease that is never renewed.
     pub(super) fn counted(&self, id: i64, seconds: i64) {
         if let Some(before) = self.leases.get(&id).and_then(|lease| lease.seconds_left) {
             assert!(seconds <= before + LEASE_SLACK, "lease {id} had {before} s left, and has {seconds} s");
         }
     }
 
-    /// With the revision in its header, unless it is an error. Returns its entry.
-    pub(super) fn answered(&mut self, id: u64, reported: Option<i64>) -> Position {
-        let Submitted { request, request_state, .. } = &self.asked[id as usize - 1];
+    /// Checks a response, whose header revision is `None` for an error. Returns the position of its entry.
+    pub(super) fn check_response(&mut self, id: u64, reported: Option<i64>) -> Position {
+        let Submitted { request, request_state, .. } = &self.submitted[id as usize - 1];
         let RequestState::Applied { at, succeeded, revision } = *request_state else {
-            panic!("{request:?} is answered while {request_state:?}")
+            panic!("{request:?} gets a response while {request_state:?}")
         };
-        assert_eq!(reported, succeeded.then_some(revision), "the answer to {request:?}");
+        assert_eq!(reported, succeeded.then_some(revision), "the response to {request:?}");
         self.acknowledged = self.acknowledged.max(revision);
-        self.answers += 1;
+        self.responses += 1;
         at
     }
 
-    /// A linearizable read, which began when `floor` was acknowledged.
+    /// Checks a linearizable read that started after revision `floor` was acknowledged.
     pub(super) fn read(&mut self, key: Key, floor: i64, view: &View) {
         let (revision, name) = (view.revision(), [key]);
         assert!(revision >= floor, "stale read: revision {revision} after {floor} was acknowledged");
         let value = view.get(&name, revision).unwrap().map(|item| item.value().unwrap());
         assert_eq!(value, self.model.value_at(key, revision), "key {key} at revision {revision}");
         self.acknowledged = self.acknowledged.max(revision);
-        self.answers += 1;
+        self.responses += 1;
     }
 
     pub(super) fn sent(&mut self, message: &Message, is_recovering: bool) {

@@ -1,4 +1,4 @@
-//! The course of a run: calm, faults, convergence, and one last event whose outcome is certain in a sound cluster.
+//! The phases of a run: no faults, faults, convergence, and a final scenario with a known outcome.
 
 use bytes::Bytes;
 use rand::RngExt as _;
@@ -28,7 +28,7 @@ impl World {
                 faults.loses_write,
             ) = (None, None, None, false);
         }
-        // Until no delayed message is left.
+        // Let all delayed messages arrive.
         self.run_until(FAULTS_END + 5 * ELECTION);
         self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
         self.converge();
@@ -58,7 +58,7 @@ impl World {
         format!("{:?}, goals {:?}{}", self.oracle.membership, self.goals, members.collect::<String>())
     }
 
-    /// Everything is applied and watched everywhere, and nobody waits.
+    /// All members have applied and delivered everything, and no call is pending.
     fn is_quiescent(&mut self) -> bool {
         let (index, revision) = (self.oracle.last().index, self.oracle.model.revision());
         let Some(leader) = self.leader().filter(|_| self.is_stable()) else { return false };
@@ -75,7 +75,7 @@ impl World {
         })
     }
 
-    /// Leases run out, and then every member writes and reads.
+    /// Waits for the leases to expire, then writes and reads on every member.
     fn converge(&mut self) {
         self.within(60 * ELECTION, "convergence", |world| {
             world.oracle.model.leases.is_empty() && world.is_quiescent()
@@ -86,7 +86,7 @@ impl World {
                 world.write(member);
                 world.read_index(member, ReadIndexCall::Read { key: b'a', floor: world.oracle.acknowledged });
             }
-            world.within(20 * ELECTION, "answers", World::is_quiescent);
+            world.within(20 * ELECTION, "responses", World::is_quiescent);
             world.oracle.rejections == rejections
         });
         for member in self.running() {
@@ -120,12 +120,12 @@ impl World {
         host.disk.fake.remove_files(|_| true);
         host.durable = DurableState::default();
         (host.bootstrap, host.wiped_rejections) = (Bootstrap::Join, Some(0));
-        self.within(10 * ELECTION, "a refusal at each start", |world| {
+        self.within(10 * ELECTION, "a rejection at each start", |world| {
             world.host(member).wiped_rejections > Some(1)
         });
     }
 
-    /// A disk that has lied about its last syncs.
+    /// Simulates a disk that ignored its last syncs.
     fn roll_back(&mut self, member: u64) {
         self.count("end: rolled back");
         let copy = self.host(member).disk.durable_copy();
@@ -162,7 +162,7 @@ impl World {
         });
     }
 
-    /// More is written while a snapshot is on its way than is usually kept.
+    /// More entries are written during the snapshot transfer than the leader normally keeps.
     fn catch_up_under_load(&mut self, leader: u64, follower: u64) {
         self.count("end: caught up");
         let sent = |world: &World| world.counts.get("snapshots sent").copied().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! What a seed decides before a run begins: the cluster, its settings, and which faults strike when.
+//! What a seed determines before a run: the cluster, its settings, and the schedule of faults.
 
 use std::fmt;
 
@@ -11,16 +11,16 @@ pub(super) type Millis = u64;
 
 pub(super) const TICK: Millis = 100;
 pub(super) const ELECTION: Millis = 10 * TICK;
-/// Nothing may go wrong before this.
+/// No fault happens before this time.
 pub(super) const FAULTS_START: Millis = 5_000;
-/// Faults have ended by then.
+/// All faults have ended by this time.
 pub(super) const FAULTS_END: Millis = 110_000;
 
 /// One run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
     pub(super) seed: u64,
-    /// A bit for each of the seed's faults that strikes.
+    /// One bit for each of the seed's faults that is injected.
     pub(super) faults: u64,
     pub(super) mutant: Option<Mutant>,
 }
@@ -48,34 +48,34 @@ impl fmt::Display for Case {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Crash,
-    /// Of all members at once.
+    /// All members crash at once.
     PowerCut,
-    /// One of the next syncs fails, and the power with it.
+    /// One of the next syncs fails, and the member crashes.
     FailingDisk,
-    /// The same, counted from the next start or the next snapshot.
+    /// Like `FailingDisk`, counted from the next start or snapshot.
     FailingLater,
-    /// One of the next reads fails, or a write half-way.
+    /// One of the next reads fails, or a write fails halfway.
     FailingIo,
-    /// The disk confirms a write to the database that it never makes.
+    /// The disk acknowledges a database write and drops it.
     LostWrite,
-    /// The disk of a follower lies about all its syncs for a while, and then loses power.
+    /// A follower's disk ignores all syncs for a while, and then loses power.
     RollBack,
     FullDisk,
     SlowDisk,
     /// A flipped bit in the log or the database of a member that is down.
     BitFlip,
-    /// Scrubbing reports damage in the log of one that runs.
+    /// Scrubbing reports corruption in the log of a running member.
     LogCorruptionReported,
     Pause,
     ClockJump,
     FastTicks,
     Isolation,
-    /// Some links, each in one direction.
+    /// Some links are cut, each in one direction.
     Cuts,
-    /// Messages get lost, come twice, and overtake each other.
+    /// Messages are lost, duplicated and reordered.
     BadNetwork,
     MoveLeader,
-    /// The disk is gone, and a new member takes the address.
+    /// The disk is lost, and a new member takes over the address.
     Replacement,
     MemberChange,
 }
@@ -108,7 +108,7 @@ pub(super) struct Fault {
     pub(super) kind: Kind,
     pub(super) at: Millis,
     pub(super) lasts: Millis,
-    /// Decides whom it strikes, and how.
+    /// Determines the target and the details.
     pub(super) seed: u64,
 }
 
@@ -120,14 +120,14 @@ pub(super) struct Settings {
     pub(super) checkpoint_entries: u64,
     pub(super) catch_up_entries: u64,
     pub(super) applied_bytes_per_turn: u64,
-    /// Turns of upkeep that a checkpoint takes.
+    /// The maintenance iterations that a checkpoint takes.
     pub(super) checkpoint_turns: u32,
     pub(super) overlaps: bool,
-    /// Longest way of a message in a sound network.
+    /// The maximum message delay in a healthy network.
     pub(super) latency: Millis,
 }
 
-/// Each run has only some kinds of faults, so that these meet often.
+/// Each run uses only some kinds of faults, so that those often coincide.
 pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
     let mut rng = ChaCha8Rng::seed_from_u64(case.seed);
     let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];

@@ -1,4 +1,4 @@
-//! One start of a member: log, engine, state machine, lessor and watch hub, put together without sockets.
+//! One run of a member's process: log, engine, state machine, lessor and watch hub, without sockets.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Receiver;
@@ -27,19 +27,19 @@ use crate::lease::Lessor;
 use crate::maintenance::{CheckpointPolicy, DefragmentRequests, Maintainer, MaintainerParts};
 
 const CLUSTER: u64 = 0xc1;
-/// Proposals that wait at a member, and reads.
+/// The maximum number of pending proposals on a member, and of pending reads.
 const MAX_PENDING: usize = 48;
 
-/// What leaves a process.
+/// The outputs of a process.
 #[derive(Clone, Default)]
 pub(super) struct Port(Arc<Mutex<Outbox>>);
 
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) messages: Vec<Message>,
-    /// With receiver and term.
+    /// (receiver, term, snapshot).
     pub(super) snapshots: Vec<(u64, u64, Snapshot<View>)>,
-    /// The state machine has ended the process.
+    /// The reason, if the state machine has stopped the process.
     pub(super) stopped: Option<String>,
 }
 
@@ -70,13 +70,13 @@ impl Transport<View> for Port {
 pub(super) struct Process {
     pub(super) stepper: Stepper<Observed>,
     pub(super) shared: Shared,
-    /// Proposals that wait for their answers, by id.
+    /// Pending proposals by id.
     pub(super) calls: BTreeMap<u64, front::grpc::CallId>,
-    /// What waits for a read index.
+    /// Calls that wait for a read index.
     pub(super) read_calls: Vec<(ReadIndexCall, Receiver<Result<u64, RejectReason>>)>,
 }
 
-/// What the state machine has in common with clients and errands.
+/// The components that the state machine shares with clients and tasks.
 pub(super) struct Shared {
     pub(super) port: Port,
     pub(super) loops: Prepared,

@@ -1,4 +1,4 @@
-//! What clients and errands ask for, as the model reads it and as the log has it.
+//! The requests of clients and tasks, in the model's form and as log entries.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use crate::kv::{Header, Operation, Proposal};
 pub(super) type Key = u8;
 
 pub(super) const KEYS: Range<Key> = b'a'..b'g';
-/// Users, each with a role of its name.
+/// The users. Each has a role of the same name.
 pub(super) const ROOT: &str = "root";
 pub(super) const GUEST: &str = "guest";
 
@@ -24,19 +24,19 @@ pub(super) enum Request {
         value: Bytes,
         lease: i64,
     },
-    /// By the guest.
+    /// A put by the guest.
     GuestPut {
         key: Key,
         value: Bytes,
     },
     Delete(Key),
-    /// If `key` was last changed at `revision`: puts it and deletes the next one.
+    /// If `key` has mod revision `revision`, puts it and deletes the next key.
     Swap {
         key: Key,
         revision: i64,
         value: Bytes,
     },
-    /// Puts `key`, and reads it as it was at `revision`.
+    /// Puts `key`, and reads it at `revision`.
     PutAndReadOld {
         key: Key,
         revision: i64,
@@ -48,9 +48,9 @@ pub(super) enum Request {
         ttl: i64,
     },
     Revoke(i64),
-    /// The leader of this term has found its time up.
+    /// The leader of this term found the lease expired.
     Expire(i64, u64),
-    /// `left`: the seconds that the leader counted then, for leases that nobody renews.
+    /// `left` has the leader's remaining TTLs of the leases that are never renewed.
     Checkpoint {
         checkpoints: Vec<pb::LeaseCheckpoint>,
         left: Vec<(i64, i64)>,
@@ -59,7 +59,7 @@ pub(super) enum Request {
     AddUser(&'static str),
     AddGuestRole,
     GrantRole(&'static str),
-    /// The guest may use this key and the next one.
+    /// Lets the guest use this key and the next one.
     GrantPermission(Key),
     RevokePermission(Key),
     EnableAuth,

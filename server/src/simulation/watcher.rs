@@ -1,5 +1,5 @@
-//! A client that watches keys through a member's hub. It must see every revision once, whole and in order, or be told
-//! that history was compacted; and no progress notification may be ahead of the events.
+//! A watch client on a member's hub. It must receive every revision once, complete and in order, or learn that history
+//! was compacted. No progress notification may be ahead of the events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use api::etcdserverpb::{
 use api::mvccpb::Event;
 use bytes::Bytes;
 use engine::Reader;
-use front::loops::{LoopId, Loops, Prepared};
-use front::testing::StreamEnd;
+use front::loops::{LoopId, Loops};
+use front::testing::FakeStreamClient;
 use prost::Message as _;
 
 use super::model::{Change, Model};
@@ -24,15 +24,14 @@ use crate::member::HubSink;
 use crate::watch::{Hub, WatchOptions, WatchStream};
 
 pub(super) struct Watcher {
-    stream: Option<(WatchStream, StreamEnd)>,
+    stream: Option<(WatchStream, FakeStreamClient)>,
     hub: Arc<Hub>,
-    loops: Prepared,
     clock: Clock,
     first_key: Key,
     filter: Option<FilterType>,
-    /// It has seen all that it wants before this revision.
+    /// It has received all its events before this revision.
     pub(super) next: i64,
-    /// It reads nothing.
+    /// It does not read its stream.
     pub(super) is_stalled: bool,
 }
 
@@ -42,14 +41,14 @@ impl Watcher {
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(1), fragment_bytes: 1 << 20 };
         let hub = Arc::new(Hub::new(reader, loops.inbox(), header, options));
-        Watcher { stream: None, hub, loops, clock, first_key: 0, filter: None, next: 0, is_stalled: false }
+        Watcher { stream: None, hub, clock, first_key: 0, filter: None, next: 0, is_stalled: false }
     }
 
     pub(super) fn sink(&self) -> Box<dyn EventSink> {
         Box::new(HubSink(Arc::clone(&self.hub)))
     }
 
-    /// What it asks for changes with the revision.
+    /// The key range and the filter vary with the revision.
     pub(super) fn watch_from(&mut self, revision: i64) {
         self.next = revision.max(2);
         (self.first_key, self.filter) = match revision % 6 {
@@ -58,7 +57,7 @@ impl Watcher {
             3 => (KEYS.start + 3, None),
             _ => (KEYS.start, None),
         };
-        let end = StreamEnd::new(256);
+        let end = FakeStreamClient::new(256);
         self.stream = Some((self.hub.open(end.waker()), end));
         let create = WatchCreateRequest {
             key: vec![self.first_key].into(),
@@ -89,16 +88,16 @@ impl Watcher {
         model.changes_at(revision).iter().filter(is_wanted).cloned().collect()
     }
 
-    /// The next revision that has, or may come to have, something for it.
+    /// The next revision that has, or may get, an event for this watcher.
     pub(super) fn due(&self, model: &Model) -> i64 {
         let mut made = self.next..=model.revision();
         let found = made.find(|revision| !self.wanted_at(*revision, model).is_empty());
         found.unwrap_or(self.next.max(model.revision() + 1))
     }
 
-    /// Does what the loop would, and checks what the client reads.
+    /// Runs the event loop's part, and checks what the client reads.
     pub(super) fn run(&mut self, model: &Model) {
-        front::testing::posts(&self.loops).into_iter().for_each(|post| self.hub.on_post(LoopId(0), post));
+        self.hub.drain_posts(LoopId(0));
         let (stream, end) = self.stream.as_mut().expect("opened at the start");
         if !self.is_stalled {
             end.drain();
@@ -141,7 +140,7 @@ impl Watcher {
     }
 }
 
-/// An event tells what its key was before, unless that is compacted, and whether the key is new.
+/// Checks an event's previous value, unless that is compacted, and whether it creates the key.
 fn check_prev_kv(event: &Event, model: &Model) {
     let (revision, (key, value)) = (revision_of(event), change_of(event));
     let (reported, before) =

@@ -1,4 +1,4 @@
-//! Simulated time, and everything that happens in it.
+//! Simulated time and its event queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -36,21 +36,21 @@ pub(super) struct World {
     pub(super) settings: Settings,
     pub(super) rng: ChaCha8Rng,
     pub(super) now: Millis,
-    /// The same, for the members' clocks.
+    /// `now`, shared with the members' clocks.
     pub(super) time: Arc<AtomicU64>,
-    /// By time, then in the order of their making.
+    /// Ordered by time, then by creation.
     events: BTreeMap<(Millis, u64), Event>,
     made: u64,
     pub(super) hosts: BTreeMap<u64, Host>,
     pub(super) last_member: u64,
     pub(super) metrics: Arc<Metrics>,
     pub(super) network: Network,
-    /// Who suffers from what until when.
+    /// (member, fault, end time) for ongoing faults.
     pub(super) lasting: Vec<(u64, Kind, Millis)>,
     pub(super) goals: VecDeque<(u64, Goal)>,
     pub(super) oracle: Oracle,
     pub(super) counts: Counts,
-    /// A hash of when which event happened, and how far the log was.
+    /// A hash of each event's time and number, and of the log's length then.
     pub(super) trace: u64,
     pub(super) is_verbose: bool,
 }
@@ -90,7 +90,7 @@ impl World {
         self.events.insert((self.now + wait, self.made), event);
     }
 
-    /// Everything before this moment.
+    /// Runs all events before `end`.
     pub(super) fn run_until(&mut self, end: Millis) {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 < end) {
             let ((now, number), event) = next.remove_entry();
@@ -136,7 +136,7 @@ impl World {
         self.hosts.values().filter(|host| host.process.is_some()).map(|host| host.id).collect()
     }
 
-    /// Of the newest term that has one.
+    /// The leader of the highest term that has one.
     pub(super) fn leader(&self) -> Option<u64> {
         let leaders = self.hosts.values().filter_map(Host::status).filter(|status| status.is_leader());
         leaders.max_by_key(|status| status.term()).map(replication::Status::member_id)

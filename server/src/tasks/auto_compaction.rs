@@ -1,4 +1,5 @@
-//! Automatic compaction as a member does it: the rules say when and up to where, and it goes through the log like any other.
+//! Runs auto-compaction. `crate::compaction` picks the time and the revision, and the request goes through the log like
+//! a client's.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,10 @@ use crate::config::AutoCompaction;
 use crate::kv::{Operation, Proposal};
 use crate::member::Member;
 
-/// How often it is looked whether a compaction has ended.
+/// How often to check whether a compaction in flight has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// There is nothing to do for longer than anybody waits.
+/// The delay to return when auto-compaction is off.
 const IDLE: Duration = Duration::from_secs(3600);
 
 pub(super) struct AutoCompactor(Option<Compactor>);
@@ -24,7 +25,7 @@ impl AutoCompactor {
         AutoCompactor(Compactor::new(retention, now, member.reader.view().revision()))
     }
 
-    /// Compacts if it is time, and says how long there is nothing to do.
+    /// Proposes a compaction if one is due, and returns the time until the next check.
     pub(super) fn tick(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader.view().revision();

@@ -1,5 +1,5 @@
-//! etcd's three corruption checks: members compare hashes of their histories at a start, periodically, and after
-//! compactions. `crate::cluster` says whom a difference accuses.
+//! etcd's three corruption checks: members compare hashes of their histories at startup, periodically, and after
+//! compactions. `crate::cluster` decides which member is corrupt.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,29 +20,29 @@ pub enum StartupCheckError {
     /// Its history differs from a peer's.
     #[error("{0:x} found data inconsistency with peers")]
     Inconsistent(u64),
-    /// It could not hash its own.
+    /// It could not hash its own history.
     #[error("{0:x} failed to fetch hash ({1})")]
     NoHash(u64, Status),
-    /// It reports an older version than its cluster has.
+    /// Its version is lower than the cluster version.
     #[error(
         "invalid downgrade; server version is lower than determined cluster version (--reported-version is {server}, the cluster has {cluster})"
     )]
     Version {
-        /// What it reports.
+        /// The member's version.
         server: String,
         /// The cluster version.
         cluster: String,
     },
 }
 
-/// The request for `/members/hashkv`, and the header of its answer.
+/// The request body of `/members/hashkv`, and the header of its response.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RevisionBody {
     pub(crate) revision: i64,
 }
 
-/// The answer of `/members/hashkv`. etcd leaves out what is zero.
+/// The response body of `/members/hashkv`. etcd omits zero values.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HashKvBody {
     header: RevisionBody,
@@ -66,7 +66,7 @@ impl HashKvBody {
 }
 
 impl Member {
-    /// Hashes the history up to a revision (0: the newest), on another thread.
+    /// Hashes the history up to `revision` (0 for the current one) on a blocking thread.
     pub(crate) async fn local_hash(self: &Arc<Self>, revision: i64) -> Result<HashKvBody, Status> {
         let member = Arc::clone(self);
         let hashing = tokio::task::spawn_blocking(move || {
@@ -99,7 +99,8 @@ impl Member {
         hashes.collect()
     }
 
-    /// Its own hash at its newest revision, and the peers' at that one. They may take `timeout` longer than it did.
+    /// Returns the local hash at the current revision, and the peers' hashes at that revision. Peers get `timeout` more
+    /// than the local hash took.
     async fn newest_hashes(
         self: &Arc<Self>,
         timeout: Duration,
@@ -112,8 +113,8 @@ impl Member {
         ))
     }
 
-    /// The feature gate `InitialCorruptCheck`. Blocks until all peers have answered or their time is up, and returns whether any
-    /// had a hash to compare with.
+    /// The feature gate `InitialCorruptCheck`. Blocks until all peers respond or time out, and returns whether any hash
+    /// was comparable.
     pub fn check_initial_hashes(self: &Arc<Self>, timeout: Duration) -> Result<bool, StartupCheckError> {
         tracing::info!("starting initial corruption check");
         let member = Arc::clone(self);
@@ -126,7 +127,7 @@ impl Member {
         let agreeing = peers.iter().flatten().filter(agrees).count();
         if let Some(peer) = peers.iter().flatten().find(|peer| peer.contradicts(&own)) {
             tracing::warn!(?own, ?peer, "found different hash values from remote peer");
-            // With a majority on this side, the peer is the odd one.
+            // If the majority agrees with this member, the peer is the corrupt one.
             let has_majority = 2 * (1 + agreeing) > 1 + peers.len();
             return if has_majority {
                 Ok(true)
@@ -166,7 +167,7 @@ impl Member {
         Ok(())
     }
 
-    /// The feature gate `CompactHashCheck`. A compaction that all agree on vouches for those before it.
+    /// The feature gate `CompactHashCheck`. If all members agree on a compaction, earlier ones need no check.
     pub(super) async fn monitor_compaction_hashes(&self) {
         let mut verified_revision = 0;
         loop {
@@ -195,7 +196,7 @@ impl Member {
         }
     }
 
-    /// If it fails, the next round finds the difference again.
+    /// If this fails, the next check finds the mismatch again.
     async fn raise_corrupt(&self, member_id: u64) {
         let request = AlarmRequest {
             action: AlarmAction::Activate as i32,

@@ -4,13 +4,13 @@ use super::versions::PeerKinds;
 use crate::lease::{CheckpointMode, checkpoint_interval};
 use crate::member::Member;
 
-/// Most checkpoints in one entry, as in etcd.
+/// The maximum number of checkpoints in one entry, as in etcd.
 const MAX_CHECKPOINTS: usize = 1000;
-/// More than one of them takes there.
+/// An upper bound of one checkpoint's encoded size.
 const CHECKPOINT_BYTES: usize = 32;
 
 impl Member {
-    /// While it leads, records what is left of leases.
+    /// On the leader, proposes checkpoints of the remaining TTLs.
     pub(super) async fn checkpoint_leases(&self, peer_kinds: &PeerKinds) {
         let batch_size = (self.limits.max_request_bytes / CHECKPOINT_BYTES).clamp(1, MAX_CHECKPOINTS);
         let (mut last, mut before) = (self.lessor.now(), None);
@@ -25,7 +25,7 @@ impl Member {
             }
             (last, before) = (now, Some(wanted));
             for ids in self.lessor.outdated(wanted).chunks(batch_size) {
-                // Renewals clear checkpoints on this thread, so theirs come behind these in the log.
+                // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
                 let outcome = self.checkpoint(self.lessor.begin_checkpoints(ids, wanted), term).await;
                 self.lessor.end_checkpoints(ids);
                 if let Err(status) = outcome {
@@ -36,7 +36,7 @@ impl Member {
         }
     }
 
-    /// `None` while it is not known what a peer is. One that has never started may turn out to be etcd's.
+    /// `None` while a peer's implementation is unknown. A peer that has never started may turn out to be etcd.
     fn checkpoints_wanted(&self, peer_kinds: &PeerKinds) -> Option<CheckpointMode> {
         if self.members.options().lease_checkpoint_gate {
             return Some(CheckpointMode::Kept);

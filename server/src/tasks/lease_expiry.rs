@@ -1,5 +1,8 @@
-//! What a member owes the cluster unasked: it says when it is full, and while it leads has expired leases revoked and
-//! history compacted. What has to wait for peers is in `cluster_thread`.
+//! Lease expiry: the leader finds expired leases and proposes their revocation.
+//!
+//! A lease expires when its TTL has passed on the leader's clock since the last renewal (`lease/deadlines.rs`). A new
+//! leader restarts the TTL, or continues from a lease checkpoint. The keys are deleted when the revocation is applied,
+//! which `etcd_debugging_server_lease_expired_total` counts.
 
 use std::time::Duration;
 
@@ -12,7 +15,6 @@ use crate::kv::{Operation, Proposal};
 use crate::lease::ExpiredLease;
 use crate::member::Member;
 
-/// How often leases are looked at.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(member: &Member, mut compactions: AutoCompactor) {
@@ -34,8 +36,7 @@ pub(super) fn run(member: &Member, mut compactions: AutoCompactor) {
     }
 }
 
-/// As a client would, but only while this member still leads in the same term: whoever leads after it gives every
-/// lease time again.
+/// Proposes an ordinary revocation, but only in the term that detected the expiry: the next leader extends every lease.
 fn revoke(member: &Member, expired: ExpiredLease) {
     let operation = Operation::LeaseRevoke;
     let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();

@@ -1,4 +1,11 @@
-//! The thread of a member's tasks, and those among them that run as long as the member does.
+//! A member's background tasks, on two threads.
+//!
+//! - `graven-leases` revokes expired leases (`lease_expiry`). The same loop drives `auto_compaction`, the NOSPACE alarm
+//!   and token cleanup.
+//!
+//! - `graven-cluster` runs the tasks that wait for peers: `publish`, `versions`, `lease_checkpoint`,
+//!   `corruption_check`, leader-loss detection, and the futures that requests spawn through
+//!   [`Peering`](crate::member::Peering).
 
 mod auto_compaction;
 mod corruption_check;
@@ -24,7 +31,7 @@ pub use corruption_check::StartupCheckError;
 pub(crate) use versions::GRAVEN_HEADER;
 use versions::PeerKinds;
 
-/// The running errands; they end when this is dropped.
+/// The running background tasks. Dropping this stops them.
 pub struct BackgroundTasks {
     lessor: Arc<Lessor>,
     thread: Option<JoinHandle<()>>,
@@ -32,7 +39,7 @@ pub struct BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// Starts the threads that do them.
+    /// Starts both threads.
     pub fn start(
         member: Arc<Member>,
         attributes: Attributes,
@@ -41,7 +48,7 @@ impl BackgroundTasks {
         let lessor = Arc::clone(&member.lessor);
         let compactions = AutoCompactor::new(&member, retention, lessor.now());
         let cluster_thread = ClusterThread::start(Arc::clone(&member), attributes)?;
-        let thread = thread::Builder::new().name("graven-errands".into()).spawn(move || {
+        let thread = thread::Builder::new().name("graven-leases".into()).spawn(move || {
             lease_expiry::run(&member, compactions);
         })?;
         Ok(BackgroundTasks { lessor, thread: Some(thread), _cluster_thread: cluster_thread })
@@ -52,13 +59,13 @@ impl Drop for BackgroundTasks {
     fn drop(&mut self) {
         self.lessor.close();
         if let Some(thread) = self.thread.take() {
-            // A panic there has been reported by the thread itself.
+            // The thread has already reported its panic.
             let _ = thread.join();
         }
     }
 }
 
-/// The running thread; all tasks end when this is dropped.
+/// The thread `graven-cluster`. Dropping this cancels all its tasks.
 struct ClusterThread(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl ClusterThread {
@@ -79,7 +86,7 @@ impl ClusterThread {
                     _ = stopped => {}
                 }
             });
-            // A hash may take minutes, and nobody wants it any more.
+            // Do not wait for a hash, which may take minutes.
             runtime.shutdown_background();
         })?;
         Ok(ClusterThread(Some((stop, thread))))
@@ -106,14 +113,14 @@ impl Drop for ClusterThread {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
-            // A panic there has been reported by the thread itself.
+            // The panic hook has already reported a panic.
             let _ = thread.join();
         }
     }
 }
 
 impl Member {
-    /// Waits for the next round of a leader's periodic duty: for ever if `interval` is zero.
+    /// Waits for the next `interval` at which this member is leader. Waits forever if `interval` is zero.
     async fn next_leader_tick(&self, interval: Duration) {
         if interval.is_zero() {
             return std::future::pending().await;

@@ -8,21 +8,21 @@ use crate::kv::Operation;
 use crate::member::Member;
 
 impl Member {
-    /// Tells the cluster its name and client URLs, unless they are known.
+    /// Publishes the member's name and client URLs, unless the cluster already has them.
     pub(super) async fn publish(&self, attributes: Attributes) {
         let request = ClusterMemberAttrSetRequest {
             member_id: self.member_id,
             member_attributes: Some(attributes.clone()),
         };
-        let is_it = |known: &MemberRecord| {
+        let is_match = |known: &MemberRecord| {
             known.name == attributes.name && known.client_urls == attributes.client_urls
         };
-        let is_known = || self.members.get().member(self.member_id).is_some_and(is_it);
+        let is_known = || self.members.get().member(self.member_id).is_some_and(is_match);
         let mut leadership = self.peering.notices.leadership();
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
             let attempt = async {
-                // The rest of the log may have others, from an earlier start.
+                // Unapplied entries may contain other attributes, from an earlier run.
                 self.catch_up().await?;
                 if is_known() {
                     Ok(())
@@ -40,8 +40,8 @@ impl Member {
         }
     }
 
-    /// `--learner-auto-promote`. A learner that can serve a linearizable read within an election timeout has caught up,
-    /// so it needs nobody's word for that, and no user's token.
+    /// `--learner-auto-promote`. A learner that completes a linearizable read within an election timeout has caught up,
+    /// so it needs neither the leader's check nor a user's token.
     pub(super) async fn promote_itself(&self) {
         let options = self.members.options();
         let is_learner = || self.members.get().member(self.member_id).is_some_and(|own| own.is_learner);

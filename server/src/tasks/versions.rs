@@ -1,4 +1,4 @@
-//! The leader asks all members for their versions, settles the cluster's, and ends a downgrade that is complete.
+//! The leader polls the members' versions, sets the cluster version, and ends a completed downgrade.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,16 +14,16 @@ use crate::cluster::Version;
 use crate::kv::Operation;
 use crate::member::Member;
 
-/// The header by which `/version` tells peers that a member is Graven's.
+/// The header of `/version` that identifies a Graven member to its peers.
 pub(crate) const GRAVEN_HEADER: &str = "X-Graven-Version";
 
-/// How often the members are asked, as in etcd.
+/// The polling interval, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// The same while the cluster has no version of its members' yet.
+/// The polling interval until the cluster version is decided.
 const UNDECIDED_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Which peers were Graven's when they last answered.
+/// Whether each peer was Graven or etcd in its last response.
 #[derive(Default)]
 pub(super) struct PeerKinds(RefCell<BTreeMap<u64, bool>>);
 
@@ -34,7 +34,7 @@ impl PeerKinds {
 }
 
 impl Member {
-    /// Refuses a member that reports an older version than its cluster has.
+    /// Fails if this member reports a version lower than the cluster version.
     pub fn check_version(&self) -> Result<(), StartupCheckError> {
         let server = self.members.options().version.clone();
         match self.members.get().version() {
@@ -45,7 +45,7 @@ impl Member {
         }
     }
 
-    /// Followers ask as well: when one of them comes to lead, its predecessor may not answer any more.
+    /// Followers poll too: when one becomes leader, its predecessor may no longer respond.
     pub(super) async fn monitor_versions(&self, peer_kinds: &PeerKinds) {
         let mut leadership = self.peering.notices.leadership();
         loop {
@@ -60,11 +60,12 @@ impl Member {
         }
     }
 
-    /// etcdutl's restore keeps the cluster version and gravenutl's does not, so an etcd may lead with one that is in no entry.
+    /// Copies the leader's cluster version if this member has none. etcdutl's restore keeps the version and gravenutl's
+    /// does not, so an etcd leader may have one that is in no log entry.
     async fn learn_version(&self) -> Option<()> {
         let is_missing = || self.members.get().version().is_none().then_some(());
         is_missing()?;
-        let response = self.ask(self.status.leader(), Request::get("/version"), INTERVAL).await?;
+        let response = self.request_peer(self.status.leader(), Request::get("/version"), INTERVAL).await?;
         let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
         let ver = Version::parse(body["etcdcluster"].as_str()?)?.with_patch();
         self.with_timeout(self.catch_up()).await.ok()?;
@@ -77,10 +78,10 @@ impl Member {
     async fn decide_version(&self, peer_kinds: &PeerKinds) -> Result<(), Status> {
         self.catch_up().await?;
         let ids = || self.members.get().members.iter().map(|member| member.id).collect::<Vec<_>>();
-        let (asked, term) = (ids(), self.lessor.term());
+        let (queried, term) = (ids(), self.lessor.term());
         let reported = self.reported_versions(peer_kinds).await;
-        // Whoever was added meanwhile may be older.
-        let next = self.members.get().next_version(&reported).filter(|_| term.is_some() && asked == ids());
+        // A member that was added meanwhile may have a lower version.
+        let next = self.members.get().next_version(&reported).filter(|_| term.is_some() && queried == ids());
         let Some(next) = next else { return Ok(()) };
         self.propose_and_wait(
             Operation::ClusterVersionSet,
@@ -104,14 +105,14 @@ impl Member {
         }
     }
 
-    /// Begins a downgrade, or ends it.
+    /// Starts a downgrade, or ends it with `None`.
     pub(crate) async fn set_downgrade(&self, target: Option<Version>) -> Result<(), Status> {
         let ver = target.map(Version::with_patch).unwrap_or_default();
         let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
         self.with_timeout(self.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
     }
 
-    /// Of all members; `None` for one that does not tell.
+    /// The versions of all members; `None` for one that does not respond.
     async fn reported_versions(&self, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
         let options = self.members.options();
         let responses = self

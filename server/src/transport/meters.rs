@@ -1,4 +1,4 @@
-//! The families that the transport counts in.
+//! The metrics of the peer transport.
 
 use peers::{Meters, SnapshotMeters};
 

@@ -1,13 +1,13 @@
-//! Joins replication to the transport, and carries whole states between members.
+//! Connects raft to the peers: its messages (`raft_messages.rs`), and snapshots for followers that are too far behind.
 //!
 //! ```text
-//!   leader     view -> etcd's database, made while it is sent                                  send.rs
-//!   follower   -> a store in member/incoming/, durable                                         receive.rs
-//!              -> the driver, if raft still needs it: renamed to member/db, then published     staged.rs
+//!   leader     view -> etcd's database format, generated while it is sent             snapshot_send.rs
+//!   follower   -> a durable store in member/incoming/                                 snapshot_receive.rs
+//!              -> if raft still needs it: renamed to member/db, then published        snapshot_staging.rs
 //! ```
 //!
-//! Until the rename the old state serves, and is what a start finds; `member/incoming` is removed then. After it the new
-//! one is, with its place in the log and its membership. `replication` brings the log in line with either.
+//! Until the rename the old state serves, and a restart finds it and removes `member/incoming`. After the rename a
+//! restart finds the new state, with its applied index and membership. `replication` reconciles the log with either.
 
 mod meters;
 mod raft_messages;

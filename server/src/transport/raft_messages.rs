@@ -1,4 +1,4 @@
-//! Between the driver and the transport, in both directions.
+//! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -25,12 +25,12 @@ struct Inner {
     staging: StagingDir,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
-    /// The driver is started with its transport, so this comes a moment later.
+    /// Set later, because the driver needs its transport to start.
     member: OnceLock<(replication::PeerInbox<Received>, Reader)>,
 }
 
 impl RaftTransport {
-    /// For the member whose engine has the file `database`. Removes what an earlier run had half received.
+    /// `database` is the member's database file. Removes partial snapshots of an earlier run.
     pub(crate) fn new(
         peers: Peers,
         database: PathBuf,
@@ -42,7 +42,7 @@ impl RaftTransport {
         RaftTransport(Arc::new(Inner { peers, staging, metrics, fail_stop, member: OnceLock::new() }))
     }
 
-    /// As soon as the driver runs, and before peers are served.
+    /// Call this after the driver starts, and before peers are served.
     pub(crate) fn connect(&self, driver: replication::PeerInbox<Received>, state: Reader) {
         assert!(self.0.member.set((driver, state)).is_ok(), "a carrier is connected once");
     }
@@ -82,7 +82,7 @@ impl Transport<View> for RaftTransport {
         }
     }
 
-    /// The transport learns them from the state, with their URLs.
+    /// The transport gets the members and their URLs from the applied membership instead.
     fn members(&mut self, _ids: &[u64]) {}
 }
 

@@ -1,4 +1,4 @@
-//! A leader's snapshot becomes a store. Whatever is wrong with it is found here, where it costs nothing but itself.
+//! Receives a leader's snapshot into a new store. All validation happens here, where a failure only loses the snapshot.
 
 use std::io::Read;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use super::snapshot_staging::StagingDir;
 use crate::apply::Received;
 use crate::cluster;
 
-/// `own` is the state that it is going to replace.
+/// `own` is the state that the snapshot will replace.
 pub(super) fn receive(
     staging: &StagingDir,
     head: &SnapshotHead,
@@ -21,7 +21,8 @@ pub(super) fn receive(
     own: &Reader,
 ) -> Result<Snapshot<Received>, Error> {
     let mut state = staging.empty_state()?;
-    // A sender gives up on a receiver that pauses for long, as one with a slow disk does for a checkpoint.
+    // A sender times out if the receiver pauses, as a slow disk makes it do for a checkpoint. So spool the next
+    // attempt.
     let history = if staging.was_interrupted.load(Ordering::Relaxed) { 0..0 } else { head.history.clone() };
     let stored = take_arriving(database, history.clone(), staging.unlinked_file()?, &mut state.store);
     let has_ended = matches!(stored, Err(Error::File(bolt::Error::Read { .. })));
@@ -29,7 +30,7 @@ pub(super) fn receive(
     complete(state, stored?, head, own)
 }
 
-/// Gives a store that has taken the snapshot its members and its place in the log, and makes it durable.
+/// Adds the membership and the applied index to a received store, and makes it durable.
 pub(crate) fn complete(
     mut state: Received,
     stored: Membership,
@@ -51,9 +52,10 @@ pub(crate) fn complete(
     Ok(Snapshot { at, conf_state, state })
 }
 
-/// raft says who belongs and who learns. What they are called, and where they are, etcd 3.5 keeps right only in its v2 store.
+/// Takes the voters and learners from raft. etcd 3.5 keeps their names and URLs correct only in its v2 store.
 fn resolve_members(mut stored: Membership, head: &SnapshotHead) -> Result<Membership, Error> {
-    // From an etcd that leads while it still replays its log. Entries would be applied twice; its next one will do.
+    // An etcd leader that is still replaying its log sends this. Entries would be applied twice, so wait for its next
+    // snapshot.
     if stored.index > head.at.index {
         return Err(Error::Foreign(format!(
             "it was sent for index {}, and has applied {}",

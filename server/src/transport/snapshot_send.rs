@@ -1,4 +1,4 @@
-//! A view as the snapshot that etcd's members send.
+//! Sends a snapshot to a peer, in etcd's format.
 
 use std::io;
 
@@ -18,9 +18,10 @@ pub(super) enum SendError {
     Peer(#[from] peers::Error),
 }
 
-/// Waits until the peer has stored it; the view is let go as soon as it is sent. Returns the bytes of the database.
+/// Blocks until the peer has stored the snapshot, and returns the database's size. The view is released once it is
+/// sent.
 pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) -> Result<u64, SendError> {
-    // Before the connection is made: it takes longer than a receiver waits.
+    // Prepare before connecting, because it can take longer than the receiver's timeout.
     let (head, saving) = prepare(snapshot)?;
     let head = SnapshotHead { from: peers.member_id(), to, term, ..head };
     let (bytes, mut corruption) = (saving.file_bytes(), None);
@@ -37,7 +38,7 @@ pub(super) fn send(peers: &Peers, to: u64, term: u64, snapshot: Snapshot<View>) 
     Ok(bytes)
 }
 
-/// All of the head that follows from the state, and the database.
+/// Returns the part of the snapshot head that depends on the state, and the database writer.
 pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHead, Saving), snapshot::Error> {
     let Membership { members, removed, cluster_version, .. } = Membership::load(snapshot.state.contents())?;
     let to_etcd_member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }| etcd::Member {

@@ -1,4 +1,4 @@
-//! The files of a state that is not the member's yet.
+//! The files of a snapshot that is received but not installed.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -11,18 +11,18 @@ use engine::{OsFile, Store};
 
 use crate::apply::Received;
 
-/// A folder beside the database, so that a rename is enough.
+/// A directory beside the database, so that a rename installs a snapshot.
 pub(super) struct StagingDir {
     database: PathBuf,
     dir: PathBuf,
     lock_memory: bool,
-    /// One state may wait for the driver while the next arrives.
+    /// Numbers the files: one snapshot may wait for the driver while the next arrives.
     files: AtomicU64,
-    /// The last snapshot broke off while its history went straight into a store.
+    /// The last transfer broke off while its history was streaming directly into a store.
     pub(super) was_interrupted: AtomicBool,
 }
 
-/// A name that is removed when it is dropped.
+/// A file that is removed on drop.
 struct StagedFile(PathBuf);
 
 impl StagingDir {
@@ -42,7 +42,7 @@ impl StagingDir {
         }
     }
 
-    /// Its space is free again once it is closed.
+    /// Its space is freed when it is closed.
     pub(super) fn unlinked_file(&self) -> io::Result<File> {
         File::create_new(&self.name()?.0)
     }
@@ -70,7 +70,7 @@ impl StagedFile {
 
 impl Drop for StagedFile {
     fn drop(&mut self) {
-        // It was renamed, or the next start removes it.
+        // If this fails, the file was renamed, or the next start removes it.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -1,4 +1,4 @@
-//! From a view to a store that waits to be installed, without a network.
+//! Tests of sending and receiving snapshots, without a network.
 
 use std::fs;
 use std::path::Path;
@@ -143,6 +143,6 @@ fn rejects_truncated_or_misplaced_history() {
         assert!(message.contains(why), "{message}");
         assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
     }
-    // After one that broke off, the next waits in a file, whatever it is told.
+    // After an interrupted transfer the next one is spooled, regardless of its history range.
     receive(&staging, &SnapshotHead { history: 0..end, ..head }, &mut &file[..], &own.reader()).unwrap();
 }

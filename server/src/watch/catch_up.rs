@@ -1,4 +1,4 @@
-//! Watchers that lag read history: from their cursor to the present, a bounded slice at a time.
+//! Unsynced watchers catch up by reading history from their cursor, one bounded slice at a time.
 
 use std::sync::atomic::Ordering;
 
@@ -14,22 +14,22 @@ use super::index::Index;
 use super::response;
 use super::stream::send_events;
 
-/// Records looked at in one slice: about a millisecond.
+/// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;
-/// Bytes gathered for one watcher in one slice.
+/// The bytes collected for one watcher in one slice.
 const SLICE_BYTES: usize = 512 * 1024;
 /// Revisions in one response, as in etcd.
 const SLICE_REVISIONS: usize = 1000;
 
-/// What one slice came to.
+/// The result of one slice.
 pub(super) struct CaughtUp {
-    /// Nobody on this stream lags any more.
+    /// All watchers of the stream are synced.
     pub(super) done: bool,
-    /// Watchers that were canceled because history they need is gone.
+    /// The number of watchers canceled because their history is compacted.
     pub(super) canceled: usize,
 }
 
-/// Brings the lagging watchers of a stream one slice further. All of them share one pass over history.
+/// Advances the unsynced watchers of a stream by one slice. They share one pass over the history.
 pub(super) fn slice(
     hub: &Hub,
     number: u64,
@@ -85,7 +85,8 @@ pub(super) fn slice(
     }
     let header = (hub.header)(current);
     for (watch_id, events, _) in gathered {
-        let watcher = stream.watchers.get_mut(&watch_id).expect("nobody left since it was gathered");
+        let watcher =
+            stream.watchers.get_mut(&watch_id).expect("no watcher was removed since the list was built");
         if watcher.next > reached {
             continue;
         }
@@ -110,7 +111,7 @@ pub(super) fn slice(
     Ok(CaughtUp { done, canceled })
 }
 
-/// A watcher whose next revision is compacted can't be served without a gap: it is told so, and gone.
+/// Cancels the watchers whose next revision is compacted, because they would miss events.
 fn cancel_compacted(
     hub: &Hub,
     compacted: i64,

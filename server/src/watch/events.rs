@@ -1,4 +1,4 @@
-//! Events on their way from apply to the watchers: encoded once, shared by all who see them.
+//! Events from apply to the watchers. Each is encoded once and shared by all its watchers.
 
 use std::sync::OnceLock;
 
@@ -7,14 +7,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ChangeKind, StoredChange, View};
 use prost::Message;
 
-/// Everything one batch of applied requests changed, in revision order.
+/// The events of one applied batch, in revision order.
 #[derive(Debug)]
 pub struct EventBatch {
     events: Vec<WatchEvent>,
 }
 
 impl EventBatch {
-    /// The changes of a batch, in order. `None` when there are none: a batch always has a first and a last revision.
+    /// `None` if there are no changes, so a batch always has a first and a last revision.
     pub fn new(changes: impl Iterator<Item = Change>) -> Option<EventBatch> {
         let events: Vec<_> = changes.map(WatchEvent::new).collect();
         debug_assert!(events.is_sorted_by_key(|event| event.revision));
@@ -43,7 +43,7 @@ pub(super) struct WatchEvent {
     delete: bool,
     key: Bytes,
     record: Bytes,
-    /// Whether the key may have existed before; history says whether it did.
+    /// Whether the key may have existed before. Only the history can confirm it.
     may_have_previous: bool,
     plain: OnceLock<Bytes>,
     /// With the previous key-value; falls back to `plain` where there is none.
@@ -99,7 +99,7 @@ impl WatchEvent {
         self.plain.get_or_init(|| encode(self.delete, &self.record, None)).clone()
     }
 
-    /// The same with the previous key-value, if the event has one and history still knows it.
+    /// Like `encoded`, with the previous key-value if there is one and it is not compacted.
     pub(super) fn encoded_with_previous(&self, view: &View) -> Result<Bytes, engine::Error> {
         if let Some(done) = self.with_previous.get() {
             return Ok(done.clone());
@@ -111,7 +111,7 @@ impl WatchEvent {
         Ok(self.with_previous.get_or_init(|| encoded).clone())
     }
 
-    /// The key-value as it was before: absent for a key that is new, and when that revision is compacted.
+    /// The previous key-value; `None` for a new key, or if that revision is compacted.
     fn previous<'v>(&self, view: &'v View) -> Result<Option<&'v [u8]>, engine::Error> {
         let before = self.revision - 1;
         if !self.may_have_previous || before < view.compact_revision() || self.begins_a_generation() {
@@ -130,10 +130,10 @@ impl WatchEvent {
     }
 }
 
-/// Whether a stored key-value begins a generation. As in etcd such an event has no previous key-value, also when the
-/// same transaction deleted the key before.
+/// Whether a stored key-value starts a generation. As in etcd, such an event has no previous key-value, even if the
+/// same transaction deleted the key first.
 fn creates(record: &[u8]) -> bool {
-    // Records were written by us and checked when they were read; one that does not decode has no version either.
+    // Stored records passed their checksum, so they decode.
     api::mvccpb::KeyValue::decode(record).is_ok_and(|kv| kv.version == 1)
 }
 

@@ -1,4 +1,4 @@
-//! A store, a hub with one loop and one stream on it, driven by hand: for the tests of this folder.
+//! Test harness: a store, a hub with one event loop, and watch streams, all stepped manually.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use api::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
 use engine::{OsFile, Store};
 use front::grpc::Status;
 use front::loops::{LoopId, Loops};
-use front::testing::StreamEnd;
+use front::testing::FakeStreamClient;
 use prost::Message as _;
 
 use super::{EventBatch, Hub, WatchOptions, WatchStream};
 
-/// Bytes a stream takes before it is full.
+/// The bytes that a stream buffers before backpressure.
 const BOUND: usize = 256;
 
 pub(super) struct Harness {
@@ -25,19 +25,19 @@ pub(super) struct Harness {
     /// Every event since the last `take_log`: revision, key, whether it is a deletion.
     log: Vec<(i64, bytes::Bytes, bool)>,
     streams: Vec<Client>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 struct Client {
     stream: WatchStream,
-    end: StreamEnd,
-    /// The client reads nothing: what is sent stays buffered.
+    end: FakeStreamClient,
+    /// The client reads nothing, so responses stay buffered.
     stalled: bool,
 }
 
 impl Harness {
     pub(super) fn new(fragment_bytes: usize) -> Harness {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let file = OsFile::open(&dir.path().join("db")).expect("a file");
         let store = Store::open(Arc::new(file), engine::Options::default()).expect("a store");
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
@@ -51,13 +51,13 @@ impl Harness {
             batch: Vec::new(),
             log: Vec::new(),
             streams: Vec::new(),
-            _folder: dir,
+            _dir: dir,
         }
     }
 
     /// Opens a stream and returns its number.
     pub(super) fn open(&mut self) -> usize {
-        let end = StreamEnd::new(BOUND);
+        let end = FakeStreamClient::new(BOUND);
         let stream = self.hub.open(end.waker());
         self.streams.push(Client { stream, end, stalled: false });
         self.streams.len() - 1
@@ -67,7 +67,7 @@ impl Harness {
         self.streams.remove(stream);
     }
 
-    /// One request in one batch of its own, published and on its way to the loop.
+    /// Writes one key in its own revision. `publish` makes it visible.
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
         let mut write = self.store.begin();
         write.put(key, value, 0).expect("a put");
@@ -116,7 +116,7 @@ impl Harness {
         }
     }
 
-    /// The end of the apply thread's batch.
+    /// Ends the apply thread's batch.
     pub(super) fn publish(&mut self) {
         self.store.publish();
         if let Some(batch) = EventBatch::new(self.batch.drain(..))
@@ -126,7 +126,7 @@ impl Harness {
         }
     }
 
-    /// The loop takes what was posted and runs the streams that were woken.
+    /// Processes the loop's inbox, and runs the streams that were woken.
     pub(super) fn turn(&mut self) {
         self.post();
         for at in 0..self.streams.len() {
@@ -134,14 +134,14 @@ impl Harness {
         }
     }
 
-    /// The loop takes what was posted; no stream runs yet.
+    /// Processes the loop's inbox without running any stream.
     pub(super) fn post(&mut self) {
         while let Some(batch) = self.posts.pop_front() {
-            self.hub.on_post(LoopId(0), Arc::new(batch));
+            self.hub.on_batch(LoopId(0), &Arc::new(batch));
         }
     }
 
-    /// Runs a stream whose time has come, while what was posted waits.
+    /// Runs a stream whose timer has fired, without processing the inbox.
     pub(super) fn wake(&mut self, stream: usize) {
         self.run(stream);
     }
@@ -161,7 +161,7 @@ impl Harness {
             }
             client.drain();
         }
-        panic!("the stream never came to rest");
+        panic!("the stream never became idle");
     }
 
     pub(super) fn request(&mut self, stream: usize, request: &WatchRequest) {
@@ -171,7 +171,7 @@ impl Harness {
         client.drain();
     }
 
-    /// The client stops reading, or reads on.
+    /// Makes the client stop or resume reading.
     pub(super) fn stall(&mut self, stream: usize, stalled: bool) {
         self.streams[stream].stalled = stalled;
         self.streams[stream].drain();
@@ -187,7 +187,7 @@ impl Harness {
         self.streams[stream].end.ended()
     }
 
-    /// Bytes a stalled client has not taken.
+    /// The bytes that a stalled client has not read.
     pub(super) fn buffered(&self, stream: usize) -> usize {
         self.streams[stream].end.unread_bytes()
     }

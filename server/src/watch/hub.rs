@@ -1,6 +1,5 @@
-//! The hub: from the apply thread to every loop that has watchers, and on each loop to the streams concerned.
+//! The hub routes events from the apply thread to each event loop that has watchers, and there to the affected streams.
 
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb::ResponseHeader;
 use engine::Reader;
 use front::grpc::StreamWaker;
-use front::loops::{LoopId, LoopInbox};
+use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
 use super::events::EventBatch;
@@ -17,26 +16,26 @@ use super::index::Index;
 use super::stream::WatchStream;
 use super::watcher::Watcher;
 
-/// What the hub is told once.
+/// The hub's settings.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchOptions {
     /// Time between two progress notifications of a stream.
     pub progress_interval: Duration,
-    /// Encoded bytes from which on a response is split for a watcher that asked for fragments.
+    /// The encoded size at which a response is split, for watchers that requested fragments.
     pub fragment_bytes: usize,
 }
 
-/// Fills the header of a response: ids and term of this member, with the revision given.
+/// Builds this member's response header for a revision.
 pub type HeaderOf = dyn Fn(i64) -> ResponseHeader + Send + Sync;
 
-/// Numbers for the metrics.
+/// Counters for the metrics.
 #[derive(Debug, Default)]
 pub struct WatchCounters {
     /// Open watch streams.
     pub streams: AtomicI64,
-    /// Watchers on them.
+    /// Open watchers.
     pub watchers: AtomicI64,
-    /// Watchers that read history to catch up.
+    /// Unsynced watchers, which read history to catch up.
     pub lagging: AtomicI64,
     /// Events sent since the start.
     pub events: AtomicU64,
@@ -48,57 +47,63 @@ pub struct Hub {
     pub(super) options: WatchOptions,
     pub(super) header: Box<HeaderOf>,
     pub(super) counters: WatchCounters,
-    inbox: LoopInbox,
+    pub(crate) posts: PostQueue<Post>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
 }
 
-/// Posted where somebody may have lost the right to watch.
-struct PermissionsChanged;
-
-/// Posted where readers have been given another state.
-struct Installed {
-    revision: i64,
+/// A message from another thread to an event loop. All kinds share one queue, so they arrive in order.
+pub(crate) enum Post {
+    /// The events of an applied batch.
+    Events(Arc<EventBatch>),
+    /// A snapshot has replaced the state.
+    SnapshotInstalled { revision: i64 },
+    /// A permission may have been revoked.
+    PermissionsChanged,
+    /// The remaining work of a call. The member owns the queue, so the closure must hold it only weakly.
+    Resume(Box<dyn FnOnce() + Send>),
+    /// A liveness probe. The loop drops it.
+    Probe(Arc<()>),
 }
 
 #[derive(Default)]
 struct LoopSlot {
-    /// Watchers of this loop; while it is zero the loop is not bothered with events.
+    /// The number of watchers on this loop. While it is zero, the loop gets no events.
     watchers: AtomicUsize,
-    /// Only ever locked on the loop's own thread.
+    /// Locked only on the loop's own thread.
     state: Mutex<LoopState>,
 }
 
 /// The watchers of one loop.
 #[derive(Default)]
 pub(super) struct LoopState {
-    /// All events up to this revision were handed to the streams (or ruled out) on this loop.
+    /// All events up to this revision have been routed to this loop's streams.
     pub(super) seen: i64,
     pub(super) index: Index<(u64, i64)>,
     pub(super) streams: HashMap<u64, StreamState>,
-    /// Streams that owe a progress notification, and the revision that must have been seen before.
+    /// Streams with a pending progress notification, and the revision that `seen` must reach first.
     pub(super) await_progress: BTreeMap<u64, i64>,
-    /// Streams that the batch at hand concerns; empty between batches, with memory to use again.
+    /// The streams that the current batch affects. Empty between batches; kept for its capacity.
     affected: Vec<u64>,
 }
 
-/// What the hub knows of one stream.
+/// The hub's state for one stream.
 pub(super) struct StreamState {
     pub(super) waker: StreamWaker,
     pub(super) watchers: BTreeMap<i64, Watcher>,
-    /// Ids of watchers that compaction ended. As in etcd they stay taken until the client cancels them too, and
-    /// until then the stream as a whole makes no progress.
+    /// The ids of watchers canceled by a compaction. As in etcd, an id stays in use until the client cancels it too,
+    /// and until then the stream ignores progress requests.
     pub(super) compacted: BTreeSet<i64>,
     pub(super) deliveries: Vec<Delivery>,
-    /// Is in `affected`.
+    /// Whether the stream is in `affected`.
     is_affected: bool,
-    /// The newest revision that a response of this stream has named.
+    /// The highest revision in any response of this stream.
     pub(super) sent_revision: i64,
-    /// The client asked for progress when the store was at this revision.
+    /// The store's revision at the pending progress request.
     pub(super) progress_requested_at: Option<i64>,
 }
 
-/// Events of one revision for one watcher, between the post and the stream's turn on the same loop.
+/// The events of one revision for one watcher, queued until its stream runs.
 pub(super) struct Delivery {
     pub(super) watch_id: i64,
     pub(super) revision: i64,
@@ -119,76 +124,73 @@ impl Hub {
     pub fn new(reader: Reader, inbox: LoopInbox, header: Box<HeaderOf>, options: WatchOptions) -> Hub {
         let loops = (0..inbox.loops()).map(|_| LoopSlot::default()).collect();
         let counters = WatchCounters::default();
-        Hub { reader, options, header, counters, inbox, loops, numbers: AtomicU64::new(0) }
+        Hub {
+            reader,
+            options,
+            header,
+            counters,
+            posts: PostQueue::new(&inbox),
+            loops,
+            numbers: AtomicU64::new(0),
+        }
     }
 
-    /// Hands a batch to every loop that has watchers. Called by the apply thread after the batch was published to
-    /// readers, in order.
+    /// Posts a batch to every loop that has watchers. The apply thread calls this in order, after readers can see the
+    /// batch.
     pub fn publish(&self, batch: EventBatch) {
+        let (mut batch, mut shared) = (Some(batch), None);
+        self.post_to_watching_loops(|| {
+            let shared =
+                shared.get_or_insert_with(|| Arc::new(batch.take().expect("the batch is taken once")));
+            Post::Events(shared.clone())
+        });
+    }
+
+    /// A snapshot at `revision` has replaced the state, so watchers read their missing events from its history. The
+    /// apply thread calls this in order with the batches.
+    pub fn installed(&self, revision: i64) {
+        self.post_to_watching_loops(|| Post::SnapshotInstalled { revision });
+    }
+
+    /// Wakes every stream that has watchers, so that they are authorized again.
+    pub fn rights_changed(&self) {
+        self.post_to_watching_loops(|| Post::PermissionsChanged);
+    }
+
+    fn post_to_watching_loops(&self, mut post: impl FnMut() -> Post) {
         // Pairs with the fence in `expect_events`: either we see the loop's watcher here, or the watcher sees the
         // published revision there.
         fence(Ordering::SeqCst);
-        let mut shared: Option<Arc<dyn Any + Send + Sync>> = None;
-        let mut batch = Some(batch);
-        for (at, side) in self.loops.iter().enumerate() {
-            if side.watchers.load(Ordering::Relaxed) == 0 {
-                continue;
-            }
-            let item = match (&shared, batch.take()) {
-                (Some(item), _) => item.clone(),
-                (None, Some(batch)) => Arc::new(batch) as Arc<dyn Any + Send + Sync>,
-                (None, None) => unreachable!("the batch is taken only into the shared item"),
-            };
-            self.inbox.post(LoopId(at as u16), item.clone());
-            shared = Some(item);
-        }
-    }
-
-    /// Readers see another state, of this revision: watchers find in its history what they have not been shown. Called by
-    /// the apply thread, in order with the batches.
-    pub fn installed(&self, revision: i64) {
-        self.broadcast(Arc::new(Installed { revision }));
-    }
-
-    /// Every stream with watchers is woken, and asked for again on its way.
-    pub fn rights_changed(&self) {
-        self.broadcast(Arc::new(PermissionsChanged));
-    }
-
-    fn broadcast(&self, item: Arc<dyn Any + Send + Sync>) {
-        fence(Ordering::SeqCst);
-        for (at, side) in self.loops.iter().enumerate() {
-            if side.watchers.load(Ordering::Relaxed) > 0 {
-                self.inbox.post(LoopId(at as u16), item.clone());
+        for (at, slot) in self.loops.iter().enumerate() {
+            if slot.watchers.load(Ordering::Relaxed) > 0 {
+                self.posts.post(LoopId(at as u16), post());
             }
         }
     }
 
-    /// Whether any loop has watchers: if not, a batch that was published before needs not be made.
+    /// Whether any loop has watchers. If not, the events of an already published batch need not be built.
     pub fn has_watchers(&self) -> bool {
         fence(Ordering::SeqCst);
-        self.loops.iter().any(|side| side.watchers.load(Ordering::Relaxed) > 0)
+        self.loops.iter().any(|slot| slot.watchers.load(Ordering::Relaxed) > 0)
     }
 
-    /// Something that was posted arrived on its loop.
-    pub fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
-        match item.downcast::<EventBatch>() {
-            Ok(batch) => self.on_batch(id, &batch),
-            Err(other) => {
-                if let Some(Installed { revision }) = other.downcast_ref() {
-                    self.on_installed(id, *revision);
-                } else if other.is::<PermissionsChanged>() {
-                    let state = self.state(id);
-                    let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
-                    watching.for_each(|stream| stream.waker.wake());
-                }
+    /// Handles everything that was posted to a loop. Call it on that loop's thread.
+    pub fn drain_posts(&self, id: LoopId) {
+        self.posts.drain(id, |post| match post {
+            Post::Events(batch) => self.on_batch(id, &batch),
+            Post::SnapshotInstalled { revision } => self.on_installed(id, revision),
+            Post::PermissionsChanged => {
+                let state = self.state(id);
+                let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
+                watching.for_each(|stream| stream.waker.wake());
             }
-        }
+            Post::Resume(work) => work(),
+            Post::Probe(probe) => drop(probe),
+        });
     }
 
-    /// Sorts a batch's events to the streams and wakes those. Streams that it does not concern cost nothing, however many
-    /// there are.
-    fn on_batch(&self, id: LoopId, batch: &Arc<EventBatch>) {
+    /// Routes a batch's events to their streams, and wakes those. Unaffected streams cost nothing.
+    pub(super) fn on_batch(&self, id: LoopId, batch: &Arc<EventBatch>) {
         let mut state = self.state(id);
         let LoopState { seen, index, streams, await_progress, affected } = &mut *state;
         for (at, event) in batch.events().iter().enumerate() {
@@ -209,7 +211,7 @@ impl Hub {
         wake_awaiting(await_progress, streams, *seen);
     }
 
-    /// Every watcher that has not been shown everything up to this revision lags.
+    /// Marks every watcher as unsynced that has not received all events up to this revision.
     fn on_installed(&self, id: LoopId, revision: i64) {
         let mut state = self.state(id);
         let LoopState { seen, streams, await_progress, .. } = &mut *state;
@@ -224,11 +226,11 @@ impl Hub {
         wake_awaiting(await_progress, streams, *seen);
     }
 
-    /// A client opened a watch stream.
+    /// Opens a watch stream.
     pub(crate) fn open(self: &Arc<Self>, waker: StreamWaker) -> WatchStream {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let id = waker.loop_id();
-        let side = StreamState {
+        let stream = StreamState {
             waker,
             watchers: BTreeMap::new(),
             compacted: BTreeSet::new(),
@@ -237,12 +239,12 @@ impl Hub {
             sent_revision: 0,
             progress_requested_at: None,
         };
-        self.state(id).streams.insert(number, side);
+        self.state(id).streams.insert(number, stream);
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
         WatchStream::new(self.clone(), id, number)
     }
 
-    /// Numbers for the metrics.
+    /// Counters for the metrics.
     pub fn counters(&self) -> &WatchCounters {
         &self.counters
     }
@@ -251,7 +253,8 @@ impl Hub {
         self.loops[id.index()].state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on every batch reaches the loop. Read the current revision after this, never before.
+    /// Registers a watcher, so that every later batch reaches the loop. Read the current revision after this, never
+    /// before.
     pub(super) fn expect_events(&self, id: LoopId) {
         self.loops[id.index()].watchers.fetch_add(1, Ordering::Relaxed);
         fence(Ordering::SeqCst);
@@ -270,7 +273,7 @@ impl Hub {
     }
 }
 
-/// Wakes the streams whose progress notifications waited for what has been seen now.
+/// Wakes the streams whose progress notifications waited for `seen`.
 fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64, StreamState>, seen: i64) {
     await_progress.retain(|number, from| {
         let Some(stream) = streams.get(number) else { return false };
@@ -287,14 +290,14 @@ impl StreamState {
         self.watchers.contains_key(&watch_id) || self.compacted.contains(&watch_id)
     }
 
-    /// Whether a progress request at `current` can be answered: every watcher is up to date.
+    /// Whether every watcher is synced at `current`, so that a progress request can be served.
     pub(super) fn is_synced_at(&self, current: i64) -> bool {
         let exact = |watcher: &Watcher| watcher.synced && watcher.start <= current;
         self.compacted.is_empty() && !self.watchers.is_empty() && self.watchers.values().all(exact)
     }
 
-    /// Watchers that were told of everything up to `seen` go on in history, if there is more up to `current`; how many do.
-    /// What was not delivered yet is read there again.
+    /// Marks synced watchers as unsynced if they miss events between `seen` and `current`, and returns their count.
+    /// Queued deliveries are dropped and read again from history.
     fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
         let StreamState { watchers, deliveries, .. } = self;
         let mut lagging = 0;
@@ -302,7 +305,7 @@ impl StreamState {
             (watcher.synced, watcher.next) = (false, next);
             lagging += 1;
         };
-        // A watcher's first delivery is its oldest; after that it lags.
+        // A watcher's first delivery is its oldest. After that it is unsynced.
         for Delivery { watch_id, revision, .. } in deliveries.drain(..) {
             let watcher = watchers.get_mut(&watch_id);
             if let Some(watcher) = watcher.filter(|watcher| watcher.synced && revision >= watcher.next) {
@@ -319,7 +322,7 @@ impl StreamState {
         lagging
     }
 
-    /// Whether there is something to deliver.
+    /// Queues an event for a watcher. Returns whether the watcher accepts it.
     fn note(&mut self, watch_id: i64, batch: &Arc<EventBatch>, at: u32) -> bool {
         let Some(watcher) = self.watchers.get_mut(&watch_id) else { return false };
         let event = &batch.events()[at as usize];

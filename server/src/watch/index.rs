@@ -1,8 +1,8 @@
-//! Who watches this key: exact keys in a hash map, ranges as a stabbing index.
+//! Finds the watchers of a key: single keys in a hash map, ranges in a stabbing index.
 //!
-//! The key space is cut at every start and end of a watched range; each piece lists the ranges that cover it, so that a
+//! The key space is cut at every start and end of a watched range. Each segment lists the ranges that cover it, so a
 //! lookup is one search among the cuts. Watchers of the same range share one entry, which keeps the lists short for the
-//! pattern that matters (thousands of watchers of a few nested prefixes).
+//! common pattern of thousands of watchers on a few nested prefixes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -10,12 +10,12 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
-/// Watchers by what they watch. `T` names a watcher.
+/// Watchers by key or range. `T` identifies a watcher.
 #[derive(Debug)]
 pub(super) struct Index<T> {
     exact: HashMap<Bytes, Vec<T>>,
     ranges: HashMap<(Bytes, Option<Bytes>), usize>,
-    /// First key of each piece -> numbers of the groups that cover the piece.
+    /// The first key of each segment -> the groups that cover the segment.
     segments: BTreeMap<Bytes, Segment>,
     /// Group number -> its watchers, for the hot path.
     groups: Vec<Vec<T>>,
@@ -25,7 +25,7 @@ pub(super) struct Index<T> {
 #[derive(Clone, Debug, Default)]
 struct Segment {
     covered_by: Vec<usize>,
-    /// How many ranges start or end here; the cut goes when none does.
+    /// The number of ranges that start or end here. At zero the cut is removed.
     edges: usize,
 }
 
@@ -72,7 +72,7 @@ impl<T: Copy + Eq> Index<T> {
         self.ranges.insert(key, number);
     }
 
-    /// Takes a watcher of `range` out again.
+    /// Removes a watcher of `range`.
     pub(super) fn remove(&mut self, range: &KeyRange, watcher: T) {
         let end = match &range.end {
             End::Single => {
@@ -104,7 +104,6 @@ impl<T: Copy + Eq> Index<T> {
         }
     }
 
-    /// True when nobody watches.
     pub(super) fn is_empty(&self) -> bool {
         self.exact.is_empty() && self.ranges.is_empty()
     }
@@ -136,7 +135,7 @@ impl<T: Copy + Eq> Index<T> {
     }
 
     fn uncut(&mut self, at: &Bytes) {
-        let segment = self.segments.get_mut(at).expect("a range's edges are cuts");
+        let segment = self.segments.get_mut(at).expect("a range's bounds are in the index");
         segment.edges -= 1;
         if segment.edges == 0 {
             self.segments.remove(at);

@@ -1,44 +1,45 @@
-//! Watch: every change of a key to everyone who asked, once, in order, without a gap.
+//! Watch: delivers every change of a key to its watchers exactly once, in order and without gaps.
 //!
 //! # How it works
 //!
 //! ```text
-//!  apply thread                     loop thread                              client
-//!  ------------                     -----------                              ------
+//!  apply thread                     loop thread                                    client
+//!  ------------                     -----------                                    ------
 //!  batch applied, published
-//!  Hub::publish(batch) ---post---> Hub::on_post: index finds the watchers
+//!  Hub::publish(batch) ---post---> Hub::drain_posts: the index finds the watchers
 //!                                   synced watcher -> delivery, stream woken
-//!                                  WatchStream::wake: room on the stream?
-//!                                     yes: response, cursor moves on ------> events
-//!                                     no:  watcher lags, cursor stays
+//!                                  WatchStream::wake: can the stream send?
+//!                                     yes: response, cursor advances ------------> events
+//!                                     no:  watcher is unsynced, cursor stays
 //!                                  ... client reads, stream woken again
-//!                                  catch_up: history from the cursor on ---> events
-//!                                     reached the present: synced again
+//!                                  catch_up: reads history from the cursor ------> events
+//!                                     at the current revision: synced again
 //! ```
 //!
-//! A watcher is a range and a cursor (`next`: the lowest revision it has not been shown). Nothing is queued for it
-//! beyond what its connection has room for: a watcher that can't be sent to merely keeps its cursor, and the events are
-//! read again from the store when there is room. So a slow watcher costs nothing, holds up nobody, and loses nothing;
-//! only compaction can take history from under it, and then it is canceled with the compact revision.
+//! A watcher is a range and a cursor (`next`, the lowest revision that it has not received). Nothing is queued beyond
+//! its connection's buffer: under backpressure a watcher only keeps its cursor, and later reads the events from the
+//! store. So a slow watcher uses no memory, blocks no other, and loses no events. Only a compaction can remove its
+//! history, and then it is canceled with the compact revision.
 //!
-//! All state of a loop's watchers is touched on that loop's thread only. An event is encoded once and shared by all
-//! its watchers on all loops.
+//! A loop's watchers are accessed only on that loop's thread. An event is encoded once, and shared by its watchers on
+//! all loops.
 //!
-//! # Why no event is missed or doubled
+//! # Why no event is lost or duplicated
 //!
-//! A watcher first makes its loop expect events, then reads the current revision R. A batch after R is posted to the
-//! loop, because the apply thread looks for expecting loops after it published. A batch up to R may also arrive, and is
-//! recognized by its revision being below the cursor. The same comparison makes the change from lagging to synced safe:
-//! history was read up to the present of some view, and posts up to there fall below the cursor.
+//! A new watcher first registers with its loop, and then reads the current revision R. Every batch after R is posted to
+//! the loop, because the apply thread checks for registered loops after it publishes. A batch up to R may arrive too,
+//! and is skipped because its revision is below the cursor. The same comparison makes the switch from unsynced to
+//! synced safe: the watcher has read history up to some view's revision, and posts up to that revision are below its
+//! cursor.
 //!
-//! Where another member's state takes the place of this one's, no batch leads there. The loops are told so in order with the
-//! batches, and every watcher whose cursor, or what its loop has seen, is below the new revision lags from there.
+//! When a snapshot replaces the state, no batch contains its changes. The loops are notified in order with the batches.
+//! Every watcher whose cursor, or whose loop's last seen revision, is below the new revision becomes unsynced.
 //!
-//! # Why progress never goes back
+//! # Why progress notifications are monotonic
 //!
-//! A progress notification promises: nothing up to this revision is still to come. It names the revision up to which
-//! the posts have come, after everything posted was sent, and it waits while a response before it named a newer one
-//! (history is read from the store, which is ahead of the posts).
+//! A progress notification promises that no event up to its revision is still to come. It names the revision of the
+//! last post, and is sent after all posted events. It waits while an earlier response has a higher revision, which is
+//! possible because history is read from the store, ahead of the posts.
 
 mod catch_up;
 mod events;
@@ -55,5 +56,6 @@ mod tests;
 mod watcher;
 
 pub use events::EventBatch;
+pub(crate) use hub::Post;
 pub use hub::{HeaderOf, Hub, WatchCounters, WatchOptions};
 pub(crate) use stream::WatchStream;

@@ -1,4 +1,4 @@
-//! Watchers against a plain list of all events, under random stalls, compactions and requests for progress.
+//! Checks watchers against a plain list of all events, under random stalls, compactions and progress requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::tests::{progress, request};
 /// Revision, key, whether it is a deletion.
 type Event = (i64, Bytes, bool);
 
-/// What a watcher must have seen, from a plain list of all events.
+/// A watcher's request, and the events that it has received.
 struct Expected {
     create: WatchCreateRequest,
     start: i64,
@@ -24,7 +24,7 @@ struct Expected {
 }
 
 impl Expected {
-    /// The watcher's share of `history`.
+    /// The events of `history` that the watcher must receive.
     fn share<'h>(&self, history: &'h [Event]) -> impl Iterator<Item = &'h Event> {
         let range = engine::KeyRange::from_etcd(self.create.key.clone(), self.create.range_end.clone());
         let (start, no_put) = (self.start, self.create.filters.contains(&0));
@@ -34,12 +34,12 @@ impl Expected {
     }
 }
 
-/// What one client has heard, on all its streams.
+/// What one client has received on all its streams.
 #[derive(Default)]
 struct Client {
     history: Vec<Event>,
     watchers: BTreeMap<(usize, i64), Expected>,
-    /// By stream: the newest revision that a response has named.
+    /// For each stream, the highest revision in any response.
     named: BTreeMap<usize, i64>,
     requested: usize,
     periodic: usize,
@@ -57,7 +57,7 @@ impl Client {
         if silent {
             return;
         }
-        let watcher = self.watchers.get_mut(&(stream, response.watch_id)).expect("a watcher of ours");
+        let watcher = self.watchers.get_mut(&(stream, response.watch_id)).expect("the watcher exists");
         if response.canceled {
             assert!(watcher.compacted.is_none());
             watcher.compacted = Some(response.compact_revision);
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// Whoever resumes after `revision` must miss nothing and see nothing twice.
+    /// A client that resumes after `revision` must miss no event and see none twice.
     fn note_progress(&mut self, stream: usize, id: i64, revision: i64) {
         let named = self.named.get(&stream).copied().unwrap_or_default();
         assert!(revision >= named, "progress at {revision} after a response at {named}");
@@ -88,12 +88,13 @@ impl Client {
         }
     }
 
-    /// Every watcher has seen all it had to see.
+    /// Checks that every watcher has received all its events.
     fn check(&self) {
         for ((_, id), watcher) in &self.watchers {
             let mut expected: Vec<_> = watcher.share(&self.history).cloned().collect();
             if let Some(compacted) = watcher.compacted {
-                // Cut off by a compaction: what was seen is a whole beginning, and what is missing lies below or after it.
+                // After a compaction the watcher has a prefix of its events, and the cancellation must have been
+                // necessary.
                 assert!(expected.starts_with(&watcher.seen), "watcher {id}: {:?}", watcher.seen);
                 let missing = expected.get(watcher.seen.len()).map_or(i64::MAX, |(revision, ..)| *revision);
                 let cursor_reached = watcher.seen.last().map_or(watcher.start, |(revision, ..)| revision + 1);
@@ -156,7 +157,8 @@ fn run(seed: u64) -> Client {
     client.check();
     let current = h.hub_revision();
     for stream in &streams {
-        // As in etcd nobody is told who has a watcher that was cut off, or one that waits for the future.
+        // As in etcd, a stream gets no notification while it has a compacted watcher, or one with a future start
+        // revision.
         let mut watchers = client.watchers.range((*stream, i64::MIN)..=(*stream, i64::MAX)).peekable();
         let sent_revision = watchers.peek().is_some()
             && watchers.all(|(_, w)| w.compacted.is_none() && w.create.start_revision <= current);
@@ -207,7 +209,7 @@ fn watch(rng: &mut ChaCha8Rng, h: &mut Harness, stream: usize, watch_id: i64, cl
         fragment: rng.random_bool(0.3),
         filters: if rng.random_bool(0.2) { vec![0] } else { vec![] },
     };
-    // The view is what was published, not what the store holds by now.
+    // A new watcher starts at the published revision, not at the store's.
     let published = h.hub_revision();
     let start = if start_revision == 0 { published + 1 } else { start_revision };
     h.request(stream, &request(create.clone()));

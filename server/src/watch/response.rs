@@ -1,4 +1,4 @@
-//! WatchResponse messages put together from parts, so that events that were encoded once are only copied or shared.
+//! Assembles `WatchResponse` messages, so that encoded events are only copied or shared.
 
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,10 +12,10 @@ pub(super) fn plain(response: &WatchResponse, buffer: &mut BytesMut) -> Frame {
     Frame::encode(response, buffer)
 }
 
-/// A response with events (each already a tagged field), split into fragments when `limit` says so.
+/// Sends a response with events, each already a tagged field. With a `limit` it is split into fragments.
 ///
-/// A piece is closed before the event that would bring it to `limit` bytes or more; a single event is never split. All
-/// pieces but the last carry `fragment`.
+/// A fragment ends before the event that would bring it to `limit` bytes. A single event is never split. All fragments
+/// but the last have `fragment` set.
 pub(super) fn with_events(
     header: &ResponseHeader,
     watch_id: i64,

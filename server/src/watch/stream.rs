@@ -1,4 +1,4 @@
-//! One watch stream: its requests, and what is sent to its watchers.
+//! One watch stream: handles its requests, and sends events and progress notifications.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,8 @@ use crate::limits::MAX_WATCHERS;
 /// Watch id of a response that belongs to no watcher.
 const NO_WATCHER: i64 = -1;
 
-/// Answers a client may leave unread before its stream is ended. Events never count: they wait in the store.
+/// The stream is closed if the client leaves more responses unread. Events do not count, because they wait in the
+/// store.
 const MAX_UNREAD_RESPONSES: usize = 64 * 1024;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
@@ -30,7 +31,7 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 const TOO_MANY: &str = "etcdserver: too many watchers";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// The stream's handler on its loop.
+/// The handler of a watch stream, on its event loop.
 pub(crate) struct WatchStream {
     hub: Arc<Hub>,
     id: LoopId,
@@ -38,7 +39,7 @@ pub(crate) struct WatchStream {
     next_auto_id: i64,
     unread_responses: usize,
     next_tick: Option<Instant>,
-    /// Of the call, if its trace is followed.
+    /// The call's span, if it is traced.
     span: Option<Span>,
 }
 
@@ -47,15 +48,15 @@ impl WatchStream {
         WatchStream { hub, id, number, next_auto_id: 0, unread_responses: 0, next_tick: None, span: None }
     }
 
-    /// Its watchers are told to the trace of this span, each when it ends.
+    /// Gives each watcher a child span of `span`.
     pub(crate) fn traced(mut self, span: Option<Span>) -> WatchStream {
         self.span = span;
         self
     }
 
-    /// One request of the client.
+    /// Handles one request.
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
-        // What was posted before this request goes out before its answer.
+        // Events posted before this request are sent before its response.
         self.advance(out);
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(&create, out),
@@ -66,7 +67,7 @@ impl WatchStream {
         self.advance(out);
     }
 
-    /// The client may not have the watcher that it asked for.
+    /// Rejects a create request that failed authorization.
     pub(crate) fn reject(&mut self, reason: String, out: &mut StreamOut<'_>) {
         self.advance(out);
         let current = self.hub.reader.view().revision();
@@ -81,7 +82,7 @@ impl WatchStream {
         self.reply(&reply, out);
     }
 
-    /// Cancels the watchers that may not go on, each with its reason, before anything else is sent to them.
+    /// Cancels every watcher for which `may` fails, with that reason, before it gets further events.
     pub(crate) fn cancel_unless(
         &mut self,
         may: impl Fn(&KeyRange) -> Result<(), String>,
@@ -110,7 +111,7 @@ impl WatchStream {
         let current = view.revision();
         let mut state = hub.state(self.id);
         if state.index.is_empty() {
-            // Nobody watched on this loop: whatever was published before now was not posted, and is not needed.
+            // This loop had no watchers, so earlier batches were not posted and are not needed.
             state.seen = state.seen.max(current);
         }
         let accepted = self.accept(request, current, &mut state);
@@ -141,7 +142,7 @@ impl WatchStream {
         current: i64,
         state: &mut LoopState,
     ) -> Result<i64, &'static str> {
-        // This one is counted already.
+        // The count already includes this watcher.
         if self.hub.counters.watchers.load(Ordering::Relaxed) > MAX_WATCHERS {
             return Err(TOO_MANY);
         }
@@ -194,7 +195,7 @@ impl WatchStream {
         }
     }
 
-    /// Sends what is due: events that were posted, progress, history for those who lag.
+    /// Sends posted events, progress notifications, and history for unsynced watchers.
     pub(crate) fn advance(&mut self, out: &mut StreamOut<'_>) {
         let hub = self.hub.clone();
         let mut state = hub.state(self.id);
@@ -204,7 +205,7 @@ impl WatchStream {
         if let Err(error) = deliver(&hub, stream, out) {
             return close_with_error(&error, out);
         }
-        let mut owed = self.progress(&hub, stream, *seen, out);
+        let mut pending_progress = self.progress(&hub, stream, *seen, out);
         let mut behind = false;
         if stream.watchers.values().any(|w| !w.synced) {
             match catch_up::slice(&hub, self.number, stream, index, out) {
@@ -214,9 +215,9 @@ impl WatchStream {
                 }
                 Err(error) => return close_with_error(&error, out),
             }
-            owed = self.progress(&hub, stream, *seen, out);
+            pending_progress = self.progress(&hub, stream, *seen, out);
         }
-        if let Some(from) = owed {
+        if let Some(from) = pending_progress {
             await_progress.insert(self.number, from);
         }
         drop(state);
@@ -227,12 +228,12 @@ impl WatchStream {
         }
     }
 
-    /// Progress notifications, requested and periodic.
+    /// Sends requested and periodic progress notifications.
     ///
-    /// One names the revision up to which this loop has seen all events, and follows `deliver`: what a synced watcher
-    /// has to see up to there was sent. But history is read from the store, which is ahead of the posts, so that a
-    /// watcher may have been sent newer events than the loop has seen. Until the posts have come as far, a notification
-    /// would take the client back in time, and has to wait: for the revision that is returned.
+    /// A notification names the revision up to which this loop has seen all events. It follows `deliver`, so synced
+    /// watchers have received their events up to there. But history is read from the store, ahead of the posts, so a
+    /// response may already have named a higher revision. The notification must not go backward, so it then waits, and
+    /// this returns the revision that it waits for.
     fn progress(
         &mut self,
         hub: &Hub,
@@ -240,7 +241,7 @@ impl WatchStream {
         seen: i64,
         out: &mut StreamOut<'_>,
     ) -> Option<i64> {
-        // A watcher that began to lag since the client asked has to catch up first.
+        // A watcher that became unsynced after the request must catch up first.
         let progress_requested_at = stream.progress_requested_at.filter(|at| stream.is_synced_at(*at));
         let ticks = self.next_tick.is_some_and(|at| at <= out.now());
         if progress_requested_at.is_none() && !ticks {
@@ -274,7 +275,7 @@ impl WatchStream {
         None
     }
 
-    /// The interval with up to a tenth added, different from stream to stream, so that they do not tick together.
+    /// The interval plus up to 10% of jitter for each stream, so that streams do not all tick together.
     fn tick_interval(&self) -> std::time::Duration {
         let interval = self.hub.options.progress_interval;
         interval + interval / 1000 * (self.number.wrapping_mul(37) % 100) as u32
@@ -294,20 +295,20 @@ impl WatchStream {
     }
 }
 
-/// A request's range: no key means the lowest one, as in etcd.
+/// The range of a request. An empty key means the lowest key, as in etcd.
 fn watched_range(request: &WatchCreateRequest) -> KeyRange {
     let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key.clone() };
     KeyRange::from_etcd(key, request.range_end.clone())
 }
 
-/// Storage is damaged: the store has been told already, this stream ends.
+/// Closes the stream because storage is corrupt. The store has already recorded the error.
 fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
     tracing::error!(%error, "watch can not read history");
     out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));
 }
 
-/// Sends the events that were posted since the last turn. A watcher that can't be sent to falls behind: it keeps its
-/// cursor, and history keeps the events.
+/// Sends the events posted since the stream last ran. Under backpressure a watcher becomes unsynced: it keeps its
+/// cursor, and reads the events from history later.
 fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
     if stream.deliveries.is_empty() {
         return Ok(());
@@ -357,7 +358,7 @@ pub(super) fn send_events(
     frames.into_iter().for_each(|frame| out.send(frame));
 }
 
-/// A watcher's span, with etcd's words.
+/// A watcher's span, with etcd's attributes.
 fn describe(stream: &Span, request: &WatchCreateRequest) -> Span {
     let attributes = vec![
         ("key", Value::text(&request.key)),
@@ -370,7 +371,7 @@ fn describe(stream: &Span, request: &WatchCreateRequest) -> Span {
     stream.child("watch", attributes)
 }
 
-/// Takes a watcher out of everything. False if there is none of that id.
+/// Removes a watcher. Returns false if the id is unknown.
 fn remove(hub: &Hub, id: LoopId, number: u64, watch_id: i64) -> bool {
     let mut state = hub.state(id);
     let LoopState { streams, index, .. } = &mut *state;

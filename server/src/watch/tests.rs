@@ -1,4 +1,4 @@
-//! What a watcher sees: exact responses.
+//! Tests of the exact responses that watchers receive.
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
@@ -264,7 +264,7 @@ fn progress_is_never_older_than_an_event_before_it() {
     let s = h.open();
     h.request(s, &request(WatchCreateRequest { progress_notify: true, ..create("b") }));
     h.request(s, &request(create("a")));
-    // Asked for at revision 2, when nothing of it has reached the loop, and answered after revision 3 has.
+    // Requested at revision 2, before that reaches the loop, and sent after revision 3 has arrived.
     h.put(b"a", b"1");
     h.publish();
     h.request(s, &progress());
@@ -274,7 +274,7 @@ fn progress_is_never_older_than_an_event_before_it() {
         lines(&h.responses(s)),
         ["#0 r1 created", "#1 r1 created", "#1 r2 a=1@2v1", "#1 r3 a=2@3v2", "#-1 r3"]
     );
-    // History is read from the store, ahead of what is on its way to the loop.
+    // History is read from the store, ahead of the posts.
     h.put(b"a", b"3");
     h.publish();
     h.request(s, &request(WatchCreateRequest { start_revision: 4, ..create("a") }));
@@ -362,7 +362,7 @@ fn a_post_wakes_only_the_streams_it_concerns() {
     harness.put(b"k500", b"1");
     harness.put(b"k7", b"2");
     harness.publish();
-    // Waits for what is posted, though none of it is for its watcher.
+    // This request waits for the post, although no event is for its watcher.
     harness.request(800, &progress());
     harness.post();
     assert_eq!(harness.woken(), [7, 500, 800]);
@@ -371,7 +371,7 @@ fn a_post_wakes_only_the_streams_it_concerns() {
     for (stream, responses) in [(7, 3), (500, 2), (800, 2), (9, 1)] {
         assert_eq!(harness.responses(stream).len(), responses, "stream {stream}");
     }
-    // Each answer to a progress request is given once.
+    // A progress request gets only one response.
     harness.put(b"k9", b"1");
     harness.publish();
     harness.post();
@@ -389,7 +389,7 @@ fn limits_the_number_of_watchers() {
     harness.request(streams[0], &request(create("k")));
     let rejected = harness.responses(streams[0]);
     assert_eq!(lines(&rejected), ["#-1 r1 created canceled=etcdserver: too many watchers"]);
-    // Who leaves makes room.
+    // Closing a stream frees its watchers.
     harness.close(streams[1]);
     harness.request(streams[0], &request(create("k")));
     assert!(!harness.responses(streams[0])[0].canceled);

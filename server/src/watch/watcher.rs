@@ -1,4 +1,4 @@
-//! One watcher: what it wants and how far it has got.
+//! One watcher: its range, options and cursor.
 
 use api::etcdserverpb::WatchCreateRequest;
 use api::etcdserverpb::watch_create_request::FilterType;
@@ -6,24 +6,24 @@ use engine::KeyRange;
 use mutants::fault;
 use spans::Span;
 
-/// Where a watcher stands. Its cursor `next` alone says what it still has to see: everything from `next` on.
+/// The cursor `next` alone defines what the watcher has yet to receive.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) range: KeyRange,
-    /// Lowest main revision that was not delivered to, or ruled out for, this watcher.
+    /// The lowest main revision that was neither delivered nor skipped.
     pub(super) next: i64,
-    /// Synced: gets events as they are posted. Otherwise it is lagging and reads history from `next` on.
+    /// A synced watcher gets events as they are posted. An unsynced one reads history from `next`.
     pub(super) synced: bool,
-    /// As requested: below it no progress is told. 0 for a watcher of what is new.
+    /// The requested start revision, or 0 for "now". No progress is reported below it.
     pub(super) start: i64,
     pub(super) previous: bool,
     pub(super) fragment: bool,
     pub(super) progress: bool,
-    /// Whether events went out since the last tick of the progress timer.
+    /// Whether events were sent since the last tick of the progress timer.
     pub(super) active: bool,
     no_put: bool,
     no_delete: bool,
-    /// Revision and place of this watcher's newest delivery, so that further events of the revision join it.
+    /// The revision and index of this watcher's newest delivery, so that more events of that revision can join it.
     pub(super) open: Option<(i64, usize)>,
     /// Ends with the watcher.
     pub(super) span: Option<Span>,
@@ -51,7 +51,7 @@ impl Watcher {
         }
     }
 
-    /// Whether the watcher is shown a change of this revision and kind, its range being known to contain the key.
+    /// Whether the watcher receives a change of this revision and kind. The caller has checked the key.
     pub(super) fn accepts(&self, revision: i64, delete: bool) -> bool {
         let filtered = if delete { self.no_delete } else { self.no_put };
         !filtered && revision >= self.next

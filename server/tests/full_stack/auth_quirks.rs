@@ -1,4 +1,4 @@
-//! Where etcd's rules for users are not the obvious ones.
+//! Surprising auth rules of etcd.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::kv_client::KvClient;
@@ -17,8 +17,8 @@ fn a_grant_replaces_only_the_first_permission_of_its_key() {
         for (kind, end) in [(0, ""), (1, "c"), (0, "c"), (2, "")] {
             users.grant("alice", kind, "a", end).await;
         }
-        let asked = by(&users.root, AuthRoleGetRequest { role: "alice".into() });
-        let held = users.auth.role_get(asked).await.unwrap().into_inner().perm;
+        let request = by(&users.root, AuthRoleGetRequest { role: "alice".into() });
+        let held = users.auth.role_get(request).await.unwrap().into_inner().perm;
         assert_eq!(held.iter().map(|held| held.perm_type).collect::<Vec<_>>(), [2, 1, 0]);
         member.stop();
     });

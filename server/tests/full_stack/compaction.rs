@@ -1,4 +1,4 @@
-//! A member compacts by itself, by a clock that the test has.
+//! Auto-compaction with a fake clock.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

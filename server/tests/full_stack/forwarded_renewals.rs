@@ -1,4 +1,4 @@
-//! Renewals that a follower passes on.
+//! Lease renewals forwarded by a follower.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The JSON gateway's bounds, and who it takes callers for.
+//! The limits of the JSON gateway, and how it identifies callers.
 
 use front::grpc::Services;
 use front::http::{HttpOutcome, HttpRequest};
@@ -8,7 +8,7 @@ use crate::member::{Running, run};
 use crate::untrusted_input::send;
 use crate::users::Users;
 
-/// GHSA-h6xx-pmxh-3wgp, CVE-2018-16886: whoever has a certificate must not become its user, or somebody else's.
+/// GHSA-h6xx-pmxh-3wgp, CVE-2018-16886: a certificate must not authenticate a gateway request as any user.
 #[test]
 fn s13_the_gateway_does_not_authenticate_by_certificate() {
     run(|dir| async move {
@@ -20,7 +20,7 @@ fn s13_the_gateway_does_not_authenticate_by_certificate() {
             common_name: Some("root".into()),
             ..HttpRequest::default()
         };
-        assert!(member.services.rpc(&head).is_some(), "nobody has to be anybody");
+        assert!(member.services.rpc(&head).is_some(), "no authentication is needed");
         Users::begin(&member).await;
         assert!(member.services.rpc(&head).is_none());
         let HttpOutcome::Ready(response) = member.services.http(head.clone()) else { panic!("at once") };
@@ -31,7 +31,7 @@ fn s13_the_gateway_does_not_authenticate_by_certificate() {
     });
 }
 
-/// A put whose value has so many bytes.
+/// A put with a value of this size.
 fn put_of(bytes: usize) -> String {
     format!(r#"{{"key":"YQ==","value":"{}"}}"#, "AAAA".repeat(bytes / 3))
 }
@@ -45,14 +45,14 @@ fn bodies_have_the_limits_of_requests() {
             (1_600_000, 400, "etcdserver: request is too large"),
             (2_400_000, 429, "grpc: received message larger than max"),
         ] {
-            let (got, error_of) = send(&member, "POST", "/v3/kv/put", "", &put_of(bytes));
-            assert!(got == status && error_of.contains(text), "{bytes}: {got} {error_of}");
+            let (got, body) = send(&member, "POST", "/v3/kv/put", "", &put_of(bytes));
+            assert!(got == status && body.contains(text), "{bytes}: {got} {body}");
         }
         member.stop();
     });
 }
 
-/// As browsers speak it over TLS.
+/// Browsers use HTTP/2 over TLS.
 #[test]
 fn http_2_reaches_the_gateway_too() {
     run(|dir| async move {
@@ -65,21 +65,17 @@ fn http_2_reaches_the_gateway_too() {
             let (response, mut sending) = client.send_request(request.body(()).unwrap(), false).unwrap();
             sending.send_data(body.into(), true).unwrap();
             let mut response = response.await.unwrap();
-            let mut error_of = Vec::new();
-            while let Some(piece) = response.body_mut().data().await {
-                error_of.extend_from_slice(&piece.unwrap());
+            let mut body = Vec::new();
+            while let Some(chunk) = response.body_mut().data().await {
+                body.extend_from_slice(&chunk.unwrap());
             }
-            (response.status().as_u16(), serde_json::from_slice::<serde_json::Value>(&error_of).unwrap())
+            (response.status().as_u16(), serde_json::from_slice::<serde_json::Value>(&body).unwrap())
         };
         assert_eq!(send("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await.0, 200);
-        let (status, error_of) = send("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
-        assert_eq!((status, &error_of["kvs"][0]["value"]), (200, &"Yg==".into()), "{error_of}");
-        let (status, error_of) = send("/v3/kv/range", "{}").await;
-        assert_eq!(
-            (status, &error_of["message"]),
-            (400, &"etcdserver: key is not provided".into()),
-            "{error_of}"
-        );
+        let (status, body) = send("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
+        assert_eq!((status, &body["kvs"][0]["value"]), (200, &"Yg==".into()), "{body}");
+        let (status, body) = send("/v3/kv/range", "{}").await;
+        assert_eq!((status, &body["message"]), (400, &"etcdserver: key is not provided".into()), "{body}");
         member.stop();
     });
 }

@@ -1,4 +1,4 @@
-//! The matrix of `rights.rs` once more: every path of the gateway in everybody's name, over HTTP.
+//! The matrix of `permissions.rs` over HTTP: every gateway path with every identity.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::permissions::{REQUIREMENTS, Requirement, identities, rejection, rejec
 use crate::untrusted_input::send;
 use crate::users::Users;
 
-/// The paths of the gateway's own table, so that a new one can't be left out; in the order of the matrix.
+/// The paths from the gateway's own table, so that none is missed, in the order of the matrix.
 fn routes(member: &Running) -> Vec<(&'static str, Method, Requirement)> {
     let quoted = include_str!("../../src/gateway/routes.rs").split('"');
     let row = |path: &'static str| {
@@ -25,14 +25,14 @@ fn routes(member: &Running) -> Vec<(&'static str, Method, Requirement)> {
     rows.into_iter().map(|(row, path)| (path, REQUIREMENTS[row].0, REQUIREMENTS[row].1)).collect()
 }
 
-/// About the key `k`, the lock `k`, the office `l`, or a lease.
+/// A request for the key `k`, the lock `k`, the election `l`, or a lease.
 fn body(method: Method) -> &'static str {
     match method {
         Method::Txn => r#"{"success":[{"request_put":{"key":"aw=="}}]}"#,
         Method::Watch => r#"{"create_request":{"key":"aw=="}}"#,
         Method::UserGet => r#"{"name":"root"}"#,
         Method::UserAdd => r#"{"name":"new"}"#,
-        // The member's own address: whoever may add it is refused later.
+        // The member's own address, so that an authorized request fails later.
         Method::MemberAdd => r#"{"peerURLs":["http://localhost:2380"]}"#,
         Method::LeaseRevoke => r#"{"ID":8}"#,
         Method::LeaseKeepAlive | Method::LeaseTimeToLive => r#"{"ID":7,"keys":true}"#,
@@ -47,12 +47,12 @@ fn body(method: Method) -> &'static str {
 fn s04_every_path_is_open_without_authentication() {
     run(|dir| async move {
         let member = Running::start(dir.path());
-        // Somebody has the office.
+        // Give the election a leader.
         assert_eq!(send(&member, "POST", "/v3/kv/put", "", r#"{"key":"bC83"}"#).0, 200);
         for (path, method, _) in routes(&member) {
-            let (_, error_of) = send(&member, "POST", path, "", body(method));
-            assert!(error_of.contains('{'), "{path}");
-            assert_eq!(rejection_in(&error_of), None, "{path}");
+            let (_, body) = send(&member, "POST", path, "", body(method));
+            assert!(body.contains('{'), "{path}");
+            assert_eq!(rejection_in(&body), None, "{path}");
         }
         member.stop();
     });
@@ -61,7 +61,7 @@ fn s04_every_path_is_open_without_authentication() {
 #[test]
 fn s04_every_path_with_every_identity() {
     run(|dir| async move {
-        // The first token is given out in the past, and has expired when it is used.
+        // The first token is issued in the past, so it has expired when it is used.
         let behind = Arc::new(Mutex::new(Duration::from_secs(301)));
         let lag = Arc::clone(&behind);
         let clock = Arc::new(move || Instant::now() - *lag.lock().unwrap());
@@ -73,12 +73,12 @@ fn s04_every_path_with_every_identity() {
         for (identity, token) in identities(&mut users, expired).await {
             let header = token.map(|token| format!("Authorization: {token}")).unwrap_or_default();
             for (path, method, requirement) in routes(&member) {
-                let (_, error_of) = send(&member, "POST", path, &header, body(method));
+                let (_, body) = send(&member, "POST", path, &header, body(method));
                 let expected = rejection(requirement, identity);
                 if method == Method::Observe {
-                    assert_eq!(error_of.contains("\"kv\""), expected.is_none(), "{identity:?}: {error_of}");
+                    assert_eq!(body.contains("\"kv\""), expected.is_none(), "{identity:?}: {body}");
                 } else {
-                    assert_eq!(rejection_in(&error_of), expected, "{identity:?} asks for {path}: {error_of}");
+                    assert_eq!(rejection_in(&body), expected, "{identity:?} calls {path}: {body}");
                 }
             }
         }
@@ -92,13 +92,13 @@ fn s32_http_endpoints_reveal_no_data() {
         let member = Running::start(dir.path());
         Users::begin(&member).await.lease(7, &["secret"]).await;
         for path in ["/", "/members", "/debug/vars", "/debug/pprof/", "/config", "/v2/keys"] {
-            let (status, error_of) = send(&member, "GET", path, "", "");
-            assert_eq!(status, 404, "{path}: {error_of}");
+            let (status, body) = send(&member, "GET", path, "", "");
+            assert_eq!(status, 404, "{path}: {body}");
         }
-        // Probes and collectors of metrics have no token.
+        // Probes and metrics collectors have no token.
         for path in ["/health", "/livez", "/readyz", "/version", "/metrics"] {
-            let (status, error_of) = send(&member, "GET", path, "", "");
-            assert_eq!((status, error_of.contains("secret")), (200, false), "{path}");
+            let (status, body) = send(&member, "GET", path, "", "");
+            assert_eq!((status, body.contains("secret")), (200, false), "{path}");
         }
         member.stop();
     });

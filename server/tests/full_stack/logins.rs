@@ -1,4 +1,4 @@
-//! Logins while somebody guesses.
+//! Logins during password guessing.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use tonic::Code;
 use crate::member::{Running, Setup, error_of, metric, put, run};
 use crate::users::{Users, by, denied};
 
-/// What a login with a wrong password comes to.
+/// The error of a failing login.
 async fn guess(users: &mut Users, name: &str, password: &str) -> (Code, String) {
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
     error_of(users.auth.authenticate(request).await)
@@ -24,7 +24,7 @@ fn failed() -> (Code, String) {
     (Code::InvalidArgument, text.into())
 }
 
-/// By a clock that stands still, so that nothing is forgiven.
+/// The clock is stopped, so failures never expire.
 #[test]
 fn s18_a_rate_limited_login_does_not_reveal_a_correct_password() {
     run(|dir| async move {
@@ -55,7 +55,7 @@ fn s18_a_rate_limited_login_does_not_reveal_a_correct_password() {
     });
 }
 
-/// A wrong password costs as much as no user at all, or one who has no password.
+/// A wrong password, an unknown user and a user without a password all cost one hash.
 #[test]
 fn s19_unknown_users_cost_the_same_hash() {
     run(|dir| async move {
@@ -67,7 +67,7 @@ fn s19_unknown_users_cost_the_same_hash() {
         let mut before = metric(&member, "graven_passwords_compared_total");
         for name in ["root", "nobody", "", "card"] {
             let response = guess(&mut users, name, "wrong").await;
-            // etcd tells of the last one that there is no password.
+            // For the last one, etcd reveals that there is no password.
             assert_eq!(response == failed(), name != "card", "{name}: {response:?}");
             before += 1.0;
             assert_eq!(metric(&member, "graven_passwords_compared_total"), before, "{name}");
@@ -76,7 +76,7 @@ fn s19_unknown_users_cost_the_same_hash() {
     });
 }
 
-/// What a role allows, a token allows as long as the role does.
+/// A token follows its user's current roles, and becomes invalid when the password changes.
 #[test]
 fn s20_a_password_change_invalidates_tokens() {
     run(|dir| async move {

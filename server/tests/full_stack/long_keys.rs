@@ -1,4 +1,4 @@
-//! Keys as long as requests, by every call that takes or shows a key.
+//! Keys as long as a request, in every call that accepts or returns a key.
 
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::lease_client::LeaseClient;
@@ -96,8 +96,8 @@ fn a_key_may_be_as_long_as_the_request() {
         let mut kv = KvClient::new(member.channel().await);
         let put = |bytes: usize| PutRequest { key: vec![b'k'; bytes].into(), ..PutRequest::default() };
         kv.put(put(1_572_000)).await.unwrap();
-        let refused = error_of(kv.put(put(1_572_864)).await);
-        assert_eq!(refused, (Code::InvalidArgument, "etcdserver: request is too large".into()));
+        let rejected = error_of(kv.put(put(1_572_864)).await);
+        assert_eq!(rejected, (Code::InvalidArgument, "etcdserver: request is too large".into()));
         let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
         let all = keys(kv.range(all).await.unwrap().into_inner());
         assert_eq!(all.iter().map(Bytes::len).collect::<Vec<_>>(), [1_572_000]);

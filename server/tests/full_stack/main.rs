@@ -1,6 +1,6 @@
-//! A whole member in this process, on a port of its own, with a tonic client in front of it.
+//! Tests of a whole member in this process, on its own port, with a tonic client.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where something is not as expected")]
+#![expect(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod auth_quirks;
 mod compaction;
@@ -83,7 +83,7 @@ fn keys_and_transactions() {
     });
 }
 
-/// What the server makes of a stream, put together again.
+/// Reads a range stream, and returns the number of chunks and the merged response.
 async fn concatenated(kv: &mut KvClient<Channel>, request: RangeRequest) -> (usize, RangeResponse) {
     let mut stream = kv.range_stream(request).await.unwrap().into_inner();
     let (mut chunks, mut whole) = (0, RangeResponse::default());
@@ -102,7 +102,7 @@ fn a_range_stream_adds_up_to_the_range() {
     run(|dir| async move {
         let member = Running::start(dir.path());
         let mut kv = KvClient::new(member.channel().await);
-        // Neither created nor changed in the order of the keys.
+        // The create and mod revisions are not in key order.
         for at in (0..100).map(|at| at * 37 % 100) {
             kv.put(put(&format!("k{at:03}"), &at.to_string())).await.unwrap();
         }
@@ -131,13 +131,13 @@ fn a_range_stream_adds_up_to_the_range() {
             assert_eq!(chunks > 1, range.kvs.len() > 10, "{request:?}");
         }
         let descending = RangeRequest { sort_order: 2, ..get("k", "l") };
-        // The refusal may come as the answer to the call, or as the first thing on the stream.
-        let refused = match kv.range_stream(descending).await {
+        // The error may come as the result of the call, or as the first item of the stream.
+        let rejected = match kv.range_stream(descending).await {
             Ok(stream) => stream.into_inner().message().await.map(drop),
             Err(status) => Err(status),
         };
         assert_eq!(
-            error_of(refused),
+            error_of(rejected),
             (Code::Unimplemented, "RangeStream does not support custom sort orders".into())
         );
         member.stop();
@@ -175,8 +175,8 @@ fn leases_are_renewed_and_expire() {
         assert_eq!(all.iter().map(|lease| lease.id).collect::<Vec<_>>(), [granted.id, 77]);
 
         let ids = [77, 5, 77].map(|id| LeaseKeepAliveRequest { id });
-        let asked = tokio_stream(ids.to_vec());
-        let mut responses = lease.lease_keep_alive(asked).await.unwrap().into_inner();
+        let request = tokio_stream(ids.to_vec());
+        let mut responses = lease.lease_keep_alive(request).await.unwrap().into_inner();
         let mut ttls = Vec::new();
         while let Some(response) = responses.message().await.unwrap() {
             ttls.push((response.id, response.ttl));
@@ -196,7 +196,7 @@ fn leases_are_renewed_and_expire() {
     });
 }
 
-/// A request stream of what is at hand.
+/// A request stream of these items.
 fn tokio_stream<T: Send + 'static>(items: Vec<T>) -> impl tonic::IntoStreamingRequest<Message = T> {
     struct Items<T>(std::vec::IntoIter<T>);
     impl<T> Unpin for Items<T> {}
@@ -221,7 +221,7 @@ fn maintenance_cluster_and_health_endpoints() {
         let mut maintenance = MaintenanceClient::new(channel.clone());
         let empty = maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap().into_inner();
         assert_eq!((empty.hash, empty.compact_revision, empty.hash_revision), (1_084_519_789, -1, 1));
-        // The vector of etcd's own tests.
+        // The test vector from etcd's own tests.
         LeaseClient::new(channel.clone()).lease_grant(LeaseGrantRequest { ttl: 60, id: 1 }).await.unwrap();
         kv.put(PutRequest { lease: 1, ..put("test-key", "test-value") }).await.unwrap();
         let one = maintenance.hash_kv(HashKvRequest { revision: 2 }).await.unwrap().into_inner();
@@ -302,7 +302,7 @@ fn state_survives_a_restart() {
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
         lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 9 }).await.unwrap();
-        // More entries than a checkpoint waits for, so that some come from the store and some from the log.
+        // More entries than one checkpoint covers, so that some come from the store and some from the log.
         for at in 0..120 {
             kv.put(PutRequest { lease: 9, ..put(&format!("k{}", at % 7), &at.to_string()) }).await.unwrap();
         }

@@ -1,4 +1,4 @@
-//! Maintainer of a whole member: defragmentation, scrubbing, and a disk without space, while it serves.
+//! Defragmentation, scrubbing and a full disk on a serving member.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ fn value(seed: usize) -> String {
     format!("{seed:08}").repeat(VALUE_BYTES / 8)
 }
 
-/// Frequent checkpoints by bytes, and none that only entries ask for.
+/// Frequent checkpoints, triggered only by dirty bytes.
 fn eager() -> CheckpointPolicy {
     CheckpointPolicy {
         dirty_bytes: 1 << 20,
@@ -33,7 +33,7 @@ fn eager() -> CheckpointPolicy {
     }
 }
 
-/// 48 MiB in the file, of which most is deleted and compacted away.
+/// Writes 48 MiB, then deletes and compacts most of it.
 async fn leave_holes(kv: &mut KvClient<Channel>) {
     for at in 0..3000 {
         kv.put(put(&format!("k{at:05}"), &value(at))).await.unwrap();
@@ -48,7 +48,7 @@ async fn leave_holes(kv: &mut KvClient<Channel>) {
     kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
 }
 
-/// Every eighth key with its value, and nothing else.
+/// Checks that exactly every eighth key remains, with its value.
 async fn check_kept(kv: &mut KvClient<Channel>) {
     let all = RangeRequest { count_only: true, ..get("k", "l") };
     assert_eq!(kv.range(all).await.unwrap().into_inner().count, 375);
@@ -59,14 +59,14 @@ async fn check_kept(kv: &mut KvClient<Channel>) {
     }
 }
 
-/// How many puts were answered, and why the next was not.
+/// Returns the number of successful puts, and the error of the next one.
 async fn put_until_rejected(kv: &mut KvClient<Channel>) -> (usize, (Code, String)) {
     for written in 0..10_000 {
         if let Err(status) = kv.put(put(&format!("k{written:05}"), &value(written))).await {
             return (written, status_parts(status));
         }
     }
-    panic!("nothing is ever refused");
+    panic!("no write was rejected");
 }
 
 fn file_bytes(dir: &Path) -> u64 {
@@ -146,7 +146,7 @@ fn stopping_completes_pending_defragment_calls() {
         }
         tokio::task::spawn_blocking(move || member.stop()).await.unwrap();
         match call.await.unwrap() {
-            // It was quick.
+            // The defragmentation finished first.
             Ok(_) => {}
             Err(status) => assert_eq!(status.code(), Code::Unavailable),
         }
@@ -159,30 +159,34 @@ fn stopping_completes_pending_defragment_calls() {
 #[test]
 fn auto_defragment_shrinks_the_file() {
     run(|dir| async move {
-        let (events, mut error_of) = event_channel();
+        let (events, mut received) = event_channel();
         let setup = Setup { checkpoints: eager(), auto_defragment: true, events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         leave_holes(&mut kv).await;
         assert!(file_bytes(dir.path()) > 40 << 20);
-        while error_of.recv().await.unwrap() != Event::AutoDefragmented {}
+        while received.recv().await.unwrap() != Event::AutoDefragmented {}
         assert_eq!(metric(&member, "graven_auto_defragments_total"), 1.0);
         let after = file_bytes(dir.path());
         assert!(after < 16 << 20, "{after}");
-        assert_eq!(metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"), 0.0, "nobody asked");
+        assert_eq!(
+            metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
+            0.0,
+            "no defragmentation was requested"
+        );
         check_kept(&mut kv).await;
         member.stop();
     });
 }
 
-/// What upkeep tells, in order.
+/// Collects maintenance events in order.
 fn event_channel() -> (Events, UnboundedReceiver<Event>) {
-    let (sender, error_of) = unbounded_channel();
-    // Whoever has stopped listening does not care.
-    (Arc::new(move |event| sender.send(event).unwrap_or_default()), error_of)
+    let (sender, received) = unbounded_channel();
+    // The test may have dropped the receiver.
+    (Arc::new(move |event| sender.send(event).unwrap_or_default()), received)
 }
 
-/// A fail-stop that tells the reason instead of ending the process.
+/// A fail-stop that reports the reason instead of exiting.
 fn recording_fail_stop() -> (server::apply::FailStop, UnboundedReceiver<String>) {
     let (sender, reasons) = unbounded_channel();
     (Arc::new(move |error| sender.send(error.to_string()).unwrap_or_default()), reasons)
@@ -191,18 +195,18 @@ fn recording_fail_stop() -> (server::apply::FailStop, UnboundedReceiver<String>)
 #[test]
 fn scrubbing_verifies_an_intact_store() {
     run(|dir| async move {
-        let (events, mut error_of) = event_channel();
+        let (events, mut received) = event_channel();
         let setup = Setup { scrub_interval: Some(Duration::from_secs(1)), events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         for at in 0..100 {
             kv.put(put(&format!("k{at}"), &value(at))).await.unwrap();
         }
-        // The one that was under way when the last put was answered, and one after it.
-        while error_of.try_recv().is_ok() {}
+        // The pass in progress at the last put, and the next one.
+        while received.try_recv().is_ok() {}
         let mut passes = Vec::new();
         while passes.len() < 2 {
-            if let Event::Verified { bytes } = error_of.recv().await.unwrap() {
+            if let Event::Verified { bytes } = received.recv().await.unwrap() {
                 passes.push(bytes);
             }
         }
@@ -223,7 +227,7 @@ fn scrubbing_finds_a_corrupt_page() {
             kv.put(put(&format!("k{at}"), &value(at))).await.unwrap();
         }
         member.stop();
-        // In the middle of a value, so that opening does not come across it.
+        // Corrupt the middle of a value, so that opening the database does not notice.
         let db = std::fs::File::options().read(true).write(true).open(dir.path().join("db")).unwrap();
         let bytes = std::fs::read(dir.path().join("db")).unwrap();
         let at = bytes.windows(8).position(|window| window == b"00000077").unwrap() as u64 + 4096;
@@ -240,7 +244,7 @@ fn scrubbing_finds_a_corrupt_page() {
     });
 }
 
-/// Stores nothing by itself.
+/// Never checkpoints by itself.
 fn idle() -> CheckpointPolicy {
     CheckpointPolicy {
         dirty_bytes: usize::MAX,
@@ -250,7 +254,7 @@ fn idle() -> CheckpointPolicy {
     }
 }
 
-/// The log's segment that has the value of a put, and where.
+/// The log segment and offset of a put's value.
 fn logged(dir: &Path, seed: usize) -> (PathBuf, u64) {
     let wanted = format!("{seed:08}").repeat(4);
     std::fs::read_dir(dir.join("wal"))
@@ -265,10 +269,10 @@ fn logged(dir: &Path, seed: usize) -> (PathBuf, u64) {
         .unwrap()
 }
 
-/// Puts go on while it is found and after it; none that was answered is lost.
-fn recovers_from_log_corruption(puts: usize, damaged: usize, tail: bool) {
+/// Puts continue during and after the detection, and no acknowledged put is lost.
+fn recovers_from_log_corruption(puts: usize, corrupt: usize, tail: bool) {
     run(|dir| async move {
-        let (events, mut error_of) = event_channel();
+        let (events, mut received) = event_channel();
         let interval = Duration::from_secs(1);
         let setup = Setup { checkpoints: idle(), scrub_interval: Some(interval), events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
@@ -276,35 +280,35 @@ fn recovers_from_log_corruption(puts: usize, damaged: usize, tail: bool) {
         for at in 0..puts {
             kv.put(put(&format!("k{at}"), &value(at))).await.unwrap();
         }
-        // Acknowledged, in the log and in memory, not in the engine's file.
-        let (path, at) = logged(dir.path(), damaged);
+        // The put is acknowledged, and is in the log and in memory, but not in the database.
+        let (path, at) = logged(dir.path(), corrupt);
         assert_eq!(path == logged(dir.path(), puts - 1).0, tail);
         std::fs::File::options().write(true).open(&path).unwrap().write_all_at(b"X", at + 100).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let (stopped, mut other) = (stop.clone(), kv.clone());
         let writer = tokio::spawn(async move {
-            let (mut acknowledged, mut refused) = (0, 0);
+            let (mut acknowledged, mut rejected) = (0, 0);
             while !stopped.load(Ordering::Relaxed) {
                 match other.put(put(&format!("w{acknowledged:06}"), "1")).await {
                     Ok(_) => acknowledged += 1,
                     Err(status) => {
-                        let damaged = "etcdserver: the log is damaged, it is being replaced";
-                        assert_eq!(status_parts(status), (Code::Unavailable, damaged.to_string()));
-                        refused += 1;
+                        let corrupt = "etcdserver: the log is damaged, it is being replaced";
+                        assert_eq!(status_parts(status), (Code::Unavailable, corrupt.to_string()));
+                        rejected += 1;
                         let read = other.range(get("k1", "")).await.unwrap().into_inner();
                         assert_eq!(read.kvs[0].value, value(1), "reads go on");
                     }
                 }
             }
-            (acknowledged, refused)
+            (acknowledged, rejected)
         });
-        while error_of.recv().await.unwrap() != Event::LogRenewed {}
-        // Writes are taken again, and the next pass finds nothing.
+        while received.recv().await.unwrap() != Event::LogRenewed {}
+        // Writes are accepted again, and the next pass finds no corruption.
         kv.put(put("after", "1")).await.unwrap();
-        while !matches!(error_of.recv().await.unwrap(), Event::Verified { .. }) {}
+        while !matches!(received.recv().await.unwrap(), Event::Verified { .. }) {}
         stop.store(true, Ordering::Relaxed);
-        let (acknowledged, refused) = writer.await.unwrap();
-        assert!(acknowledged > 0 && refused > 0);
+        let (acknowledged, rejected) = writer.await.unwrap();
+        assert!(acknowledged > 0 && rejected > 0);
         assert_eq!(metric(&member, "graven_scrub_damage_total"), 1.0);
         assert_eq!(metric(&member, "graven_log_renewals_total"), 1.0);
         member.stop();
@@ -336,23 +340,23 @@ fn corruption_in_the_active_segment_loses_nothing() {
 #[test]
 fn reports_a_long_lived_view() {
     run(|dir| async move {
-        let (events, mut error_of) = event_channel();
+        let (events, mut received) = event_channel();
         let long_view = Duration::from_millis(20);
         let member = Running::start_with(dir.path(), Setup { long_view, events, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
         kv.put(put("k", "1")).await.unwrap();
         let view = member.reader.view();
         let revision = view.revision();
-        // From here on it is not the newest.
+        // After this put the view is no longer the newest.
         kv.put(put("k", "2")).await.unwrap();
-        while error_of.recv().await.unwrap() != (Event::LongView { revision }) {}
+        while received.recv().await.unwrap() != (Event::LongView { revision }) {}
         assert!(metric(&member, "graven_long_views_total") >= 1.0);
         drop(view);
         member.stop();
     });
 }
 
-/// A page that the disk can't read any more is as good as a damaged one, and so is told.
+/// An unreadable page is treated like a corrupt one.
 #[test]
 fn a_page_that_cannot_be_read_stops_the_member() {
     run(|dir| async move {
@@ -377,7 +381,7 @@ fn a_page_that_cannot_be_read_stops_the_member() {
     });
 }
 
-/// A log that gets no further segment: what needs room is refused with etcd's words, the rest goes on.
+/// The log cannot allocate a segment: requests that need space get etcd's error, and the others succeed.
 #[test]
 fn a_full_wal_disk_still_accepts_deletes() {
     run(|dir| async move {
@@ -387,15 +391,15 @@ fn a_full_wal_disk_still_accepts_deletes() {
             Operation::Grow if is_full.load(Ordering::SeqCst) => Err(rustix::io::Errno::NOSPC.into()),
             _ => Ok(()),
         });
-        // Only what is stored lets a segment go, and that would be space.
+        // No checkpoints, because they would release segments and so free space.
         let setup = Setup { checkpoints: idle(), io: Arc::new(io), ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
         kv.put(put("first", "1")).await.unwrap();
         full.store(true, Ordering::SeqCst);
-        let (written, refused) = put_until_rejected(&mut kv).await;
+        let (written, rejected) = put_until_rejected(&mut kv).await;
         let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_string());
-        assert_eq!(refused, no_space);
+        assert_eq!(rejected, no_space);
         let may_put = TxnRequest {
             success: vec![RequestOp { request: Some(request_op::Request::RequestPut(put("t", &value(1)))) }],
             ..TxnRequest::default()
@@ -408,7 +412,7 @@ fn a_full_wal_disk_still_accepts_deletes() {
         assert_eq!(deleted.deleted, 1);
         let revision = deleted.header.unwrap().revision;
         kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
-        // Somebody makes space, and the member finds it by itself.
+        // Space becomes available, and the member notices by itself.
         full.store(false, Ordering::SeqCst);
         while let Err(status) = kv.put(put("last", "1")).await {
             assert_eq!(status_parts(status), no_space);
@@ -431,19 +435,19 @@ fn a_member_recovers_from_a_full_database_disk() {
         let setup = Setup { checkpoints: eager(), file: Some(limited.clone()), events, ..Setup::default() };
         let member = Running::start_with(dir.path(), setup);
         let mut kv = KvClient::new(member.channel().await);
-        // More than the disk takes, and at last more than memory may hold.
-        let (written, refused) = put_until_rejected(&mut kv).await;
-        assert_eq!(refused, (Code::Unknown, "etcdserver: too many requests".to_string()));
+        // Write more than fits on the disk, and finally more than fits in memory.
+        let (written, rejected) = put_until_rejected(&mut kv).await;
+        assert_eq!(rejected, (Code::Unknown, "etcdserver: too many requests".to_string()));
         assert!(written * VALUE_BYTES > 16 << 20, "{written}");
         assert!(limited.rejected_growths.load(Ordering::SeqCst) > 0);
         assert!(metric(&member, "graven_checkpoint_no_space_total") > 0.0);
         assert!(metric(&member, "graven_refused_for_memory_total") > 0.0);
-        // Reads and what makes room go on.
+        // Reads and deletes still succeed.
         let all = RangeRequest { count_only: true, ..get("k", "l") };
         assert_eq!(kv.range(all).await.unwrap().into_inner().count, written as i64);
         let delete = DeleteRangeRequest { key: "k00000".into(), ..DeleteRangeRequest::default() };
         assert_eq!(kv.delete_range(delete).await.unwrap().into_inner().deleted, 1);
-        // Somebody makes space.
+        // Space becomes available.
         limited.max_bytes.store(u64::MAX, Ordering::SeqCst);
         while kv.put(put("z", "1")).await.is_err() {
             while event_receiver.recv().await.unwrap() != Event::MemoryLoad {}

@@ -1,4 +1,4 @@
-//! The member under test, put together as `run.rs` does it, with its files in a folder of the test's.
+//! The member under test, built from the production components, with its files in a temporary directory.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -23,23 +23,23 @@ use server::{Auth, AutoCompaction, Components, Config, Flags, Hooks, Parsed};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Not the default.
+/// Differs from the default.
 pub(crate) const QUOTA_BYTES: i64 = 3 << 30;
 
-/// What a test may want otherwise.
+/// The settings that a test can change.
 pub(crate) struct Setup {
     pub(crate) checkpoints: CheckpointPolicy,
     pub(crate) auto_defragment: bool,
     pub(crate) scrub_interval: Option<Duration>,
-    /// Instead of a file in the folder.
+    /// Replaces the database file.
     pub(crate) file: Option<Arc<dyn engine::File>>,
-    /// Under the log.
+    /// The I/O layer of the log.
     pub(crate) io: Arc<dyn wal::Io>,
     pub(crate) fail_stop: FailStop,
     pub(crate) long_view: Duration,
     pub(crate) events: Events,
     pub(crate) clock: Clock,
-    /// How long a proposal may take, if not as long as usual.
+    /// Replaces the request timeout.
     pub(crate) request_timeout: Option<Duration>,
     pub(crate) auth: Auth,
     pub(crate) quota_bytes: i64,
@@ -63,7 +63,7 @@ impl Default for Setup {
             events: Arc::new(|_| {}),
             clock: Arc::new(Instant::now),
             request_timeout: None,
-            // A password costs little.
+            // Makes password hashes cheap.
             auth: Auth { bcrypt_cost: 4, ..Auth::default() },
             quota_bytes: QUOTA_BYTES,
             auto_compaction: AutoCompaction::Off,
@@ -145,7 +145,7 @@ impl Running {
         Channel::from_shared(format!("http://{}", self.address)).unwrap().connect().await.unwrap()
     }
 
-    /// Writes that a loop carried out in the driver's stead.
+    /// The writes that an event loop executed instead of the driver.
     pub(crate) fn inline_writes(&self) -> u64 {
         self.driver.status().inline_iterations()
     }

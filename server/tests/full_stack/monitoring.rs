@@ -1,4 +1,4 @@
-//! What those see who watch a member: probes, metrics, and callers that wait for maintenance.
+//! What monitoring sees of a member: probes, metrics, and calls that wait for maintenance.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -13,10 +13,9 @@ use fake_disk::{FailingFile, Hooked, Operation};
 use crate::http_get;
 use crate::member::{Running, Setup, get, metric, put, run};
 
-/// Nobody waits so long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A durable write that does not come back while minutes pass.
+/// A durable write hangs for minutes.
 #[test]
 fn probes_report_a_hung_wal_disk() {
     run(|dir| async move {
@@ -46,7 +45,7 @@ fn probes_report_a_hung_wal_disk() {
         }
         for minute in 1..=2 {
             minutes.store(minute, Ordering::SeqCst);
-            // The seconds are as many as this test is kept waiting, too.
+            // The number of seconds includes real time, so it is not compared.
             let reason = "the disk does not answer: a durable write of the log has hung for ";
             let (status, body) = http_get(member.address, "/health");
             assert!(
@@ -60,7 +59,7 @@ fn probes_report_a_hung_wal_disk() {
             let waits = metric(&member, "graven_disk_stall_seconds");
             assert!((60.0..120.0).contains(&(waits / minute as f64)), "{waits}");
         }
-        // Reads go on, and no restart helps a disk.
+        // Reads still work, and a restart would not help.
         for path in ["/livez", "/health?serializable=true", "/readyz/serializable_read"] {
             assert_eq!(http_get(member.address, path).0, 200, "{path}");
         }
@@ -72,7 +71,7 @@ fn probes_report_a_hung_wal_disk() {
     });
 }
 
-/// The database has a disk of its own, and that one hangs: clients notice nothing yet, whoever looks does.
+/// Only the database's disk hangs: clients are not affected yet, but the metrics show it.
 #[test]
 fn metrics_report_a_hung_database_disk() {
     run(|dir| async move {
@@ -105,7 +104,7 @@ fn metrics_report_a_hung_database_disk() {
     });
 }
 
-/// Quota alerts read it, and the next checkpoint may be a minute away.
+/// Quota alerts use the size, and the next checkpoint may be a minute away.
 #[test]
 fn the_size_of_the_database_follows_the_data() {
     run(|dir| async move {
@@ -119,7 +118,7 @@ fn the_size_of_the_database_follows_the_data() {
         }
         let on_disk = std::fs::metadata(dir.path().join("db")).unwrap().len();
         assert!(on_disk < 100_000, "a checkpoint came between: {on_disk}");
-        // The driver tells it when it has nothing else to do.
+        // The driver updates the size when it is idle.
         let started = Instant::now();
         let status = loop {
             let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -136,7 +135,7 @@ fn the_size_of_the_database_follows_the_data() {
     });
 }
 
-/// Whoever asks for the physical end of a compaction has the patience; other requests do not.
+/// The request timeout does not apply to a physical compaction.
 #[test]
 fn a_physical_compaction_outlasts_the_request_timeout() {
     run(|dir| async move {
@@ -144,7 +143,7 @@ fn a_physical_compaction_outlasts_the_request_timeout() {
         let member = Running::start_with(dir.path(), Setup { request_timeout, ..Setup::default() });
         let mut kv = KvClient::new(member.channel().await);
         for value in ["1", "2", "3"] {
-            // Carried out, whatever the caller is told.
+            // The put is applied even though the call times out.
             let _ = kv.put(put("a", value)).await;
         }
         let stored = || member.reader.view().revision() == 4;
@@ -160,7 +159,7 @@ fn a_physical_compaction_outlasts_the_request_timeout() {
     });
 }
 
-/// Series whose name ends in `_count` and that have counted anything.
+/// The `_count` series of a family that are not zero.
 fn counted(member: &Running, family: &str) -> Vec<String> {
     let (text, prefix) = (member.metrics.render(), format!("{family}_count"));
     let counts = text.lines().filter_map(|line| line.strip_prefix(&prefix));
@@ -169,7 +168,7 @@ fn counted(member: &Running, family: &str) -> Vec<String> {
     counts
 }
 
-/// What etcd 3.7.1 shows after the same requests.
+/// The expected series are those of etcd 3.7.1 after the same requests.
 #[test]
 fn requests_are_timed_as_etcd_does() {
     run(|dir| async move {

@@ -1,4 +1,4 @@
-//! Who may do what: every method in everybody's name, and the ways around a check that etcd once had.
+//! Authorization: every method with every identity, and the bypasses that etcd once had.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,10 @@ use api::v3electionpb::{LeaderKey, LeaderRequest, ResignRequest};
 use api::v3lockpb::LockRequest;
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
-    Call, Code, Frame, INVALID_AUTH_TOKEN, Laps, Metadata, Method, Outcome, PERMISSION_DENIED, Services,
+    Call, CallTimer, Code, Frame, INVALID_AUTH_TOKEN, Metadata, Method, Outcome, PERMISSION_DENIED, Services,
     Status, USER_EMPTY,
 };
-use front::testing::{StreamEnd, call};
+use front::testing::{FakeStreamClient, call};
 use http::HeaderValue;
 use prost::Message;
 use server::services::Router;
@@ -31,13 +31,13 @@ const WRITE: i32 = 1;
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
-    /// Not even a token that is valid.
+    /// Not even a valid token.
     Nothing,
     /// No token, or a valid one.
     Guest,
-    /// To be anybody.
+    /// Any authenticated user.
     Identity,
-    /// To read the keys, or to write them.
+    /// Read or write permission on the keys.
     Reading,
     Writing,
     ReadingAndWriting,
@@ -97,14 +97,14 @@ pub(crate) const REQUIREMENTS: &[(Method, Requirement)] = &[
     (Method::HealthCheck, Requirement::Nothing),
     (Method::HealthList, Requirement::Nothing),
     (Method::HealthWatch, Requirement::Nothing),
-    // Last, for it ends what is tested.
+    // Last, because it disables authentication.
     (Method::AuthDisable, Requirement::Root),
 ];
 
-/// Whoever asks.
+/// The caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
-    Nobody,
+    Anonymous,
     BadToken,
     OldToken,
     WithoutRole,
@@ -113,13 +113,13 @@ pub(crate) enum Identity {
     Root,
 }
 
-/// What they are told who may not.
+/// The expected error, if the caller is not authorized.
 pub(crate) fn rejection(requirement: Requirement, identity: Identity) -> Option<Status> {
     match (requirement, identity) {
         (Requirement::Nothing, _) => None,
         (_, Identity::BadToken | Identity::OldToken) => Some(INVALID_AUTH_TOKEN),
         (Requirement::Guest, _) | (_, Identity::Root) => None,
-        (_, Identity::Nobody) => Some(USER_EMPTY),
+        (_, Identity::Anonymous) => Some(USER_EMPTY),
         (Requirement::Identity, _)
         | (Requirement::Reading, Identity::Reader)
         | (Requirement::Writing, Identity::Writer) => None,
@@ -127,20 +127,20 @@ pub(crate) fn rejection(requirement: Requirement, identity: Identity) -> Option<
     }
 }
 
-/// The refusal for lack of rights that a text contains.
+/// The authorization error that a text contains.
 pub(crate) fn rejection_in(text: &str) -> Option<Status> {
     [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN]
         .into_iter()
         .find(|status| text.contains(&*status.message))
 }
 
-/// Everybody with their token, and what they ask about: two leases, and the office `l`.
+/// Creates each identity with its token, two leases, and a leader of the election `l`.
 pub(crate) async fn identities(users: &mut Users, old: String) -> [(Identity, Option<String>); 7] {
     users.lease(7, &["l/7"]).await;
     users.lease(8, &["leased"]).await;
     users.add("nobody").await;
     [
-        (Identity::Nobody, None),
+        (Identity::Anonymous, None),
         (Identity::BadToken, Some("abcdefghijklmnop.7".to_owned())),
         (Identity::OldToken, Some(old)),
         (Identity::WithoutRole, Some(users.log_in("nobody").await)),
@@ -150,10 +150,10 @@ pub(crate) async fn identities(users: &mut Users, old: String) -> [(Identity, Op
     ]
 }
 
-/// A request about the key `k`, or a lease that has it, that every check lets pass.
+/// A valid request for the key `k`, or for one of the leases.
 pub(crate) fn request(method: Method) -> Vec<u8> {
     match method {
-        // Of all of these the key is the first field.
+        // The key is the first field in all of these.
         Method::Range | Method::RangeStream | Method::Put | Method::DeleteRange | Method::Unlock => {
             RangeRequest { key: "k".into(), ..RangeRequest::default() }.encode_to_vec()
         }
@@ -162,12 +162,12 @@ pub(crate) fn request(method: Method) -> Vec<u8> {
             TxnRequest { success, ..TxnRequest::default() }.encode_to_vec()
         }
         Method::Watch => watching("k", "").encode_to_vec(),
-        // Everybody may look at themselves, and nobody at nobody.
+        // Every user may read its own record, and an anonymous caller the empty name.
         Method::UserGet => AuthUserGetRequest { name: "root".into() }.encode_to_vec(),
         Method::LeaseRevoke => LeaseRevokeRequest { id: 8 }.encode_to_vec(),
         Method::LeaseKeepAlive => LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
         Method::LeaseTimeToLive => LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
-        // The member's own address: whoever may add it is refused later.
+        // The member's own address, so that an authorized request fails later.
         Method::MemberAdd => {
             MemberAddRequest { peer_urls: vec!["http://localhost:2380".into()], is_learner: true }
                 .encode_to_vec()
@@ -187,7 +187,7 @@ fn watching(key: &'static str, end: &'static str) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// What one request came to at once: messages, and how the call ended if it did.
+/// The immediate result of a request: its messages, and its status if the call ended.
 pub(crate) fn response(
     services: &Router,
     method: Method,
@@ -198,7 +198,7 @@ pub(crate) fn response(
     call_with_certificate(services, method, request, (metadata, None), now)
 }
 
-/// The same for somebody with a certificate.
+/// Like `response`, for a caller that may have a certificate.
 fn call_with_certificate(
     services: &Router,
     method: Method,
@@ -207,7 +207,7 @@ fn call_with_certificate(
     now: Instant,
 ) -> (Vec<Bytes>, Option<Status>) {
     let mut buffer = BytesMut::new();
-    let (id, laps, buffer) = (call(0), &Laps::default(), &mut buffer);
+    let (id, laps, buffer) = (call(0), &CallTimer::default(), &mut buffer);
     let call = Call { method, id, metadata, common_name, address: None, now, alone: false, laps, buffer };
     let request = Bytes::copy_from_slice(request);
     if !method.runs_as_stream() {
@@ -217,7 +217,7 @@ fn call_with_certificate(
             Outcome::Pending(_) => (Vec::new(), None),
         };
     }
-    let mut end = StreamEnd::new(1 << 20);
+    let mut end = FakeStreamClient::new(1 << 20);
     let mut stream = match services.open_stream(call, end.waker()) {
         Ok(stream) => stream,
         Err(status) => return (Vec::new(), Some(status)),
@@ -235,8 +235,8 @@ fn s04_every_method_with_every_identity() {
             assert!(REQUIREMENTS.iter().any(|(known, _)| *known == method), "what does {method:?} need?");
             // Authentication is off.
             let (_, ended) = response(&member.services, method, &request(method), &anybody, Instant::now());
-            let refused = [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN].map(Some);
-            assert!(!refused.contains(&ended), "{method:?}");
+            let rejected = [USER_EMPTY, PERMISSION_DENIED, INVALID_AUTH_TOKEN].map(Some);
+            assert!(!rejected.contains(&ended), "{method:?}");
         }
         let mut users = Users::begin(&member).await;
         let root = users.root.clone();
@@ -250,7 +250,7 @@ fn s04_every_method_with_every_identity() {
                 let (messages, ended) = response(&member.services, method, &request(method), &metadata, now);
                 let expected = rejection(requirement, identity);
                 if method == Method::Watch {
-                    // The stream goes on: another watcher may be allowed.
+                    // The stream stays open, because another watcher may be allowed.
                     let response = WatchResponse::decode(messages[0].clone()).unwrap();
                     assert_eq!((response.created, ended), (true, None), "{identity:?}");
                     let reason = expected.map(|status| status.to_string()).unwrap_or_default();
@@ -258,23 +258,23 @@ fn s04_every_method_with_every_identity() {
                     continue;
                 }
                 if method == Method::Observe {
-                    // It ends without a word, as in etcd.
+                    // The stream ends without an error, as in etcd.
                     assert_eq!(messages.is_empty() && ended.is_some(), expected.is_some(), "{identity:?}");
                     continue;
                 }
-                // Locks and elections pass on the text alone.
-                let is_recipe = method.service().starts_with("v3");
-                let refused = ended.and_then(|ended| {
-                    rejection_in(&ended.message).filter(|known| is_recipe || *known == ended)
+                // Locks and elections keep only the error's text.
+                let is_concurrency_rpc = method.service().starts_with("v3");
+                let rejected = ended.and_then(|ended| {
+                    rejection_in(&ended.message).filter(|known| is_concurrency_rpc || *known == ended)
                 });
-                assert_eq!(refused, expected, "{identity:?} asks for {method:?}");
+                assert_eq!(rejected, expected, "{identity:?} calls {method:?}");
             }
         }
         member.stop();
     });
 }
 
-/// A token says who somebody is, and else their certificate. The two are never taken together.
+/// A token identifies the caller; the certificate counts only without one.
 #[test]
 fn s13_a_certificate_names_its_user() {
     run(|dir| async move {
@@ -283,7 +283,7 @@ fn s13_a_certificate_names_its_user() {
         users.with("reader", READ, "k", "").await;
         let writer = users.with("writer", WRITE, "k", "").await;
         let with = |token: &str| Metadata::with_token(HeaderValue::from_str(token).unwrap());
-        for (metadata, name, refused) in [
+        for (metadata, name, rejected) in [
             (Metadata::default(), "reader", None),
             (Metadata::default(), "writer", Some(PERMISSION_DENIED)),
             (Metadata::default(), "stranger", Some(PERMISSION_DENIED)),
@@ -293,7 +293,7 @@ fn s13_a_certificate_names_its_user() {
             let (method, sender) = (Method::Range, (&metadata, Some(name)));
             let (_, ended) =
                 call_with_certificate(&member.services, method, &request(method), sender, Instant::now());
-            assert_eq!(ended, Some(refused.unwrap_or(Status::OK)), "{name}");
+            assert_eq!(ended, Some(rejected.unwrap_or(Status::OK)), "{name}");
         }
         member.stop();
     });
@@ -388,7 +388,8 @@ fn s05_an_unbounded_watch_needs_an_unbounded_permission() {
     });
 }
 
-/// GHSA-q8m4-xhhv-38mg, CVE-2026-33413: beside `s04_every_method_with_every_identity`, what they must not change.
+/// GHSA-q8m4-xhhv-38mg, CVE-2026-33413. Extends `s04_every_method_with_every_identity`: the rejected requests have no
+/// effect.
 #[test]
 fn s05_an_anonymous_caller_changes_nothing() {
     run(|dir| async move {
@@ -397,11 +398,11 @@ fn s05_an_anonymous_caller_changes_nothing() {
         users.lease(7, &["a"]).await;
         let (mut kv, mut lease) =
             (KvClient::new(users.channel.clone()), LeaseClient::new(users.channel.clone()));
-        let nobody = (tonic::Code::InvalidArgument, "etcdserver: user name is empty".to_owned());
+        let anonymous = (tonic::Code::InvalidArgument, "etcdserver: user name is empty".to_owned());
         let compaction = CompactionRequest { revision: 2, physical: false };
-        assert_eq!(error_of(kv.compact(compaction).await), nobody);
-        assert_eq!(error_of(lease.lease_revoke(LeaseRevokeRequest { id: 7 }).await), nobody);
-        assert_eq!(error_of(lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 9 }).await), nobody);
+        assert_eq!(error_of(kv.compact(compaction).await), anonymous);
+        assert_eq!(error_of(lease.lease_revoke(LeaseRevokeRequest { id: 7 }).await), anonymous);
+        assert_eq!(error_of(lease.lease_grant(LeaseGrantRequest { ttl: 60, id: 9 }).await), anonymous);
         let left = lease.lease_leases(by(&users.root, LeaseLeasesRequest {})).await.unwrap().into_inner();
         assert_eq!(left.leases, [LeaseStatus { id: 7 }]);
         let old = RangeRequest { revision: 1, ..get("a", "") };
@@ -470,7 +471,7 @@ fn s05_no_password_is_written_to_disk() {
     });
 }
 
-/// What was allowed when it began is asked for again when rights change, and ends with etcd's words.
+/// Watchers are authorized again when permissions change, and are canceled with etcd's error text.
 #[test]
 fn s08_revoking_a_permission_cancels_watchers() {
     run(|dir| async move {
@@ -491,7 +492,7 @@ fn s08_revoking_a_permission_cancels_watchers() {
         let revoked =
             AuthRoleRevokePermissionRequest { role: "alice".into(), key: "a".into(), range_end: "c".into() };
         users.auth.role_revoke_permission(by(&users.root, revoked)).await.unwrap();
-        // Nothing else has to happen for that, and nobody has to wait for it.
+        // The cancellation needs no further event.
         let canceled = stream.message().await.unwrap().unwrap();
         let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         assert_eq!((canceled.watch_id, canceled.canceled, &*canceled.cancel_reason), (0, true, reason));
@@ -501,7 +502,7 @@ fn s08_revoking_a_permission_cancels_watchers() {
         }
         let event = stream.message().await.unwrap().unwrap();
         assert_eq!((event.watch_id, &event.events[0].kv.as_ref().unwrap().key[..]), (1, &b"x"[..]));
-        // Nor does anything go on in the name of who is no more.
+        // Deleting the user cancels the remaining watcher.
         let deleted = AuthUserDeleteRequest { name: "alice".into() };
         users.auth.user_delete(by(&users.root, deleted)).await.unwrap();
         let canceled = stream.message().await.unwrap().unwrap();
@@ -511,7 +512,7 @@ fn s08_revoking_a_permission_cancels_watchers() {
     });
 }
 
-/// Each request of the stream is asked for under the rules of its time.
+/// Each request of the stream is authorized under the current policy.
 #[test]
 fn s08_revoking_a_permission_ends_keep_alives() {
     run(|dir| async move {
@@ -537,7 +538,7 @@ fn s08_revoking_a_permission_ends_keep_alives() {
     });
 }
 
-/// Users, roles and the revision are there again; tokens are not.
+/// Users, roles and the auth revision survive; tokens do not.
 #[test]
 fn users_and_roles_survive_a_restart() {
     run(|dir| async move {

@@ -1,4 +1,4 @@
-//! A client that asks for progress without pause.
+//! A client that sends progress requests continuously.
 
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -7,11 +7,11 @@ use api::etcdserverpb::*;
 use super::member::{Running, metric, run};
 use super::tokio_stream;
 
-/// Their answers, each in a DATA frame of its own, are more small frames than the client's h2 holds unread.
+/// Each response has its own DATA frame, and h2 buffers fewer small frames than this.
 const REQUESTS: usize = 30_000;
 
-/// A proxy between the two, or a busy client, has many answers arrive before any of them is read. Clients built on h2 end
-/// the connection over more than some ten thousand small frames.
+/// With a proxy or a busy client, many responses arrive before any is read. An h2 client closes the connection after
+/// some ten thousand unread small frames.
 #[test]
 fn many_unread_responses_do_not_disconnect_the_client() {
     run(|dir| async move {

@@ -1,4 +1,4 @@
-//! A member reaches its quota, and an operator helps it out as etcd's manual says.
+//! A member reaches its quota, and an operator recovers it as etcd's manual describes.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::kv_client::KvClient;
@@ -31,7 +31,7 @@ async fn alarms(maintenance: &mut MaintenanceClient<Channel>, action: AlarmActio
     maintenance.alarm(request).await.unwrap().into_inner().alarms
 }
 
-/// Puts 100 KiB at ten keys in turn until that is refused.
+/// Puts 100 KiB values to ten keys in rotation, until a put is rejected.
 async fn fill(kv: &mut KvClient<Channel>) -> usize {
     let value = "v".repeat(100 << 10);
     for at in 0..1000 {
@@ -40,7 +40,7 @@ async fn fill(kv: &mut KvClient<Channel>) -> usize {
             return at;
         }
     }
-    panic!("nothing is refused");
+    panic!("no write was rejected");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
         }
         member.stop();
 
-        // It is still so after a restart.
+        // The alarm survives a restart.
         let member = start(&dir);
         let channel = member.channel().await;
         let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
@@ -82,14 +82,14 @@ fn a_full_member_rejects_puts_until_the_alarm_is_cleared() {
         };
         let deletion = RequestOp { request: Some(Request::RequestDeleteRange(delete("k0", "k5"))) };
         let adding = RequestOp { request: Some(Request::RequestPut(put("small", ""))) };
-        // It is in the branch that is not taken.
+        // The put is in the branch that is not taken.
         let either =
             TxnRequest { success: vec![deletion.clone()], failure: vec![adding], ..TxnRequest::default() };
         assert_eq!(error_of(kv.txn(either).await), full());
         let txn = TxnRequest { success: vec![deletion], ..TxnRequest::default() };
         assert!(kv.txn(txn).await.unwrap().into_inner().succeeded, "what adds nothing goes on");
 
-        // To clear the alarm alone does not help for long.
+        // Clearing the alarm alone does not help for long.
         assert_eq!(alarms(&mut maintenance, AlarmAction::Deactivate).await, [alarm]);
         assert_eq!(alarms(&mut maintenance, AlarmAction::Get).await, []);
         fill(&mut kv).await;

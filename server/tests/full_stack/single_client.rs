@@ -1,14 +1,14 @@
-//! Whose thread carries a write out: the loop's for a client that is alone, the driver's as soon as there is another.
+//! Which thread executes a write: the event loop for a single client, and the driver as soon as there is another.
 
 use api::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
 
 use crate::member::{Running, put, run};
 
-/// More than a connection has to be alone for.
+/// More than the requests after which a connection counts as the only client.
 const ROUNDS: usize = 100;
 
-/// Every caller puts once, all at the same time, and again when all were answered.
+/// In each round all callers put concurrently, and wait for all responses.
 async fn rounds(callers: &[KvClient<Channel>]) {
     for round in 0..ROUNDS {
         let mut calls = tokio::task::JoinSet::new();
@@ -39,11 +39,11 @@ fn only_a_single_client_writes_inline_on_its_loop() {
         }
         rounds(&many).await;
         assert_eq!(member.inline_writes(), turns, "sixteen connections");
-        // What those ask for would wait with the loop, whenever they do.
+        // An inline write would block those connections if they sent a request.
         rounds(&one).await;
         assert_eq!(member.inline_writes(), turns, "beside idle connections");
         drop(many);
-        // Their ends take a moment to arrive.
+        // The server notices the closed connections after a moment.
         for _ in 0..100 {
             rounds(&one).await;
             if member.inline_writes() > turns {

@@ -1,4 +1,4 @@
-//! What strangers may learn, and what users may send.
+//! Malformed requests from users, and what anonymous callers can learn.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use crate::users::{Users, by};
 /// How often each method is called.
 const CALLS: usize = 300;
 
-/// In root's name: whoever may do everything still sends bytes that nobody should trust.
+/// The requests are root's: even a fully authorized client may send malformed bytes.
 #[test]
 fn s17_malformed_requests_do_not_crash_the_member() {
     run(|dir| async move {
@@ -29,7 +29,7 @@ fn s17_malformed_requests_do_not_crash_the_member() {
         let users = Users::begin(&member).await;
         let root = Metadata::with_token(HeaderValue::from_str(&users.root).unwrap());
         let mut understood = BTreeSet::new();
-        // Whatever ends authentication comes last.
+        // Disabling authentication comes last.
         let (last, others): (Vec<_>, Vec<_>) =
             Method::ALL.iter().partition(|method| **method == Method::AuthDisable);
         for &method in others.into_iter().chain(last) {
@@ -46,7 +46,7 @@ fn s17_malformed_requests_do_not_crash_the_member() {
                         _ => bytes.insert(at, rng.random()),
                     }
                 }
-                // Root may well add a voter that never starts, and then there is no quorum.
+                // Root is allowed to add a voter that never starts, which would lose the quorum.
                 if method == Method::MemberAdd
                     && MemberAddRequest::decode(&bytes[..]).is_ok_and(|add| !add.is_learner)
                 {
@@ -65,7 +65,7 @@ fn s17_malformed_requests_do_not_crash_the_member() {
     });
 }
 
-/// Everything up to the first line of a body, or the whole answer.
+/// Sends an HTTP request with an optional `Name: value` header. Returns the status, and the body or its first chunk.
 pub(crate) fn send(member: &Running, method: &str, path: &str, header: &str, body: &str) -> (u16, String) {
     let mut connection = test_support::http::Connection::open(member.address).unwrap();
     connection
@@ -85,7 +85,7 @@ fn s32_anonymous_calls_return_no_data() {
         let member = Running::start(dir.path());
         let mut users = Users::begin(&member).await;
         users.lease(7, &["secret"]).await;
-        let nobody = Metadata::default();
+        let anonymous = Metadata::default();
         let open = [
             Method::AuthStatus,
             Method::Authenticate,
@@ -94,20 +94,17 @@ fn s32_anonymous_calls_return_no_data() {
             Method::HealthWatch,
         ];
         for &method in Method::ALL.iter().filter(|method| !open.contains(method)) {
-            let (messages, _) = response(&member.services, method, &request(method), &nobody, Instant::now());
-            let error_of: Vec<u8> = messages.concat();
-            // A watcher is refused in a message.
-            let is_rejection = error_of.windows(18).any(|words| words == b"user name is empty");
-            assert!(
-                error_of.is_empty() || method == Method::Watch && is_rejection,
-                "{method:?}: {error_of:?}"
-            );
+            let (messages, _) =
+                response(&member.services, method, &request(method), &anonymous, Instant::now());
+            let body: Vec<u8> = messages.concat();
+            // A watcher is rejected in a response message.
+            let is_rejection = body.windows(18).any(|words| words == b"user name is empty");
+            assert!(body.is_empty() || method == Method::Watch && is_rejection, "{method:?}: {body:?}");
         }
         member.stop();
     });
 }
 
-/// As a bare token and as others send one.
 #[test]
 fn s29_the_gateway_accepts_bare_and_bearer_tokens() {
     run(|dir| async move {
@@ -122,8 +119,8 @@ fn s29_the_gateway_accepts_bare_and_bearer_tokens() {
             (format!("Authorization: Basic {root}"), 401),
             (String::new(), 400),
         ] {
-            let (status, error_of) = send(&member, "POST", "/v3/kv/range", &header, r#"{"key":"YQ=="}"#);
-            assert_eq!(status, expected, "{header:?}: {error_of}");
+            let (status, body) = send(&member, "POST", "/v3/kv/range", &header, r#"{"key":"YQ=="}"#);
+            assert_eq!(status, expected, "{header:?}: {body}");
         }
         member.stop();
     });

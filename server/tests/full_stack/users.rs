@@ -1,4 +1,4 @@
-//! Users, roles and whoever acts in their name.
+//! Helpers that create users and roles, and send requests with their tokens.
 
 use api::authpb::Permission;
 use api::etcdserverpb::auth_client::AuthClient;
@@ -10,14 +10,14 @@ use tonic::transport::Channel;
 
 use crate::member::{Running, put};
 
-/// Users as a test wants them, over one connection.
+/// Creates users over one connection.
 pub(crate) struct Users {
     pub(crate) auth: AuthClient<Channel>,
     pub(crate) channel: Channel,
     pub(crate) root: String,
 }
 
-/// A request in somebody's name.
+/// A request with this token.
 pub(crate) fn by<T>(token: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     if !token.is_empty() {
@@ -27,7 +27,7 @@ pub(crate) fn by<T>(token: &str, message: T) -> tonic::Request<T> {
 }
 
 impl Users {
-    /// Root, whose password is `root`, and authentication that is on.
+    /// Adds root, with the password `root`, and enables authentication.
     pub(crate) async fn begin(member: &Running) -> Users {
         let channel = member.channel().await;
         let auth = AuthClient::new(channel.clone());
@@ -59,7 +59,7 @@ impl Users {
         self.auth.user_grant_role(by(&self.root, role_of(user, user))).await.unwrap();
     }
 
-    /// A user with one permission.
+    /// Adds a user with one permission, and returns its token.
     pub(crate) async fn with(
         &mut self,
         name: &str,
@@ -72,7 +72,7 @@ impl Users {
         self.log_in(name).await
     }
 
-    /// A lease that keys are attached to.
+    /// Grants a lease and attaches these keys.
     pub(crate) async fn lease(&mut self, id: i64, keys: &[&str]) {
         let mut lease = LeaseClient::new(self.channel.clone());
         lease.lease_grant(by(&self.root, LeaseGrantRequest { ttl: 1000, id })).await.unwrap();

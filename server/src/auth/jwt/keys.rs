@@ -1,4 +1,4 @@
-//! The keys behind `--auth-token jwt`, read from files.
+//! Loads the keys for `--auth-token jwt`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,34 +12,34 @@ use rustls_pki_types::pem::{self, SectionKind};
 
 use crate::config::JwtOptions;
 
-/// Why no tokens can be signed or verified.
+/// Why the keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// There is no such method.
+    /// The signing method is unknown.
     #[error("auth: invalid auth options")]
     Unsupported,
-    /// No file was named that has what the method needs.
+    /// The key file that the method needs is not configured.
     #[error("auth: missing key data")]
     Missing,
-    /// Two keys that don't belong together.
+    /// The public and private keys do not match.
     #[error("auth: public and private keys don't match")]
     Mismatch,
-    /// The operating system refused.
+    /// A key file cannot be read.
     #[error("--auth-token: cannot read {path}: {source}")]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What came back.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It holds something else.
+    /// The file has no key for the method.
     #[error("--auth-token: {path} holds no key for {method}: {reason}")]
     Unfit {
         /// The file.
         path: PathBuf,
-        /// The method that was asked for.
+        /// The configured method.
         method: String,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
 }
@@ -81,7 +81,7 @@ impl Key {
         }
     }
 
-    /// The secret is the file as it is, as in etcd.
+    /// The whole file is the secret, as in etcd.
     fn hmac(options: &JwtOptions, algorithm: hmac::Algorithm) -> Result<Key, KeyError> {
         let secret = options.private_key.as_deref().map(bytes_of).transpose()?.unwrap_or_default();
         if secret.is_empty() {
@@ -145,7 +145,7 @@ impl Key {
     }
 }
 
-/// The public key, which is there once or twice.
+/// The public key, from the private key or its own file. If both exist, they must match.
 fn one<T: PartialEq>(of_pair: Option<T>, given: Option<T>) -> Result<T, KeyError> {
     match (of_pair, given) {
         (Some(one), Some(other)) if one != other => Err(KeyError::Mismatch),
@@ -216,7 +216,7 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>, KeyError> {
     std::fs::read(path).map_err(|source| KeyError::Unreadable { path: path.to_owned(), source })
 }
 
-/// The two files, of which one may not be named.
+/// The private and public key files, of which one may be absent.
 struct Files<'o> {
     options: &'o JwtOptions,
     private: Option<Sections>,
@@ -252,7 +252,7 @@ impl Files<'_> {
         self.key(&self.private, &self.options.private_key, &kinds, read)
     }
 
-    /// From a public key or from a certificate.
+    /// Accepts a public key or a certificate.
     fn public<K>(&self, read: impl Fn(&[u8]) -> Result<K, String>) -> Result<Option<K>, KeyError> {
         let kinds = [SectionKind::PublicKey, SectionKind::Certificate];
         self.key(&self.public, &self.options.public_key, &kinds, |kind, der| match kind {
@@ -282,7 +282,7 @@ impl Files<'_> {
     }
 }
 
-/// The key itself in what says which kind it is.
+/// Extracts the key from a `SubjectPublicKeyInfo`.
 fn public_bits(der: &[u8]) -> Result<&[u8], String> {
     let info =
         p256::pkcs8::spki::SubjectPublicKeyInfoRef::try_from(der).map_err(|error| error.to_string())?;

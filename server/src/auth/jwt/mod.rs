@@ -1,7 +1,7 @@
-//! Signed tokens: JSON web tokens with the user's name and the revision under which it was given.
+//! JSON web tokens, which carry the user name and the auth revision at which they were issued.
 //!
-//! Only the method that `--auth-token` names is taken, whatever a token says of itself. Whoever has the public key alone
-//! can verify tokens that somebody else gives out.
+//! Only the method from `--auth-token` is accepted, regardless of a token's header. A member with only the public key
+//! can verify tokens that another party issues.
 
 mod keys;
 #[cfg(test)]
@@ -22,11 +22,11 @@ pub use keys::KeyError;
 const VERIFY_ONLY: Status =
     Status::fixed(Code::Unknown, "auth: token signing attempted with verify-only key");
 
-/// A token that ends later is looked at again after this time.
+/// A token that expires later is verified again after this time.
 const MAX_CACHE_TIME: Duration = Duration::from_secs(3600);
 
 pub(super) struct Jwt {
-    /// The first part of every token.
+    /// The encoded header of every token.
     header: String,
     method: String,
     key: Key,
@@ -40,7 +40,7 @@ struct Header {
     typ: String,
 }
 
-/// What we say.
+/// The claims that this member writes.
 #[derive(Serialize)]
 struct Claims<'u> {
     exp: u64,
@@ -48,12 +48,12 @@ struct Claims<'u> {
     username: &'u str,
 }
 
-/// What others may say: any number is one.
+/// The claims that this member accepts. Numbers may have any JSON form.
 #[derive(Deserialize)]
 struct ParsedClaims {
     username: String,
     revision: f64,
-    /// A token without an end would outlive whoever has it.
+    /// Required: a token must expire.
     exp: f64,
     nbf: Option<f64>,
 }
@@ -73,7 +73,7 @@ impl Jwt {
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// Whose token it is, and how long it holds; `None` if it is not valid.
+    /// Verifies a token, and returns it with the time for which it may be cached. `None` if it is invalid.
     pub(super) fn read(&self, token: &[u8]) -> Option<(Token, Duration)> {
         let text = std::str::from_utf8(token).ok()?;
         let (signed, signature) = text.rsplit_once('.')?;
@@ -89,7 +89,7 @@ impl Jwt {
             return None;
         }
         let left = Duration::try_from_secs_f64(exp - now).unwrap_or(MAX_CACHE_TIME).min(MAX_CACHE_TIME);
-        // One that is too large for a revision is one to come.
+        // An oversized revision saturates, and so counts as a future one.
         Some((Token::signed(token, &username, revision as u64), left))
     }
 }

@@ -4,7 +4,7 @@ use ring::hmac;
 
 use super::*;
 
-/// Keys that protect nothing, and what an etcd 3.7.1 gave root with each of them.
+/// Test keys, and the tokens that etcd 3.7.1 issued to root with each of them.
 const KEYS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/keys/");
 const TOKENS: &str = include_str!("../../../tests/keys/tokens.txt");
 
@@ -54,13 +54,13 @@ fn tokens_of_every_method_are_etcds() {
             assert_eq!((user(&verifier, token), user(&verifier, &own).is_some()), (root, true), "{method}");
             assert_eq!(verifier.sign("alice", 9), Err(VERIFY_ONLY));
         }
-        // None of its bytes may be another.
+        // Changing any byte invalidates the token.
         let changed = |at: usize| {
             let mut changed = own.clone().into_bytes();
             changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
             both.read(&changed).is_some()
         };
-        // The last letter has bits that say nothing.
+        // The last base64 character has unused bits.
         let accepted: Vec<usize> = (0..own.len() - 1).step_by(7).filter(|at| changed(*at)).collect();
         assert_eq!(accepted, [] as [usize; 0], "{method}: {own}");
         methods += 1;
@@ -68,7 +68,6 @@ fn tokens_of_every_method_are_etcds() {
     assert_eq!(methods, 13);
 }
 
-/// Something that signs.
 type Signer<'k> = &'k dyn Fn(&[u8]) -> Vec<u8>;
 
 fn forged(header: &str, claims: impl AsRef<[u8]>, sign: Signer<'_>) -> String {
@@ -80,11 +79,11 @@ fn forged(header: &str, claims: impl AsRef<[u8]>, sign: Signer<'_>) -> String {
 const RS256: &str = r#"{"alg":"RS256","typ":"JWT"}"#;
 const ROOT: &str = r#"{"username":"root","revision":4,"exp":99999999999}"#;
 
-/// Signed by somebody else than whoever has the key, or in another way.
+/// Tokens signed with another key or another method.
 fn wrongly_signed(genuine: Signer<'_>) -> Vec<String> {
     let public = std::fs::read(format!("{KEYS}rsa.pub")).unwrap();
     let text = String::from_utf8(public.clone()).unwrap();
-    let stranger = ring::signature::Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+    let other_key = ring::signature::Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
     let with = |secret: &[u8], message: &[u8]| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec()
     };
@@ -94,7 +93,7 @@ fn wrongly_signed(genuine: Signer<'_>) -> Vec<String> {
         &|message| with(&public, message),
         &|message| with(text.trim_end().as_bytes(), message),
         &|message| with(b"", message),
-        &|message| stranger.sign(message).as_ref().to_vec(),
+        &|message| other_key.sign(message).as_ref().to_vec(),
     ];
     let headers = [
         RS256,
@@ -106,7 +105,7 @@ fn wrongly_signed(genuine: Signer<'_>) -> Vec<String> {
     ];
     let mut tokens: Vec<String> =
         headers.iter().flat_map(|header| others.map(|sign| forged(header, ROOT, sign))).collect();
-    // By the right key, but said to be something else.
+    // Signed with the right key, but the header names another method.
     for alg in [r#""none""#, r#""None""#, r#""""#, r#""rs256""#, r#""HS256""#, r#""PS256""#, r#""RS512""#] {
         tokens.push(forged(&format!(r#"{{"alg":{alg}}}"#), ROOT, genuine));
     }
@@ -118,8 +117,8 @@ fn wrongly_signed(genuine: Signer<'_>) -> Vec<String> {
     tokens
 }
 
-/// Taken apart and put together in another way.
-fn misshapen(genuine: Signer<'_>) -> Vec<String> {
+/// Tokens whose parts are missing, repeated or reordered.
+fn malformed_tokens(genuine: Signer<'_>) -> Vec<String> {
     let token = forged(RS256, ROOT, genuine);
     let other = forged(RS256, r#"{"username":"alice","revision":4,"exp":99999999999}"#, genuine);
     let [header, claims, signature] = token.split('.').collect::<Vec<_>>()[..] else { panic!("three parts") };
@@ -144,7 +143,7 @@ fn misshapen(genuine: Signer<'_>) -> Vec<String> {
     ]
 }
 
-/// What whoever has the key may say, and still is not let in.
+/// Claims that are invalid even with a valid signature.
 const CLAIMS: [&[u8]; 26] = [
     br#"{"username":"root","revision":4}"#,
     br#"{"username":"root","revision":4,"exp":null}"#,
@@ -184,18 +183,18 @@ fn s21_rejects_hostile_tokens() {
     let deep = [b"{\"username\":".to_vec(), vec![b'['; 100_000]].concat();
     let claims = CLAIMS.into_iter().chain([&deep[..]]).map(|claims| forged(RS256, claims, &genuine));
     let hostile: Vec<String> =
-        wrongly_signed(&genuine).into_iter().chain(misshapen(&genuine)).chain(claims).collect();
+        wrongly_signed(&genuine).into_iter().chain(malformed_tokens(&genuine)).chain(claims).collect();
     assert!(hostile.len() >= 60, "{}", hostile.len());
     for token in hostile {
         assert_eq!(user(&verifier, &token), None, "{token}");
     }
-    // Nor is a secret taken for a public key.
+    // An HMAC verifier rejects RSA signatures.
     let shared = open("HS256", None, Some("hmac.key")).unwrap();
     assert_eq!(user(&shared, &forged(RS256, ROOT, &genuine)), None);
     assert_eq!(user(&shared, &forged(r#"{"alg":"HS256"}"#, ROOT, &genuine)), None);
 }
 
-/// Any number is one, as in etcd.
+/// As in etcd.
 #[test]
 fn accepts_any_json_number_in_claims() {
     let jwt = open("HS256", None, Some("hmac.key")).unwrap();
@@ -237,7 +236,7 @@ fn key_errors_name_the_file() {
     std::fs::write(&path, pair.public_key_pem()).unwrap();
     let options = JwtOptions { public_key: Some(path), ..options("ES256", None, Some(other)) };
     assert!(matches!(Jwt::open(&options), Err(KeyError::Mismatch)));
-    // A certificate says what its public key is.
+    // The public key may come from a certificate.
     let verifier = open("RS256", Some("rsa.crt"), None).unwrap();
     let signer = open("RS256", Some("rsa.crt"), Some("rsa.pem")).unwrap();
     assert!(user(&verifier, &signer.sign("alice", 1).unwrap()).is_some());

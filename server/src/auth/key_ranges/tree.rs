@@ -1,9 +1,9 @@
-//! Whether somebody may name a range that ends where it begins, or before.
+//! Authorizes a range whose end is not after its start.
 //!
-//! Such a range has no keys, but a txn that holds it is refused or carried out as a whole, and all members must agree.
-//! etcd allows it if a search of its red-black tree of permissions meets one that has the range's key. The search stops
-//! at permissions that lie between the range's end and its key, so the answer depends on the tree's shape. This tree has
-//! the shape of etcd 3.7's.
+//! Such a range has no keys, but a txn that contains it succeeds or fails as a whole, and all members must agree. etcd
+//! allows it if a search of its red-black tree of permissions finds one that contains the start key. The search stops
+//! at permissions between the range's end and its start, so the result depends on the tree's shape. This tree has the
+//! same shape as in etcd 3.7.
 
 use super::KeyInterval;
 
@@ -19,7 +19,7 @@ struct Node {
 }
 
 impl Tree {
-    /// Inserts them in this order.
+    /// Inserts the intervals in this order.
     pub(super) fn of(ranges: &[KeyInterval]) -> Tree {
         let mut tree = Tree::default();
         for span in ranges {
@@ -50,11 +50,11 @@ impl Tree {
         self.balance(side);
     }
 
-    /// Mends two red nodes in a row on this side of the root.
+    /// Fixes two consecutive red nodes on this side of the root.
     fn balance(&mut self, side: usize) {
         let (node, other) = (self.root(), 1 - side);
         let child = node.sides[side].root();
-        let is_bent = child.sides[other].is_red();
+        let is_zigzag = child.sides[other].is_red();
         if !(child.is_red && child.sides.iter().any(Tree::is_red)) {
             return;
         }
@@ -63,15 +63,15 @@ impl Tree {
             node.sides.iter_mut().for_each(|child| child.root().is_red = false);
             return;
         }
-        if is_bent {
-            node.sides[side].lift(other);
+        if is_zigzag {
+            node.sides[side].rotate(other);
         }
-        self.lift(side);
+        self.rotate(side);
         self.root().is_red = false;
     }
 
     /// A rotation: the child on this side becomes the root.
-    fn lift(&mut self, side: usize) {
+    fn rotate(&mut self, side: usize) {
         let mut child = std::mem::take(&mut self.root().sides[side]);
         self.root().sides[side] = std::mem::take(&mut child.root().sides[1 - side]);
         child.root().sides[1 - side] = std::mem::take(self);

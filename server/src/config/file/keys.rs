@@ -1,8 +1,8 @@
-//! The keys of a configuration file and the flags they stand for. Most have the flag's name, others lie in sections.
+//! Maps the keys of a configuration file to flags. Most keys have the flag's name; the others are in sections.
 
 use crate::config::flag_table::{FLAGS, Flag};
 
-/// Sections, and below each the keys with their flags. Where there is no flag, etcd has none either.
+/// Each section with its (key, flag) pairs. A key without a flag has none in etcd either.
 const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     (
         "client-transport-security",
@@ -57,11 +57,11 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
     ("discovery-config.client.auth", &[("username", "discovery-user"), ("password", "discovery-password")]),
 ];
 
-/// Keys that say who may connect and that no flag has: to pass over them would let others in.
+/// Access-control keys that have no flag. Ignoring them would admit more clients than intended.
 const WITHOUT_FLAG: [&str; 2] =
     ["client-transport-security.allowed-cn", "client-transport-security.skip-client-san-verification"];
 
-/// Flags that only a command line or the environment can give.
+/// Flags that a file cannot set.
 const ONLY_FLAGS: [&str; 7] = [
     "client-crl-file",
     "peer-crl-file",
@@ -72,7 +72,7 @@ const ONLY_FLAGS: [&str; 7] = [
     "version",
 ];
 
-/// Settings that are lists in a file and have commas in a flag.
+/// Settings that are lists in a file and comma-separated in a flag.
 const LISTS: [&str; 6] = [
     "log-outputs",
     "cipher-suites",
@@ -82,7 +82,7 @@ const LISTS: [&str; 6] = [
     "peer-cert-allowed-hostname",
 ];
 
-/// What a key is.
+/// The meaning of a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Key {
     Section(&'static str),
@@ -90,12 +90,12 @@ pub(super) enum Key {
         flag: &'static Flag,
         is_list: bool,
     },
-    /// One that etcd knows and that can't be had here.
+    /// A key of etcd's that Graven does not support.
     Absent,
     Unknown,
 }
 
-/// What `name` is in a section, whose name is empty at the top. Capitals don't matter, as in etcd.
+/// Looks up `name` in a section, which is empty at the top level. Case is ignored, as in etcd.
 pub(super) fn look_up(section: &str, name: &str) -> Key {
     let path = match section {
         "" => name.to_owned(),
@@ -121,13 +121,13 @@ fn is_top_level(flag: &str) -> bool {
     !ONLY_FLAGS.contains(&flag) && in_section(flag).is_none()
 }
 
-/// The key of a flag that lies in a section.
+/// The full key of a flag that is in a section.
 fn in_section(flag: &str) -> Option<String> {
     let mut keys = SECTIONS.iter().flat_map(|(section, keys)| keys.iter().map(move |key| (section, key)));
     keys.find(|(_, (_, known))| *known == flag).map(|(section, (key, _))| format!("{section}.{key}"))
 }
 
-/// The key by which a file sets a flag.
+/// The key that sets a flag in a file.
 pub(in crate::config) fn key_of(flag: &str) -> String {
     in_section(flag).unwrap_or_else(|| flag.to_owned())
 }

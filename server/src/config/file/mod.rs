@@ -1,11 +1,10 @@
-//! `--config-file`: all settings from one file in YAML (or JSON, which is YAML too).
+//! `--config-file`: reads all settings from one YAML (or JSON) file.
 //!
-//! As in etcd, flags and environment variables beside it are ignored, a key that nobody knows is passed over, and only
-//! the first document counts. What is wrong is named with file, line and key. A file becomes [`Flags`], so that what is
-//! asked of a command line is asked of it as well.
+//! As in etcd, other flags and environment variables are ignored, unknown keys are skipped, and only the first document
+//! counts. Errors name the file, line and key. The file becomes [`Flags`], so it is validated like a command line.
 //!
 //! ```text
-//!  bytes ──> text ──> yaml (with scalar) ──> keys: which flag is it? ──> value: has it the right type? ──> Flags
+//!  bytes ──> text ──> yaml (with scalar) ──> keys (finds the flag) ──> value (checks the type) ──> Flags
 //! ```
 
 mod keys;
@@ -27,10 +26,10 @@ use crate::os_error::reason;
 
 pub(super) use keys::key_of;
 
-/// Real files have some kilobytes.
+/// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The settings that a file has.
+/// Reads a configuration file.
 pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     let text = text(path)?;
     let at = |line: usize, reason: &str| FlagError::Refused(format!("{}:{line}: {reason}", path.display()));
@@ -82,7 +81,7 @@ impl Reader<'_> {
             };
             match (keys::look_up(section, key), &node.value) {
                 (Key::Section(name), Value::Map(entries)) => self.section(name, entries)?,
-                // etcd refuses an empty section for peers, and none of the others.
+                // etcd rejects an empty peer section, but no other empty section.
                 (Key::Section("peer-transport-security"), value) if value::is_null(value) => {
                     return reject("invalid peer-transport-security: there is nothing in it".to_owned());
                 }

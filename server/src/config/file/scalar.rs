@@ -1,18 +1,17 @@
-//! What a word without quotes means: numbers, switches and nothing, by the rules of YAML 1.1 as etcd's parser has them.
+//! Resolves unquoted scalars to numbers, booleans and null, by the YAML 1.1 rules of etcd's parser.
 
-/// A value that is not made of others.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Scalar {
     Null,
     Bool(bool),
     Integer(i128),
-    /// A number with a fraction, or one that is too large.
+    /// A number with a fraction, or too large for an integer.
     Float(f64),
     Text(String),
 }
 
 impl Scalar {
-    /// A word that stands without quotes.
+    /// Resolves an unquoted scalar.
     pub(super) fn plain(word: &str) -> Scalar {
         match word {
             "" | "~" | "null" | "Null" | "NULL" => return Scalar::Null,
@@ -38,7 +37,7 @@ impl Scalar {
         }
     }
 
-    /// `1e3` is as good as 1000.
+    /// `1e3` is the integer 1000.
     fn of_float(float: f64) -> Scalar {
         match float.fract() == 0.0 && float.abs() < 1e21 {
             true => Scalar::Integer(float as i128),
@@ -46,7 +45,7 @@ impl Scalar {
         }
     }
 
-    /// As the key of a map; none for nothing.
+    /// The scalar as a map key; `None` for null.
     pub(super) fn as_key(&self) -> Option<String> {
         match self {
             Scalar::Null => None,
@@ -58,7 +57,7 @@ impl Scalar {
     }
 }
 
-/// A number of 64 bits, signed or not, in Go's notation.
+/// A signed or unsigned 64-bit integer in Go's notation.
 fn whole(number: &str) -> Option<i128> {
     let (digits, sign) = match number.strip_prefix('-') {
         Some(digits) => (digits, -1),
@@ -69,7 +68,7 @@ fn whole(number: &str) -> Option<i128> {
     (value >= i64::MIN.into()).then_some(value)
 }
 
-/// Digits with at most one point, and an exponent.
+/// Digits with at most one point, and an optional exponent.
 fn is_float(number: &str) -> bool {
     let unsigned = number.strip_prefix(['-', '+']).unwrap_or(number);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {

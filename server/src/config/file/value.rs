@@ -1,4 +1,4 @@
-//! Values of a file as a flag's text, if they have the type that etcd asks for.
+//! Converts a file's values to flag text, if they have the type that etcd requires.
 
 use super::scalar::Scalar;
 use super::yaml::{Node, Value};
@@ -9,7 +9,7 @@ pub(super) fn is_null(value: &Value) -> bool {
     *value == Value::Scalar(Scalar::Null)
 }
 
-/// The text, or what the value must be.
+/// Returns the flag text, or an error that names the required type.
 pub(super) fn text(kind: Kind, is_list: bool, value: &Value) -> Result<String, String> {
     match (is_list, value) {
         (true, Value::List(nodes)) => {

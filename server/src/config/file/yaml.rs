@@ -1,7 +1,7 @@
-//! YAML as a tree that knows its lines.
+//! Parses YAML into a tree with line numbers.
 //!
-//! Trees are built from the parser's events, of the first document only, as etcd reads it. An alias shares the value it
-//! names, so that a few lines can't grow into gigabytes, and nesting is bounded.
+//! Only the first document is read, as in etcd. An alias shares the value that it names, so a few lines cannot expand
+//! into gigabytes, and the nesting depth is limited.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -10,14 +10,14 @@ use saphyr_parser::{Event, Parser, ScalarStyle};
 
 use super::scalar::Scalar;
 
-/// Of collections within each other. No setting lies deeper than four.
+/// The maximum nesting of collections. No setting is deeper than four.
 const MAX_DEPTH: usize = 64;
 const TOO_DEEP: &str = "too many values within each other";
 
-/// Of all entries that come by `<<` in a document. Maps that merge each other double with every line.
+/// The maximum number of entries merged by `<<` in a document. Maps that merge each other double with every line.
 const MAX_MERGED: usize = 10_000;
 
-/// A value with the line it begins in.
+/// A value and the line on which it starts.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) line: usize,
@@ -28,7 +28,7 @@ pub(super) struct Node {
 pub(super) enum Value {
     Scalar(Scalar),
     List(Rc<[Node]>),
-    /// In the order of the text. A key may stand there twice.
+    /// In source order. A key may appear twice.
     Map(Rc<[Entry]>),
 }
 
@@ -39,20 +39,20 @@ pub(super) struct Entry {
     pub(super) node: Node,
 }
 
-/// What is wrong with a text, and in which line.
+/// A syntax error and its line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Malformed {
     pub(super) line: usize,
     pub(super) reason: String,
 }
 
-/// A collection that has not ended yet.
+/// A collection that is still being parsed.
 struct Open {
     line: usize,
     anchor: usize,
     is_map: bool,
     nodes: Vec<Node>,
-    /// How deep the deepest of them is.
+    /// The depth of its deepest child.
     depth: usize,
 }
 
@@ -70,7 +70,7 @@ impl Open {
     }
 }
 
-/// The parser stumbles a line or two after what text from a web page or from JavaScript brings along.
+/// Adds a hint for no-break spaces and `//` comments, which make the parser fail a line or two later.
 fn explain(text: &str, line: usize, reason: &str) -> Malformed {
     let cause = text.lines().zip(1..=line).skip(line.saturating_sub(3)).find_map(|(text, number)| {
         if text.contains(":\u{a0}") || text.starts_with('\u{a0}') {
@@ -83,7 +83,7 @@ fn explain(text: &str, line: usize, reason: &str) -> Malformed {
     Malformed { line, reason: format!("{reason}{}", cause.unwrap_or_default()) }
 }
 
-/// The first document; none when there is nothing in it.
+/// Parses the first document; `None` if it is empty.
 pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     let mut parser = Parser::new_from_str(text);
     let mut open: Vec<Open> = Vec::new();
@@ -131,7 +131,7 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
             anchors.insert(anchor, (node.clone(), depth));
         }
         match open.last_mut() {
-            // By aliases, values get deeper than the text.
+            // Aliases can make a value deeper than its text.
             Some(_) if depth > MAX_DEPTH => return Err(wrong(TOO_DEEP)),
             Some(parent) => {
                 parent.depth = parent.depth.max(depth);
@@ -143,8 +143,8 @@ pub(super) fn parse(text: &str) -> Result<Option<Node>, Malformed> {
     Ok(root)
 }
 
-/// Keys and values that follow each other, as entries. Those of maps under the key `<<` come first, so that a map's own
-/// are stronger, and of several the first is the strongest.
+/// Pairs up alternating keys and values. Entries merged by `<<` come first, so that a map's own entries override them.
+/// Of several merged maps the first wins.
 fn entries(nodes: Vec<Node>, may_merge: &mut usize) -> Result<Vec<Entry>, Malformed> {
     let (mut merged, mut own) = (Vec::new(), Vec::new());
     let mut nodes = nodes.into_iter();

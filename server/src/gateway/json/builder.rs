@@ -1,18 +1,17 @@
-//! Puts a protobuf message together whose parts come in order, the length of each before its contents.
+//! Builds a protobuf message from fields that arrive in order.
 //!
-//! Lengths are only known once their contents are. They are noted on the way and put in at the end, all at once: moving
-//! contents each time would take as long as the message is deep.
+//! A length precedes its contents but is known only after them. So the lengths are recorded and inserted in one pass at
+//! the end; moving the contents each time would cost time proportional to the nesting depth.
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-/// A message in the making.
 #[derive(Default)]
 pub(super) struct MessageBuilder {
     /// Everything but the lengths of nested messages.
     out: Vec<u8>,
-    /// Where a length is missing, and which; in the order of their places.
+    /// (offset in `out`, length) for each nested message, in order of offset.
     lengths: Vec<(usize, usize)>,
-    /// Nested messages that have not ended: their number in `lengths`, and how long the lengths within are.
+    /// For each open message: its index in `lengths`, and the bytes of the length prefixes inside it.
     open: Vec<(usize, usize)>,
 }
 
@@ -30,14 +29,14 @@ impl MessageBuilder {
         self.out.extend_from_slice(value);
     }
 
-    /// What follows belongs to a nested message, until `close`.
+    /// Starts a nested message, which lasts until `close`.
     pub(super) fn open(&mut self, field: u32) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         self.open.push((self.lengths.len(), 0));
         self.lengths.push((self.out.len(), 0));
     }
 
-    /// The nested message that was opened last ends.
+    /// Ends the innermost open message.
     pub(super) fn close(&mut self) {
         let (number, within) = self.open.pop().expect("each end has a beginning");
         let (started, length) = &mut self.lengths[number];

@@ -1,14 +1,14 @@
-//! JSON to protobuf and back, as protojson of Go does it behind etcd's gateway.
+//! Converts between JSON and protobuf, as Go's protojson does in etcd's gateway.
 //!
-//! Nothing here knows a message by name: what each looks like is read off `api::schema`, which is made of the `.proto`
-//! files. Bytes go straight from one form to the other, without a message in between.
+//! The conversion is driven by `api::schema`, which is generated from the `.proto` files. Bytes go directly from one
+//! form to the other, without a message struct in between.
 //!
 //! ```text
-//!   {"key":"Zm9v","limit":"2"}  --scan--> a whole value  --read--> 0a 03 66 6f 6f 18 02
+//!   {"key":"Zm9v","limit":"2"}  --scan--> complete value --read--> 0a 03 66 6f 6f 18 02
 //!   0a 03 66 6f 6f 18 02                                 --write-> {"key":"Zm9v","limit":"2"}
 //! ```
 //!
-//! Requests may be nested thousands deep, as transactions are. So none of the three calls itself.
+//! Transactions can nest thousands of levels deep, so none of the three steps is recursive.
 
 mod builder;
 mod number;
@@ -24,17 +24,17 @@ use bytes::{Buf, Bytes, BytesMut};
 pub(super) use read::read;
 pub(super) use write::{append_text, escape_for_html, write};
 
-/// JSON values that come one after the other, in pieces of any length.
+/// Splits a stream of bytes into JSON values.
 #[derive(Default)]
 pub(super) struct Values {
     scan: scan::Scan,
-    /// What was scanned already.
+    /// The bytes of the input that are already scanned.
     scanned: usize,
 }
 
 impl Values {
-    /// Takes the next value off `input`, if it is there as a whole; `all` says that nothing more will come. The error is for
-    /// the client, and nothing follows it.
+    /// Removes the next value from `input` if it is complete. `all` means that the input has ended. An error goes to
+    /// the client and ends the stream.
     pub(super) fn next(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, String> {
         let end = match self.scan.feed(&input[self.scanned..])? {
             Some(end) => self.scanned + end,
@@ -51,7 +51,7 @@ impl Values {
         };
         *self = Values::default();
         let mut value = input.split_to(end);
-        // What protojson says of lines and columns begins with the value.
+        // protojson counts lines and columns from the start of the value.
         let blank = value.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
         value.advance(blank);
         Ok(Some(value.freeze()))

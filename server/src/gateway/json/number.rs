@@ -1,13 +1,13 @@
-//! Whole numbers as protojson reads them: `100`, `1e2` and `100.0` are the same.
+//! Parses integers as protojson does: `100`, `1e2` and `100.0` are equal.
 
-/// A number at the beginning of `text` which is whole. What follows is left alone unless it looks like a part of it.
+/// Parses the integer at the start of `text`. Trailing bytes are ignored, unless they could be part of a number.
 pub(super) fn integer(text: &[u8]) -> Option<i128> {
     let (negative, rest) = match text {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, text),
     };
     let (whole, rest) = match rest {
-        // Zeros don't lead.
+        // No leading zeros.
         [b'0', rest @ ..] => (&[][..], rest),
         _ => digits(rest).filter(|(whole, _)| !whole.is_empty())?,
     };
@@ -50,9 +50,9 @@ fn trimmed(fraction: &[u8]) -> &[u8] {
     &fraction[..fraction.len() - zeros]
 }
 
-/// The digits with their point moved, if nothing is left behind it.
+/// Shifts the decimal point by `exponent`; `None` if a fraction remains.
 fn shifted(whole: &[u8], fraction: &[u8], exponent: i64) -> Option<i128> {
-    /// As many as the largest number of 64 bits has.
+    /// The digits of the largest 64-bit number.
     const MAX_DIGITS: i64 = 20;
     if whole.is_empty() && fraction.is_empty() {
         return Some(0);

@@ -1,5 +1,5 @@
-//! Random requests and answers, right and wrong: what is read and written again stays the same, and nothing takes the reader
-//! out of its stride. The seed decides everything; `GRAVEN_JSON_SEED` sets another.
+//! Random valid and invalid messages: a round trip changes nothing, and no input crashes the reader. `GRAVEN_JSON_SEED`
+//! sets the seed.
 
 use api::schema::{CALLS, Enum, Field, Kind, Message};
 use bytes::BytesMut;
@@ -120,15 +120,15 @@ fn random_json_round_trips_or_is_rejected() {
             match read(&value, of) {
                 Ok(bytes) => {
                     kept += 1;
-                    write(&bytes, of, &mut String::new()).expect("what was read is such a message");
+                    write(&bytes, of, &mut String::new()).expect("the bytes were parsed as this message");
                 }
                 Err(_) => rejected += 1,
             }
         }
-        // Bytes that are no message are not written, or as something.
+        // Random bytes must not crash the writer.
         let mut noise = vec![0; rng.random_range(0..40)];
         rng.fill_bytes(&mut noise);
         let _ = write(&noise, of, &mut String::new());
     }
-    assert!(kept > MESSAGES / 100 && rejected > MESSAGES / 100, "{kept} kept, {rejected} refused");
+    assert!(kept > MESSAGES / 100 && rejected > MESSAGES / 100, "{kept} kept, {rejected} rejected");
 }

@@ -9,7 +9,7 @@ use super::builder::MessageBuilder;
 use super::number::integer;
 use super::tokens::{JsonError, Token, TokenKind, Tokens};
 
-/// The message `of` that a JSON value holds; `Values` has found the value to be one. The error is for the client.
+/// Encodes a JSON value as the message `of`. `Values` has already checked its syntax. The error is for the client.
 pub(in super::super) fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader =
         Reader { tokens: Tokens::new(value), out: MessageBuilder::default(), levels: vec![Level::new(of)] };
@@ -19,13 +19,13 @@ pub(in super::super) fn read(value: &[u8], of: &'static Message) -> Result<Vec<u
     }
 }
 
-/// An object that has begun.
+/// An open JSON object.
 struct Level {
     of: &'static Message,
-    /// Fields that were there, by their places.
+    /// A bit for each field already seen, by position.
     seen: u64,
     oneofs: Vec<&'static str>,
-    /// Within the array of this field.
+    /// The field whose array is open.
     list: Option<&'static Field>,
 }
 
@@ -123,7 +123,7 @@ impl Reader<'_> {
         self.scalar(field)
     }
 
-    /// One value that is no message. What equals a field's default is left out, as protobuf has it.
+    /// Reads one scalar. A default value is omitted, as in protobuf.
     fn scalar(&mut self, field: &'static Field) -> Result<(), JsonError> {
         let token = self.tokens.next()?;
         let keeps_default = field.repeated || field.oneof.is_some();
@@ -136,7 +136,7 @@ impl Reader<'_> {
                 true
             }
             (Kind::Enum(Enum(values)), TokenKind::Text(name)) => {
-                // A name that nobody knows is as good as none.
+                // An unknown enum name is ignored.
                 if let Some((_, number)) = values.iter().find(|(known, _)| **known == **name) {
                     self.number(field, i64::from(*number).cast_unsigned(), keeps_default);
                 }
@@ -173,7 +173,7 @@ impl Reader<'_> {
     }
 }
 
-/// A number as it travels, if it fits the field.
+/// The varint value of a number, if it fits the field.
 fn whole(kind: &Kind, text: &[u8]) -> Option<u64> {
     let value = integer(text)?;
     match kind {
@@ -201,7 +201,7 @@ fn name(kind: &Kind) -> &'static str {
     }
 }
 
-/// Base64 in either alphabet. As in Go, the length says whether it is padded, and line breaks don't matter.
+/// Decodes base64 in either alphabet. As in Go, the length decides whether it is padded, and line breaks are ignored.
 fn decode(text: &str) -> Option<Vec<u8>> {
     const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
         let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);

@@ -1,21 +1,21 @@
-//! Finds where a JSON value ends, in bytes that may still be coming, and refuses what is no JSON.
+//! Finds the end of a JSON value in a stream of bytes, and rejects invalid JSON.
 //!
-//! What is refused, and how, is `encoding/json`'s of Go: clients see its words. Nothing is kept of the value but how
-//! deep it is at the moment, so that a value of any length is looked at once.
+//! The errors are those of Go's `encoding/json`, because clients see their texts. The scanner keeps only the nesting,
+//! so each byte is read once.
 
-/// Objects and arrays within each other, as many as Go takes.
+/// Go's maximum nesting of objects and arrays.
 const MAX_LEVELS: usize = 10_000;
 
-/// Where a scan stands between two bytes.
+/// The scanner's state between two bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// A value must follow.
     Value,
-    /// The same, or the end of an array that has none.
+    /// A value, or the end of an empty array.
     FirstElement,
     /// A key must follow.
     Key,
-    /// The same, or the end of an object that has none.
+    /// A key, or the end of an empty object.
     FirstKey,
     /// A key has ended.
     Colon,
@@ -39,13 +39,13 @@ enum State {
     /// After its sign.
     ExponentSign,
     ExponentDigits,
-    /// `true`, `false` or `null`, and how much of it was there.
+    /// `true`, `false` or `null`, and the number of its bytes seen.
     Word(&'static str, u8),
-    /// The value as a whole has ended.
+    /// The top-level value is complete.
     Done,
 }
 
-/// What a string is.
+/// The role of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum In {
     Key,
@@ -58,7 +58,7 @@ enum Open {
     Array,
 }
 
-/// A scan of one value.
+/// The scanner for one value.
 pub(super) struct Scan {
     state: State,
     open: Vec<Open>,
@@ -71,7 +71,7 @@ impl Default for Scan {
 }
 
 impl Scan {
-    /// Goes on with what follows; where the value ends in it, if it does. The error is for the client.
+    /// Scans more bytes, and returns the offset in them at which the value ends. The error is for the client.
     pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<Option<usize>, String> {
         for (at, &byte) in bytes.iter().enumerate() {
             if self.ends_before(byte) {
@@ -85,21 +85,21 @@ impl Scan {
         Ok(None)
     }
 
-    /// Whether the value is whole if nothing follows.
+    /// Whether the value is complete if the input ends here.
     pub(super) fn may_end(&self) -> bool {
         self.open.is_empty() && self.is_whole_number()
     }
 
-    /// Only what follows a number tells that it has ended.
+    /// A number ends only at the byte after it.
     fn ends_before(&self, byte: u8) -> bool {
-        let goes_on = match self.state {
+        let continues = match self.state {
             State::Zero => matches!(byte, b'.' | b'e' | b'E'),
             State::Digits => matches!(byte, b'0'..=b'9' | b'.' | b'e' | b'E'),
             State::Fraction => matches!(byte, b'0'..=b'9' | b'e' | b'E'),
             State::ExponentDigits => byte.is_ascii_digit(),
             _ => true,
         };
-        self.open.is_empty() && !goes_on
+        self.open.is_empty() && !continues
     }
 
     fn is_whole_number(&self) -> bool {
@@ -221,7 +221,7 @@ fn reject<T>(byte: u8, position: &str) -> Result<T, String> {
     let shown = match byte {
         b'\'' => "\\'".to_owned(),
         b'"' => "\"".to_owned(),
-        // Go takes the byte for a character.
+        // Go treats the byte as a character.
         _ => text::quote(char::from(byte).to_string().as_bytes()).trim_matches('"').to_owned(),
     };
     Err(format!("invalid character '{shown}' {position}"))
@@ -234,14 +234,14 @@ mod tests {
     fn end_of(text: &str) -> Result<Option<usize>, String> {
         let whole = Scan::default().feed(text.as_bytes());
         let mut scan = Scan::default();
-        let mut piecemeal = Ok(None);
+        let mut incremental = Ok(None);
         for at in 0..text.len() {
-            piecemeal = scan.feed(&text.as_bytes()[at..=at]).map(|end| end.map(|end| at + end));
-            if piecemeal != Ok(None) {
+            incremental = scan.feed(&text.as_bytes()[at..=at]).map(|end| end.map(|end| at + end));
+            if incremental != Ok(None) {
                 break;
             }
         }
-        assert_eq!(whole, piecemeal, "{text}");
+        assert_eq!(whole, incremental, "{text}");
         whole
     }
 

@@ -1,8 +1,8 @@
-//! The tokens of a JSON value that is known to be one.
+//! Tokenizes a JSON value whose syntax is already checked.
 
 use std::borrow::Cow;
 
-/// What is wrong with a value, and where; the text is protojson's.
+/// An error and its offset. The text is protojson's.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct JsonError {
     pub(super) at: usize,
@@ -11,11 +11,11 @@ pub(super) struct JsonError {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ErrorKind {
-    /// Not what may stand here.
+    /// An unexpected token.
     Syntax(String),
-    /// What it says can't be.
+    /// A value that is invalid for its field.
     Semantic(String),
-    /// Said without a place.
+    /// Reported without a position.
     UnexpectedEof,
 }
 
@@ -28,7 +28,7 @@ impl JsonError {
         Err(JsonError { at, what: ErrorKind::Semantic(text) })
     }
 
-    /// For the client.
+    /// The message for the client.
     pub(super) fn text(&self, value: &[u8]) -> String {
         let before = &value[..self.at];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -42,7 +42,7 @@ impl JsonError {
     }
 }
 
-/// One token. Names of fields are texts; commas and colons are none.
+/// A token. Field names are strings; commas and colons are skipped.
 pub(super) struct Token<'v> {
     pub(super) at: usize,
     pub(super) raw: &'v [u8],
@@ -112,7 +112,7 @@ impl<'v> Tokens<'v> {
         Ok(Token { at, raw: &rest[..length], is })
     }
 
-    /// Leaves out one value, whatever it holds.
+    /// Skips one value of any type.
     pub(super) fn skip(&mut self) -> Result<(), JsonError> {
         let mut open = 0_usize;
         loop {
@@ -127,10 +127,10 @@ impl<'v> Tokens<'v> {
         }
     }
 
-    /// What stands between quotes at the present place.
+    /// Decodes the contents of the string at the current position.
     fn text(&self, inner: &'v [u8]) -> Result<Cow<'v, str>, JsonError> {
         let Ok(plain) = std::str::from_utf8(inner) else {
-            // An escape before it may be wrong as well, and is found first.
+            // protojson reports an earlier invalid escape first.
             let valid = inner.utf8_chunks().next().map_or("", |chunk| chunk.valid());
             if valid.contains('\\') && !valid.ends_with('\\') {
                 self.unescape(valid)?;
@@ -165,7 +165,7 @@ impl<'v> Tokens<'v> {
                     match char::from_u32(unit) {
                         Some(plain) => plain,
                         None => {
-                            // Half of a pair: the other one must follow.
+                            // A surrogate: its second half must follow.
                             let second = rest.strip_prefix("\\u").and_then(hex).unwrap_or_default();
                             let Some(Ok(pair)) = char::decode_utf16([unit as u16, second as u16]).next()
                             else {
@@ -184,7 +184,7 @@ impl<'v> Tokens<'v> {
         Ok(out)
     }
 
-    /// protojson shows what stands where the other half was to be, up to whatever follows the string.
+    /// protojson quotes the six bytes where the second half should be, even beyond the end of the string.
     fn unpaired_surrogate<T>(&self, rest: &str) -> Result<T, JsonError> {
         let position = rest.as_ptr().addr() - self.value.as_ptr().addr();
         match self.value.get(position..position + 6) {
@@ -196,7 +196,7 @@ impl<'v> Tokens<'v> {
     }
 }
 
-/// The length of the string at the beginning, with its quotes.
+/// The length of the string at the start of `text`, including its quotes.
 fn text_length(text: &[u8]) -> usize {
     let mut at = 1;
     loop {

@@ -6,8 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// Appends the message `of` in `bytes`. Fields come in the order in which they are declared, and those without a value
-/// are left out. `None` if the bytes are no such message.
+/// Appends `bytes`, a message of type `of`, as JSON. Fields are in declaration order, and default values are omitted.
+/// `None` if the bytes do not decode.
 pub(in super::super) fn write(bytes: &[u8], of: &'static Message, out: &mut String) -> Option<()> {
     let mut levels = vec![Level::read(bytes, of)?];
     out.push('{');
@@ -43,13 +43,13 @@ enum Value<'b> {
     Bytes(&'b [u8]),
 }
 
-/// A message that has begun.
+/// A message that is being written.
 struct Level<'b> {
     of: &'static Message,
-    /// The place of a field, and a value of it.
+    /// (field position, value) for each value.
     found: Vec<(usize, Value<'b>)>,
     next: usize,
-    /// Within the array of the field of this place.
+    /// The position of the field whose array is open.
     list: Option<usize>,
 }
 
@@ -66,7 +66,7 @@ impl<'b> Level<'b> {
                     bytes = rest;
                     Value::Bytes(value)
                 }
-                // No field of these messages is of another type.
+                // These messages use no other wire type.
                 _ => return None,
             };
             let Some(position) = of.fields.iter().position(|field| field.number == number) else { continue };
@@ -96,7 +96,7 @@ impl<'b> Level<'b> {
         Some(Level { of, found, next: 0, list: None })
     }
 
-    /// What stands before a value.
+    /// Writes the separator and field name before a value.
     fn name(&mut self, position: usize, field: &Field, out: &mut String) {
         if self.list == Some(position) {
             return out.push(',');
@@ -117,7 +117,7 @@ impl<'b> Level<'b> {
     }
 }
 
-/// Numbers of 64 bits are texts: JavaScript has no such numbers.
+/// 64-bit numbers are strings, because JavaScript cannot represent them.
 fn append_number(number: u64, kind: &Kind, out: &mut String) {
     let text = match kind {
         Kind::Bool => (number != 0).to_string(),
@@ -133,7 +133,7 @@ fn append_number(number: u64, kind: &Kind, out: &mut String) {
     out.push_str(&text);
 }
 
-/// Appends a text with its quotes.
+/// Appends a JSON string.
 pub(in super::super) fn append_text(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
@@ -155,7 +155,7 @@ pub(in super::super) fn append_text(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// JSON whose texts can stand in a web page, as Go's `encoding/json` writes it.
+/// Escapes HTML characters, as Go's `encoding/json` does.
 pub(in super::super) fn escape_for_html(json: String) -> String {
     const SPECIAL: [char; 5] = ['<', '>', '&', '\u{2028}', '\u{2029}'];
     if !json.contains(SPECIAL) {

@@ -1,8 +1,8 @@
-//! What a member knows of its cluster before its database does.
+//! What a member knows about its cluster before its database has the membership.
 //!
-//! It is kept in `member/first-peers` from before the log is made until a start finds the member in its database. So a
-//! member that stops at any moment in between comes back as what it was, whatever its flags say then, and never as a
-//! cluster of its own. A member that begins alone has no such file.
+//! It is stored in `member/first-peers` from before the log is created until a start finds the member in its database.
+//! So a member that stops in between restarts with the same identity, regardless of its flags, and never as a new
+//! cluster. A single-member cluster has no such file.
 
 use std::path::Path;
 use std::{fs, io};
@@ -19,23 +19,23 @@ use crate::cluster::context_of;
 pub(in crate::run) struct InitialPeers {
     pub(in crate::run) identity: Identity,
     pub(in crate::run) origin: Origin,
-    /// This one among them. Those of a new cluster ascend by id: all founders must write the same log.
+    /// Includes this member. For a new cluster they are sorted by id, because all founders must write the same log.
     pub(in crate::run) members: Vec<MemberRecord>,
 }
 
-/// How a member came to its cluster.
+/// How a member entered its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::run) enum Origin {
-    /// A founder of which too few others have said that it has never run.
+    /// A founder for which too few peers have confirmed that it never ran before.
     Unconfirmed,
     Founder,
     Joiner,
-    /// It has given up damaged files.
+    /// It has quarantined corrupt files.
     Recovering,
 }
 
-/// The file, in JSON.
+/// The JSON form of the file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     cluster_id: u64,
@@ -79,7 +79,7 @@ impl InitialPeers {
         }
     }
 
-    /// From now on it is nobody's question whether this founder has run before.
+    /// Records that this founder is confirmed as new.
     pub(in crate::run) fn confirm(&mut self, path: &Path) -> Result<()> {
         if self.origin != Origin::Unconfirmed {
             return Ok(());
@@ -88,7 +88,8 @@ impl InitialPeers {
         self.keep(path)
     }
 
-    /// The log says who a member is. If that is somebody else than the flags make of it, they say nothing of its peers either.
+    /// Takes the identity from the log. If it differs from the one that the flags imply, the peers from the flags are
+    /// wrong too.
     pub(in crate::run) fn adopt(&mut self, identity: Identity) {
         if identity != self.identity {
             self.identity = identity;
@@ -96,7 +97,7 @@ impl InitialPeers {
         }
     }
 
-    /// What an empty log begins with.
+    /// How to initialize an empty log.
     pub(in crate::run) fn bootstrap(&self) -> Bootstrap {
         let initial = |member: &MemberRecord| InitialMember { id: member.id, context: context_of(member) };
         match self.origin {

@@ -1,4 +1,4 @@
-//! `--initial-cluster-state existing`: the cluster has been told of this member, and has given it an id.
+//! `--initial-cluster-state existing`: `member add` has already given this member an id.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,6 @@ use super::{InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_d
 use crate::cluster::Version;
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
-/// For the list of members.
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Client) -> Result<InitialPeers> {
@@ -40,7 +39,7 @@ fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
     replies.into_iter().filter_map(logged).collect()
 }
 
-/// A peer that lags does not list this member yet, or still lists the one it replaces: any other one will do.
+/// A lagging peer does not list this member yet, or still lists the one it replaces. Use any peer that is up to date.
 fn find_self(remotes: &[RemoteCluster], listed: &InitialCluster, name: &str) -> Result<InitialPeers> {
     let mut rejection = anyhow!(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
@@ -75,7 +74,7 @@ fn own_id(remote: &RemoteCluster, listed: &InitialCluster, name: &str, deadline:
     own.with_context(|| format!("no member has the peer URLs of {name:?}"))
 }
 
-/// Names are looked up only where no text is equal.
+/// Finds the entry of `--initial-cluster` with the member's peer URLs. Resolves host names only if no text matches.
 fn counterpart<'a>(
     member: &MemberRecord,
     listed: &'a InitialCluster,
@@ -94,7 +93,7 @@ fn counterpart<'a>(
     bail!("PeerURLs: no match found for existing member ({id:x}, [{urls}]), last resolver error ({last})")
 }
 
-/// As etcd prints a cluster.
+/// Formats a cluster as etcd does.
 fn describe(remote: &RemoteCluster) -> String {
     let member = |MemberRecord { id, name, peer_urls, client_urls, is_learner }: &MemberRecord| {
         let (peer_urls, client_urls) = (peer_urls.join(" "), client_urls.join(" "));
@@ -107,8 +106,8 @@ fn describe(remote: &RemoteCluster) -> String {
     format!("{{ClusterID:{:x} Members:[{}] RemovedMemberIDs:[]}}", remote.cluster_id, members.join(" "))
 }
 
-/// The cluster's version must be decided, and no newer than the one that this member reports. During a downgrade the leader
-/// lowers it before any member is replaced.
+/// The cluster version must be decided, and not higher than this member's. In a downgrade the leader lowers it before
+/// any member is replaced.
 fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bool {
     let replies = peer_queries::all(client, urls, "/version", config.cluster.request_timeout(), |response| {
         Version::parse(
@@ -131,7 +130,7 @@ fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bo
 mod tests {
     use super::*;
 
-    /// Members by id, socket and whether they have run.
+    /// Each member is (id, socket, has run).
     fn remote(members: &[(u64, &str, bool)]) -> RemoteCluster {
         let member = |&(id, socket, has_run): &(u64, &str, bool)| MemberRecord {
             id,

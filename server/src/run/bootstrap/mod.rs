@@ -1,15 +1,15 @@
-//! How a member without a log learns who it is, and who the others are.
+//! How a member without a log learns its id and its peers.
 //!
 //! ```text
-//!  --initial-cluster ─┐             ┌─ new:      ids follow from URLs and token (found.rs) ─┐
-//!  SRV records ───────┼─> names and ┤                                                       ├─> FirstPeers
-//!  discovery service ─┘   URLs      └─ existing: ids are the cluster's (join.rs) ───────────┘
+//!  --initial-cluster ─┐             ┌─ new:      ids from URLs and token (new_cluster.rs) ─┐
+//!  SRV records ───────┼─> names and ┤                                                      ├─> InitialPeers
+//!  discovery service ─┘   URLs      └─ existing: ids from the cluster (join.rs) ───────────┘
 //! ```
 //!
-//! A member whose disk was wiped looks like one that has never run, but has forgotten its votes and what it acknowledged.
-//! The others know the difference: a member that has run has published client URLs. One that joins always reads their
-//! list. A founder may find nobody up, so it starts, but says nothing to raft's peers until enough of them for a majority
-//! have answered that it is new ([`confirm`]).
+//! A member with a wiped disk looks new, but has forgotten its votes and the entries that it acknowledged. Its peers
+//! can tell the difference, because a member that has run has published client URLs. A joining member always reads
+//! their member list. A founder may find no peer running, so it starts, but sends no raft messages until a majority
+//! confirms that it is new ([`confirm`]).
 
 mod first_peers;
 mod join;
@@ -26,10 +26,10 @@ pub(super) use new_cluster::{confirm, single_member};
 
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
-/// How long names in URLs may take to appear in the DNS.
+/// How long to wait for the host names in URLs to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks whoever the flags name. Nothing is written.
+/// Queries the sources that the flags name. Writes nothing.
 pub(super) fn begin(config: &Config, client: &peers::Client) -> Result<InitialPeers> {
     let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
     let listed = match &config.cluster.bootstrap.source {

@@ -13,7 +13,7 @@ use super::{
 use crate::cluster::{cluster_id, member_id};
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
 
-/// Founders that start together listen already, and answer only when they have stopped asking.
+/// Short, because founders that start together already listen, but respond only after their own queries.
 const FIRST_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn found(
@@ -42,13 +42,13 @@ pub(super) fn found(
     Ok(first)
 }
 
-/// A cluster of this member and no other.
+/// A cluster that has only this member.
 pub(in crate::run) fn single_member(config: &Config) -> InitialPeers {
     let (urls, token) = (&config.cluster.peer_urls, &config.cluster.bootstrap.token);
     founders(&InitialCluster::of_one(&config.name, urls), member_id(urls, token, None), token)
 }
 
-/// Whether this founder and those that say it has never run are a majority. An error if one knows better.
+/// Whether this founder and the peers that confirm it never ran form a majority. Fails if a peer has seen it run.
 pub(in crate::run) fn confirm(first: &InitialPeers, client: &peers::Client, limit: Duration) -> Result<bool> {
     let Identity { cluster_id, member_id } = first.identity;
     let mut confirming_urls = Vec::new();
@@ -67,7 +67,7 @@ pub(in crate::run) fn confirm(first: &InitialPeers, client: &peers::Client, limi
     Ok(first.members.iter().filter(has_confirmed).count() >= first.members.len() / 2)
 }
 
-/// `member add` leaves a member without a name, under an id that no founder computes.
+/// `member add` creates a member without a name, with an id that no founder computes.
 fn reject_if_added(first: &InitialPeers, remote: &peer_queries::RemoteCluster) -> Result<()> {
     let Some(own) = first.members.iter().find(|member| member.id == first.identity.member_id) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Questions to the peers of a member that is not one of them yet.
+//! Queries that a member sends to its future peers before it has a log.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use api::graven::MemberRecord;
 use peers::{Answer, Client, Request};
 
-/// How long the others are waited for once one has answered.
+/// How long to wait for the other peers after the first valid response.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What came back from one URL.
+/// The result from one URL.
 pub(super) struct Reply<T> {
     pub(super) url: String,
     pub(super) response: Result<T, String>,
 }
 
-/// A cluster as one of its members knows it.
+/// A cluster as one of its members reports it.
 pub(super) struct RemoteCluster {
     pub(super) cluster_id: u64,
     pub(super) members: Vec<MemberRecord>,
@@ -38,13 +38,13 @@ pub(super) fn remotes(client: &Client, urls: &[String], limit: Duration) -> Vec<
     })
 }
 
-/// A list in etcd's JSON, unless it can't be a cluster's.
+/// Decodes a member list in etcd's JSON. `None` if it is empty or has an id of 0.
 pub(super) fn members_from_json(list: &[u8]) -> Option<Vec<MemberRecord>> {
     crate::cluster::members_from_json(list)
         .filter(|all| !all.is_empty() && all.iter().all(|member| member.id != 0))
 }
 
-/// Asks all at once, so that one that is down holds up nobody.
+/// Queries all URLs concurrently, so that a peer that is down delays no other.
 pub(super) fn all<T>(
     client: &Client,
     urls: &[String],
@@ -52,18 +52,18 @@ pub(super) fn all<T>(
     limit: Duration,
     read: impl Fn(&Answer) -> Option<T>,
 ) -> Vec<Reply<T>> {
-    let (sender, answers) = mpsc::channel();
+    let (sender, responses) = mpsc::channel();
     for url in urls {
         let (client_handle, sender, url) = (client.clone(), sender.clone(), url.clone());
         client.spawn(async move {
             let response = client_handle.ask(&url, Request::get(path), limit).await;
-            // It may come too late for anybody to listen.
+            // The receiver may have stopped waiting.
             let _ = sender.send((url, response));
         });
     }
     drop(sender);
     let (mut replies, mut timeout) = (Vec::new(), Duration::MAX);
-    while let Ok((url, response)) = answers.recv_timeout(timeout) {
+    while let Ok((url, response)) = responses.recv_timeout(timeout) {
         let response =
             response.map_err(|error| error.to_string()).and_then(|response| match response.status {
                 200 => {

@@ -1,5 +1,5 @@
-//! Which failures mean that stored bytes are wrong or gone. A failed write, a full disk, a newer format, another member's files
-//! or an entry that is not understood would be no better with another state.
+//! Decides which errors mean that stored bytes are wrong or missing. A new state would not fix a failed write, a full
+//! disk, a newer format, another member's files or an undecodable entry.
 
 use std::error::Error;
 use std::io;
@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::maintenance;
 
-/// The database lacks what no log has.
+/// The database lacks data that is not in the log either.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(in crate::run) struct DataLost(pub(in crate::run) String);
@@ -23,7 +23,8 @@ pub(super) fn is_corruption(failure: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// A contradiction among sound pages may be a bug that all members meet at the same entry: nobody gives up files for it.
+/// An inconsistency between intact pages may be a bug that every member hits at the same entry, so it triggers no
+/// repair.
 fn of_engine(error: &engine::Error) -> bool {
     use engine::Error::{Damaged, Foreign, Io};
     match error {
@@ -58,7 +59,7 @@ fn of_maintenance(error: &maintenance::Error) -> bool {
     }
 }
 
-/// A bad sector, a checksum of the file system, or a file that was cut.
+/// A bad sector, a file system checksum error, or a truncated file.
 fn is_unreadable(operation: &str, error: &io::Error) -> bool {
     let is_bad = matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::NODATA));
     operation == "read" && (is_bad || error.kind() == io::ErrorKind::UnexpectedEof)

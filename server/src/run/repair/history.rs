@@ -1,4 +1,4 @@
-//! `member/repairs`: a line for each repair, with its Unix time and its reason. Other lines count for nothing.
+//! `member/repairs` has one line for each repair: its Unix time and its reason. Other lines are ignored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,12 +20,12 @@ impl History {
         History { text: String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned(), path }
     }
 
-    /// 0 if there was none.
+    /// The time of the last repair, or 0.
     pub(super) fn latest(&self) -> u64 {
         self.times().max().unwrap_or(0)
     }
 
-    /// Times ascend whatever the clock does: they name folders.
+    /// The times name directories, so they increase even if the clock goes back.
     pub(super) fn add(&self, now: u64, reason: &str) -> Result<()> {
         let (recent, path) = (
             self.times().filter(|time| now.saturating_sub(*time) < HOUR_SECONDS).count(),

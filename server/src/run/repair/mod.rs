@@ -1,18 +1,18 @@
-//! A member of a cluster whose database or log is damaged gives up both, and takes the state of the others.
+//! Self-repair: a member whose database or log is corrupt quarantines both, and gets the state from its peers.
 //!
 //! ```text
-//!   member/peers      who it is and who the others are, kept outside both              peers.rs
-//!   member/repairs    a line for each time that damage was found: when, and what       history.rs
-//!   member/repair     a repair was decided, and the files are not all aside yet
-//!   member/damaged/   the files, under the time of the repair; never read again        aside.rs
+//!   member/peers      this member's identity and its peers, stored outside both      peers.rs
+//!   member/repairs    one line per detected corruption: time and cause               history.rs
+//!   member/repair     marker: a repair has begun, and not all files are moved yet
+//!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
 //! ```
 //!
-//! Whoever finds the damage, on any thread or during the start, writes `repair` and has the process begin anew: nothing in its
-//! memory can be trusted, and nothing may be acknowledged any more. The start then moves the files, makes `peers` the member's
-//! first peers, and removes `repair`; each step can be repeated after a crash. From there it is a member without a log, which
-//! `replication` keeps from voting until it has all that it may ever have acknowledged.
+//! The thread that finds the corruption, at startup or later, writes `repair` and re-executes the process: its memory
+//! cannot be trusted, and it must not acknowledge anything more. The next start moves the files, copies `peers` to the
+//! initial peers, and removes `repair`. Each step can be repeated after a crash. The member then has no log, and
+//! `replication` keeps it from voting until it has every entry that it may have acknowledged.
 //!
-//! A member without which there is no quorum is not repaired: it may have the only copy of something.
+//! A member that the quorum depends on is not repaired, because it may have the only copy of an entry.
 
 mod corruption;
 mod history;
@@ -43,17 +43,18 @@ use quarantine::Quarantine;
 
 const REPAIR_MARKER: &str = "repair";
 
-/// The folder `member` of the one member that this process is. Held by whoever decides a repair.
+/// The `member` directory of this process. The thread that decides a repair holds the lock.
 static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
 
-/// Lets this process replace itself with a new run of its program when its member's storage is damaged. For a `main` only.
+/// Allows this process to re-execute itself when its member's storage is corrupt. Call it only from `main`.
 pub fn allow_repair(config: &Config) {
-    // Who forces a new cluster has no other copy.
+    // With `--force-new-cluster` there is no other copy of the data.
     let dir = (!config.cluster.force_new).then(|| config.storage.data_dir.join("member"));
     *PROCESS.lock().unwrap_or_else(PoisonError::into_inner) = dir;
 }
 
-/// Returns only if this is no damage, or none that the cluster can make up for.
+/// Re-executes the process for a repair. Returns only if the failure is not corruption, or the cluster cannot repair
+/// it.
 pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(dir) = process.as_deref().filter(|_| corruption::is_corruption(failure)) else { return };
@@ -72,7 +73,7 @@ pub(super) fn attempt(failure: &(dyn Error + 'static)) {
     }
 }
 
-/// False for a member that is alone.
+/// Records the decision to repair. False for a single-member cluster.
 fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
     ensure!(has_quorum_without(&known), "the other members are no quorum without it");
@@ -88,7 +89,7 @@ fn has_quorum_without(known: &InitialPeers) -> bool {
     voters().filter(|voter| voter.id != known.identity.member_id).count() > voters().count() / 2
 }
 
-/// Carries out a repair that was decided, before anything is opened.
+/// Carries out a pending repair. Call it before storage is opened.
 pub(super) fn run_pending(config: &Config, metrics: &Metrics) -> Result<()> {
     let (path, wal_dir) = (&config.storage.data_dir, config.storage.wal_dir.as_deref());
     let dir = path.join("member");
@@ -110,12 +111,12 @@ pub(super) fn run_pending(config: &Config, metrics: &Metrics) -> Result<()> {
     Ok(())
 }
 
-/// The first peers of a member whose files are aside, and that has no new log yet.
+/// The initial peers of a member that has quarantined its files and has no new log yet.
 pub(super) fn in_progress(data_dir: &DataDir) -> Option<InitialPeers> {
     InitialPeers::read(&data_dir.first_peers_file()).ok()?.filter(|first| first.origin == Origin::Recovering)
 }
 
-/// Once the member has caught up, only the files of its last repair are kept.
+/// After the member has caught up, only the files of the last repair are kept.
 pub(super) fn remove_old_quarantines(config: &Config) {
     let latest = History::read(&config.storage.data_dir.join("member")).latest();
     Quarantine::of(&config.storage, latest).remove_older();
@@ -128,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// The folder of member 1, among voters and learners by their letters.
+    /// The directory of member 1, in a cluster with one letter for each voter or learner.
     fn among(letters: &str) -> tempfile::TempDir {
         let member = |(id, letter)| MemberRecord {
             id,

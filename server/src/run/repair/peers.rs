@@ -1,4 +1,5 @@
-//! `member/peers`: what a member must still know when database and log are gone. One that is alone has no such file.
+//! `member/peers`: the identity and peers that a member needs after losing its database and log. A single-member
+//! cluster has no such file.
 
 use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
@@ -15,21 +16,21 @@ use crate::run::bootstrap::{InitialPeers, Origin};
 pub(super) const FILE: &str = "peers";
 
 pub(super) fn read(dir: &Path) -> Result<Option<InitialPeers>> {
-    // Whatever the file says: as anything else it would vote.
+    // Ignore the stored origin: with any other, the member would vote.
     Ok(InitialPeers::read(&dir.join(FILE))?.map(|known| InitialPeers { origin: Origin::Recovering, ..known }))
 }
 
-/// `None` also if the file is damaged: it is written anew then.
+/// Also `None` if the file is corrupt. It is rewritten later.
 pub(in crate::run) fn known_peers(data_dir: &DataDir) -> Option<InitialPeers> {
     read(data_dir.engine_file().parent()?).ok()?
 }
 
-/// For a directory in which a new member begins.
+/// Call this when a new member starts in the directory.
 pub(in crate::run) fn remove_peers_file(data_dir: &DataDir) -> Result<()> {
     InitialPeers::forget(&data_dir.engine_file().with_file_name(FILE))
 }
 
-/// Another member's log disagrees with the database as a damaged one does, and must not be put aside for that.
+/// Another member's log mismatches the database just as a corrupt one does, but must not be quarantined.
 pub(in crate::run) fn check_identity(data_dir: &DataDir, of_log: Identity) -> Result<()> {
     let path = data_dir.engine_file().with_file_name(FILE);
     let Some(InitialPeers { identity, .. }) = known_peers(data_dir) else { return Ok(()) };
@@ -44,7 +45,7 @@ pub(in crate::run) fn check_identity(data_dir: &DataDir, of_log: Identity) -> Re
     Ok(())
 }
 
-/// Writes the file whenever the members change, on a thread of its own, until it is dropped.
+/// A thread that rewrites the file after each membership change, until this is dropped.
 pub(in crate::run) struct PeersFileWriter {
     changes: Sender<Option<Vec<MemberRecord>>>,
     thread: Option<JoinHandle<()>>,
@@ -70,12 +71,12 @@ impl PeersFileWriter {
             }
         };
         let thread = thread::Builder::new()
-            .name("graven-roster".into())
+            .name("graven-peerfile".into())
             .spawn(keep)
             .context("no thread to note the peers")?;
         let sender = changes.clone();
         members.on_change(move |membership| {
-            // Before that it reads history, or may yet be refused as one that was wiped.
+            // Before it has published its URLs, the member applies old entries, or may still be rejected as wiped.
             if membership.member(identity.member_id).is_some_and(|own| !own.client_urls.is_empty()) {
                 let _ = sender.send(Some(membership.members.clone()));
             }

@@ -1,4 +1,4 @@
-//! Where damaged files go: by rename, so each stays on its device.
+//! Quarantines corrupt files. They are renamed, so each stays on its device.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use crate::config::Storage;
 use crate::data_dir::DataDir;
 
-/// The folders of one repair.
+/// The quarantine directories of one repair.
 pub(super) struct Quarantine {
     pub(super) database: PathBuf,
-    /// The same, unless the log has a directory of its own.
+    /// The same as `database`, unless `--wal-dir` is set.
     log: PathBuf,
     time: u64,
 }
@@ -26,12 +26,12 @@ impl Quarantine {
         }
     }
 
-    /// Moves what is still there.
+    /// Moves the files that are not moved yet.
     pub(super) fn take(&self, data_dir: &DataDir) -> io::Result<()> {
         move_into(&self.database, Some(data_dir.engine_file()).filter(|file| file.exists()))?;
         let found = fs::read_dir(data_dir.wal_dir())?.collect::<io::Result<Vec<_>>>()?;
-        let of_log = found.iter().filter(|entry| is_of_log(&entry.file_name().to_string_lossy()));
-        move_into(&self.log.join("wal"), of_log.map(fs::DirEntry::path))
+        let wal_files = found.iter().filter(|entry| is_wal_file(&entry.file_name().to_string_lossy()));
+        move_into(&self.log.join("wal"), wal_files.map(fs::DirEntry::path))
     }
 
     pub(super) fn remove_older(&self) {
@@ -46,8 +46,8 @@ impl Quarantine {
     }
 }
 
-/// Segments, and what speaks of them. Spare ones bear the mark of their log. The directory may hold anything else.
-fn is_of_log(name: &str) -> bool {
+/// Segments and the files that refer to them. Spare segments carry their log's identity. Other files are left alone.
+fn is_wal_file(name: &str) -> bool {
     name.ends_with(".wal")
         || name.ends_with(".spare")
         || name.starts_with("installing-")

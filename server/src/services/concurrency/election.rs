@@ -55,7 +55,7 @@ pub(in super::super) fn proclaim(client: Rc<LocalClient>, request: ProclaimReque
     })
 }
 
-/// Writes what a leader has to say, as long as it is one.
+/// Updates the leader's value, if its key still exists.
 async fn put_if_leader(
     client: &LocalClient,
     key: &Bytes,
@@ -71,7 +71,7 @@ async fn put_if_leader(
 pub(in super::super) fn resign(client: Rc<LocalClient>, request: ResignRequest) -> Steps {
     Box::pin(async move {
         let LeaderKey { key, rev, .. } = request.leader.ok_or(NO_KEY)?;
-        // Whoever was no leader is none afterwards.
+        // Resigning without being leader is not an error.
         let reply: TxnResponse = client.call(Method::Txn, &waiters::dequeue(&key, rev)).await?;
         client.respond(&ResignResponse { header: reply.header });
         Ok(())
@@ -88,7 +88,7 @@ pub(in super::super) fn leader(client: Rc<LocalClient>, request: LeaderRequest) 
     })
 }
 
-/// Ends only with its client. As in etcd, whatever it can't read ends it without an error.
+/// Runs until the client leaves. As in etcd, a failed read ends the stream without an error.
 pub(in super::super) fn observe(client: Rc<LocalClient>, request: LeaderRequest) -> Steps {
     Box::pin(async move {
         let prefix = waiters::prefix(&request.name);
@@ -100,7 +100,7 @@ pub(in super::super) fn observe(client: Rc<LocalClient>, request: LeaderRequest)
     })
 }
 
-/// Tells who leads and what they say, until they don't lead any more.
+/// Sends the current leader and each of its values, until its key is deleted.
 async fn follow(client: &LocalClient, prefix: &Bytes) -> Result<(), Status> {
     let RangeResponse { header, kvs, .. } = client.call(Method::Range, &oldest(prefix)).await?;
     let (header, kv) = match kvs.into_iter().next() {
@@ -122,7 +122,7 @@ async fn follow(client: &LocalClient, prefix: &Bytes) -> Result<(), Status> {
     }
 }
 
-/// The first to stand after a revision at which nobody did.
+/// Waits for the first candidate after `empty_at`, a revision without candidates.
 async fn next_candidate(
     client: &LocalClient,
     prefix: &Bytes,

@@ -1,4 +1,5 @@
-//! Where the steps of a call leave what they want, and find what they get.
+//! The client through which a lock or election call uses the member's own services. It only records actions and
+//! results; `MultiStepCall` performs the actions.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,13 +14,13 @@ use prost::Message;
 
 use super::as_client_error;
 
-/// What the steps want next.
+/// The next action of a call.
 pub(super) enum Action {
-    /// To ask this.
+    /// Make a unary call.
     Call(Method, Bytes),
-    /// To see what happens, with a watcher for each request.
+    /// Open a watch stream with one watcher for each request.
     Watch(Vec<Bytes>),
-    /// To see no more of it.
+    /// Close the watch stream.
     StopWatching,
 }
 
@@ -36,7 +37,7 @@ struct State {
 }
 
 impl LocalClient {
-    /// Asks the member itself.
+    /// Calls a service of this member.
     pub(super) async fn call<A: Message + Default>(
         &self,
         method: Method,
@@ -50,7 +51,7 @@ impl LocalClient {
         decode(result.await)
     }
 
-    /// Watches, in place of what was watched before.
+    /// Starts watchers that replace the previous ones.
     pub(super) fn watch(&self, requests: impl IntoIterator<Item = WatchCreateRequest>) {
         let union = |create| WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let requests = requests.into_iter().map(|create| union(create).encode_to_vec().into()).collect();
@@ -59,7 +60,7 @@ impl LocalClient {
         state.action = Some(Action::Watch(requests));
     }
 
-    /// What happens next. A watcher that can't go on is an error.
+    /// A canceled watcher is an error.
     pub(super) async fn next_watch_response(&self) -> Result<WatchResponse, Status> {
         let event = poll_fn(|_| match self.0.borrow_mut().events.pop_front() {
             Some(event) => Poll::Ready(event),
@@ -76,24 +77,23 @@ impl LocalClient {
         Ok(response)
     }
 
-    /// The end of what was watched.
     pub(super) fn stop_watching(&self) {
         let mut state = self.0.borrow_mut();
         state.events.clear();
         state.action = Some(Action::StopWatching);
     }
 
-    /// Tells the caller.
+    /// Sends a response to the caller.
     pub(super) fn respond(&self, response: &impl Message) {
         self.0.borrow_mut().responses.push(Frame::encode(response, &mut BytesMut::new()));
     }
 
-    /// What is to be asked if the call ends before `clear_cleanup`.
+    /// Sets the request to make if the call ends before `clear_cleanup`.
     pub(super) fn on_cancel(&self, method: Method, request: &impl Message) {
         self.0.borrow_mut().cleanup = Some((method, request.encode_to_vec().into()));
     }
 
-    /// What the call did is to stay.
+    /// Keeps the call's effects.
     pub(super) fn clear_cleanup(&self) {
         self.0.borrow_mut().cleanup = None;
     }

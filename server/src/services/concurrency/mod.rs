@@ -1,17 +1,18 @@
-//! Locks and elections: what etcd's clients do with transactions, leases and watches, done here for those who only ask.
+//! The Lock and Election services: the recipes of etcd's `concurrency` package, built from transactions, leases and
+//! watches.
 //!
-//! A lock or an office belongs to whoever has the oldest key below a name. Everybody else waits for the key before their
-//! own to be deleted, so that each deletion wakes one:
+//! The oldest key under a name holds the lock or is the leader. Every other waiter watches the key before its own, so
+//! that each deletion wakes only one:
 //!
 //! ```text
-//!   name/694d...a  create revision 10   holds it
+//!   name/694d...a  create revision 10   holds the lock
 //!   name/694d...b  create revision 12   watches the key of revision 10
 //!   name/694d...c  create revision 13   watches the key of revision 12
 //! ```
 //!
-//! Each call is written down as what it does in order (`lock.rs`, `election.rs`), and asks the member's own services through
-//! its `LocalClient`, with the metadata of its caller: whatever it does, the caller may do. A call that waits is a stream of
-//! the front end and a watcher, no thread; it ends with its client, and what it had queued up goes with it.
+//! Each call is an async function (`lock.rs`, `election.rs`). It uses the member's services through a `LocalClient`
+//! with the caller's metadata, so it has exactly the caller's permissions. A waiting call costs a stream and a watcher,
+//! but no thread. It ends when its client leaves, and then deletes its key.
 
 mod election;
 mod local_client;
@@ -26,7 +27,7 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{
-    Call, CallId, Code, Frame, Inner, Laps, Metadata, Method, Outcome, Services, Status, StreamOut,
+    Call, CallId, CallTimer, Code, Frame, Inner, Metadata, Method, Outcome, Services, Status, StreamOut,
     StreamWaker,
 };
 
@@ -37,24 +38,24 @@ use local_client::{Action, LocalClient};
 pub(super) use election::{campaign, leader, observe, proclaim, resign};
 pub(super) use lock::{lock, unlock};
 
-/// What a call does, to its end.
+/// The future that runs a call.
 type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 
-/// How a call with such a request begins.
+/// Creates the future for a request.
 pub(super) type Begin<M> = fn(Rc<LocalClient>, M) -> Steps;
 
-/// One call that takes several steps.
+/// Drives the future of one lock or election call.
 pub(super) struct MultiStepCall<M> {
     begin: Begin<M>,
     context: CallContext,
     client: Rc<LocalClient>,
     steps: Option<Steps>,
-    /// A request of its own that has no answer yet: when it is given up, and with what.
+    /// The deadline and timeout error of the inner request in flight.
     pending: Option<(Instant, Status)>,
     watch: Option<Inner>,
 }
 
-/// Whoever called, as the member's own services see them.
+/// The original caller, as the inner requests present it.
 struct CallContext {
     router: Router,
     id: CallId,
@@ -68,12 +69,12 @@ impl CallContext {
         &'c self,
         method: Method,
         now: Instant,
-        laps: &'c Laps,
+        laps: &'c CallTimer,
         buffer: &'c mut BytesMut,
     ) -> Call<'c> {
         let common_name = self.common_name.as_deref();
         let (id, metadata) = (self.id, &self.metadata);
-        // Nobody logs in from here.
+        // Only logins need the address.
         let address = None;
         Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer }
     }
@@ -96,10 +97,10 @@ impl<M> MultiStepCall<M> {
         MultiStepCall { begin, context, client: Rc::default(), steps: None, pending: None, watch: None }
     }
 
-    /// Goes on until there is something to wait for.
+    /// Polls the future and performs its actions until it has to wait.
     fn advance(&mut self, out: &mut StreamOut<'_>) {
         while let Some(steps) = &mut self.steps {
-            // Nobody has to wake it: whatever it waits for comes through here.
+            // No waker is needed, because every result arrives through this handler.
             let state = steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             self.client.take_responses().into_iter().for_each(|frame| out.send(frame));
             if let Poll::Ready(outcome) = state {
@@ -126,7 +127,7 @@ impl<M> MultiStepCall<M> {
     }
 
     fn call_service(&mut self, method: Method, request: Bytes, out: &mut StreamOut<'_>) {
-        let (now, laps) = (out.now(), Laps::default());
+        let (now, laps) = (out.now(), CallTimer::default());
         let call = self.context.call(method, now, &laps, out.buffer());
         match self.context.router.unary(call, request) {
             Outcome::Ready(reply) => self.client.put_response(reply),
@@ -135,7 +136,7 @@ impl<M> MultiStepCall<M> {
     }
 
     fn open_watch(&mut self, requests: Vec<Bytes>, out: &mut StreamOut<'_>) {
-        let (now, laps) = (out.now(), Laps::default());
+        let (now, laps) = (out.now(), CallTimer::default());
         let call = self.context.call(Method::Watch, now, &laps, out.buffer());
         match self.context.router.open_stream(call, self.context.waker.clone()) {
             Ok(stream) => {
@@ -161,13 +162,13 @@ impl<M> MultiStepCall<M> {
 }
 
 impl<M> MultiStepCall<M> {
-    /// Takes back what nobody waits for any more.
+    /// Deletes the key of an abandoned call.
     fn run_cleanup(&self) {
         if let Some((method, request)) = self.client.take_cleanup() {
-            let (laps, mut buffer) = (Laps::default(), BytesMut::new());
+            let (laps, mut buffer) = (CallTimer::default(), BytesMut::new());
             let call = self.context.call(method, Instant::now(), &laps, &mut buffer);
-            // There is nobody to tell: if it fails, the lease will do it.
-            let _ = self.context.router.unary(Call { id: CallId::nobody(), ..call }, request);
+            // Ignore errors: the key is also deleted when its lease expires.
+            let _ = self.context.router.unary(Call { id: CallId::none(), ..call }, request);
         }
     }
 }
@@ -185,7 +186,7 @@ impl<M> Handler<M> for MultiStepCall<M> {
     }
 
     fn half_closed(&mut self, _out: &mut StreamOut<'_>) {
-        // There is one request, and it is there.
+        // The call's only request has already arrived.
     }
 
     fn answered(&mut self, reply: Result<Frame, Status>, out: &mut StreamOut<'_>) {
@@ -207,7 +208,7 @@ impl<M> Handler<M> for MultiStepCall<M> {
     }
 }
 
-/// What a client of etcd's own makes of an error of the server's: the text stays, the code does not.
+/// Converts an error as etcd's client library does: it keeps the text and loses the code.
 fn as_client_error(status: Status) -> Status {
     let is_known = status.message.starts_with("etcdserver: ");
     if is_known { Status { code: Code::Unknown, ..status } } else { status }

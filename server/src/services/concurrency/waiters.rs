@@ -1,4 +1,4 @@
-//! Keys below a name, the oldest first: who is whose turn.
+//! The waiters for a lock or an election: keys under a name, ordered by create revision.
 
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -15,7 +15,7 @@ use front::grpc::{Method, Status};
 
 use super::local_client::LocalClient;
 
-/// Seconds that a lease lives which a caller did not bring.
+/// The TTL in seconds of a lease that is granted for a caller without one.
 const DEFAULT_TTL: i64 = 60;
 
 /// The caller's lease, or a new one.
@@ -28,18 +28,18 @@ pub(super) async fn lease(client: &LocalClient, given: i64) -> Result<i64, Statu
     Ok(granted.id)
 }
 
-/// The beginning of all keys of a name.
+/// The prefix of all keys of a name.
 pub(super) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// The key of a lease below a prefix.
+/// The key for a lease under a prefix.
 pub(super) fn waiter_key(prefix: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
 
-/// A prefix ends in a slash, so that there is a key after all of it.
+/// The range end of a prefix. The prefix ends with a slash, so incrementing its last byte cannot overflow.
 fn after(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
@@ -48,7 +48,7 @@ fn after(prefix: &[u8]) -> Bytes {
     end.into()
 }
 
-/// The oldest key.
+/// Reads the oldest key under a prefix.
 pub(super) fn oldest(prefix: &Bytes) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
@@ -60,22 +60,21 @@ pub(super) fn oldest(prefix: &Bytes) -> RangeRequest {
     }
 }
 
-/// One key.
 pub(super) fn single_key(key: &Bytes) -> RangeRequest {
     RangeRequest { key: key.clone(), ..RangeRequest::default() }
 }
 
-/// What becomes of a key, or of all below a prefix, from a revision on.
+/// Watches a key from a revision.
 pub(super) fn from(revision: i64, key: &Bytes) -> WatchCreateRequest {
     WatchCreateRequest { key: key.clone(), start_revision: revision, ..WatchCreateRequest::default() }
 }
 
-/// The same for all below a prefix.
+/// Watches a prefix from a revision.
 pub(super) fn below(revision: i64, prefix: &Bytes) -> WatchCreateRequest {
     WatchCreateRequest { range_end: after(prefix), ..from(revision, prefix) }
 }
 
-/// Does `success` if the key was created at this revision; 0 is a key that is not there.
+/// Runs `success` if the key was created at `revision`. Revision 0 means that the key does not exist.
 pub(super) fn if_created(
     key: &Bytes,
     revision: i64,
@@ -97,13 +96,13 @@ pub(super) fn put(key: &Bytes, value: &Bytes, lease: i64) -> Request {
     Request::RequestPut(PutRequest { key: key.clone(), value: value.clone(), lease, ..PutRequest::default() })
 }
 
-/// Leaves the queue.
+/// Deletes a waiter's key, if it was created at `revision`.
 pub(super) fn dequeue(key: &Bytes, revision: i64) -> TxnRequest {
     let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
     if_created(key, revision, vec![Request::RequestDeleteRange(delete)], Vec::new())
 }
 
-/// The first key that the operation `at` of a transaction found.
+/// The first key in the response of operation `at`.
 pub(super) fn found(reply: &TxnResponse, at: usize) -> Option<&KeyValue> {
     match reply.responses.get(at)?.response.as_ref()? {
         Response::ResponseRange(range) => range.kvs.first(),
@@ -119,8 +118,8 @@ pub(super) fn is_deletion(event: &Event) -> bool {
     event.r#type == EventType::Delete as i32
 }
 
-/// Waits until no key below the prefix is older than the one created at `own_revision`, and returns the header of that moment; `None` if
-/// the own key is gone.
+/// Waits until no key under the prefix is older than the waiter's own, and returns that read's header. `None` if the
+/// waiter's key was deleted.
 pub(super) async fn wait_for_predecessors(
     client: &LocalClient,
     prefix: &Bytes,
