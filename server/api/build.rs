@@ -7,7 +7,7 @@ use std::error::Error;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// Every file; those that only others import are found through them, but a list in one place is easier to trust.
+/// All files, including those that would be found through imports.
 const FILES: &[&str] = &[
     "auth",
     "authpb",

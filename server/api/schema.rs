@@ -1,4 +1,4 @@
-//! Writes down what the messages of etcd's RPCs look like, as statics for `src/schema.rs`.
+//! Generates the statics for `src/schema.rs`, which describe the messages of etcd's RPCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -7,8 +7,11 @@ use std::fmt::Write;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-/// The messages that methods outside of these packages need, and a table of the methods.
-pub(crate) fn generate(set: &FileDescriptorSet, without: &[&str]) -> Result<String, Box<dyn Error>> {
+/// Generates a table of the methods outside `excluded_packages`, and the descriptors of their messages.
+pub(crate) fn generate(
+    set: &FileDescriptorSet,
+    excluded_packages: &[&str],
+) -> Result<String, Box<dyn Error>> {
     let mut types = Types::default();
     for file in &set.file {
         let package = format!(".{}", file.package());
@@ -17,7 +20,7 @@ pub(crate) fn generate(set: &FileDescriptorSet, without: &[&str]) -> Result<Stri
     }
     let mut calls = String::new();
     let mut wanted = Vec::new();
-    for file in set.file.iter().filter(|file| !without.contains(&file.package())) {
+    for file in set.file.iter().filter(|file| !excluded_packages.contains(&file.package())) {
         for service in &file.service {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
@@ -67,13 +70,13 @@ impl<'s> Types<'s> {
             writeln!(out, "static {}: Enum = Enum(&{values:?});", identifier(name))?;
             return Ok(());
         }
-        let message = self.messages.get(name).ok_or_else(|| format!("no type is called {name}"))?;
-        let shown = &name[1..];
-        writeln!(out, "static {}: Message = Message {{ name: {shown:?}, fields: &[", identifier(name))?;
+        let message = self.messages.get(name).ok_or_else(|| format!("unknown type {name}"))?;
+        let full_name = &name[1..];
+        writeln!(out, "static {}: Message = Message {{ name: {full_name:?}, fields: &[", identifier(name))?;
         for field in &message.field {
             let oneof = field.oneof_index.map(|at| {
                 let of = message.oneof_decl.get(at as usize).map_or("", |declared| declared.name());
-                format!("{shown}.{of}")
+                format!("{full_name}.{of}")
             });
             writeln!(
                 out,
@@ -103,7 +106,7 @@ fn kind(field: &FieldDescriptorProto, wanted: &mut Vec<String>) -> Result<String
             wanted.push(field.type_name().to_owned());
             return Ok(format!("Kind::{named:?}(&{})", identifier(field.type_name())));
         }
-        other => return Err(format!("{}: no form for {other:?}", field.name()).into()),
+        other => return Err(format!("{}: unsupported field type {other:?}", field.name()).into()),
     };
     Ok(format!("Kind::{plain}"))
 }

@@ -1,9 +1,8 @@
 //! Generated types of etcd's v3 API and of Graven's internal messages.
 //!
-//! One module for each protobuf package. Every `bytes` field is a [`bytes::Bytes`], so that a value decoded from
-//! a request shares the request's buffer. With the feature `client` each service has its tonic client beside
-//! its messages (`etcdserverpb::kv_client::KvClient` and so on); there are no server stubs, because the server
-//! has its own gRPC front end.
+//! There is one module per protobuf package. Every `bytes` field is a [`bytes::Bytes`], so a decoded value shares the
+//! request's buffer. The feature `client` adds the tonic clients, such as `etcdserverpb::kv_client::KvClient`. There
+//! are no server stubs, because the server has its own gRPC front end.
 
 pub mod schema;
 
@@ -40,7 +39,7 @@ macro_rules! package {
 }
 
 package!(
-    /// The services KV, Watch, Lease, Cluster, Maintenance and Auth, and what a proposal holds.
+    /// The services KV, Watch, Lease, Cluster, Maintenance and Auth, and the requests in the raft log.
     etcdserverpb, "etcdserverpb");
 package!(
     /// Key-value records and events.

@@ -1,4 +1,4 @@
-//! What messages look like, for whoever turns them into another form, such as JSON.
+//! Message descriptors, for conversion to and from other formats such as JSON.
 
 /// A message type.
 pub struct Message {
@@ -16,15 +16,15 @@ pub struct Field {
     pub name: &'static str,
     /// In camel case, for example `createRevision`.
     pub json_name: &'static str,
-    /// What it holds.
+    /// Its type.
     pub kind: Kind,
-    /// Any number of these.
+    /// Whether the field is `repeated`.
     pub repeated: bool,
     /// The full name of the `oneof` it belongs to.
     pub oneof: Option<&'static str>,
 }
 
-/// The type of a field, as far as there are such fields.
+/// The field types that etcd's API uses.
 #[expect(missing_docs, reason = "protobuf's own names")]
 pub enum Kind {
     Bool,
@@ -45,9 +45,9 @@ pub struct Enum(pub &'static [(&'static str, i32)]);
 pub struct Call {
     /// As in the HTTP/2 `:path`, for example `/etcdserverpb.KV/Range`.
     pub path: &'static str,
-    /// What a client sends.
+    /// The request type.
     pub request: &'static Message,
-    /// What it receives.
+    /// The response type.
     pub response: &'static Message,
 }
 

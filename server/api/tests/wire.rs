@@ -1,4 +1,4 @@
-//! The wire is etcd's: names and kinds of all methods, and field numbers by the bytes they make.
+//! Wire compatibility with etcd: the names and streaming types of all methods, and the encoded bytes of messages.
 
 use api::authpb::{Permission, permission};
 use api::etcdserverpb as pb;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeSet;
 
-/// Service and its methods; `>` after a name: the server streams, `<>`: both do.
+/// Each service with its methods. `>` marks server streaming and `<>` bidirectional streaming.
 const SERVICES: &[(&str, &str)] = &[
     ("etcdserverpb.KV", "Range RangeStream> Put DeleteRange Txn Compact"),
     ("etcdserverpb.Watch", "Watch<>"),
@@ -27,7 +27,7 @@ const SERVICES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn every_service_and_method_is_there_and_no_other() {
+fn has_exactly_the_services_and_methods_of_etcd() {
     let expected: BTreeSet<(String, bool, bool)> = SERVICES
         .iter()
         .flat_map(|(service, methods)| methods.split_whitespace().map(move |method| (service, method)))
@@ -46,8 +46,8 @@ fn every_service_and_method_is_there_and_no_other() {
     assert_eq!(METHODS.len(), 49 + 3, "49 of etcd's own, three of gRPC health");
 }
 
-/// Encodes to exactly these bytes, and back.
-fn is<M: Message + Default + PartialEq + std::fmt::Debug>(message: M, expected: &[u8]) {
+/// Asserts that `message` encodes to `expected` and decodes back.
+fn assert_encodes_to<M: Message + Default + PartialEq + std::fmt::Debug>(message: M, expected: &[u8]) {
     assert_eq!(message.encode_to_vec(), expected, "{message:?}");
     assert_eq!(M::decode(expected).expect("what was just encoded"), message);
 }
@@ -63,19 +63,19 @@ fn key_value_and_event() {
         lease: 5,
     };
     let bytes = b"\x0a\x01k\x10\x02\x18\x03\x20\x04\x2a\x01v\x30\x05";
-    is(kv.clone(), bytes);
+    assert_encodes_to(kv.clone(), bytes);
     let mut event = b"\x08\x01\x12\x0e".to_vec();
     event.extend_from_slice(bytes);
-    is(Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: None }, &event);
+    assert_encodes_to(Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: None }, &event);
 }
 
 #[test]
 fn header_and_range() {
-    is(
+    assert_encodes_to(
         pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 3, raft_term: 4 },
         b"\x08\x01\x10\x02\x18\x03\x20\x04",
     );
-    is(
+    assert_encodes_to(
         pb::RangeRequest {
             key: Bytes::from_static(b"a"),
             range_end: Bytes::from_static(b"b"),
@@ -97,7 +97,7 @@ fn header_and_range() {
 
 #[test]
 fn compare_has_its_range_end_at_64() {
-    is(
+    assert_encodes_to(
         pb::Compare {
             result: pb::compare::CompareResult::NotEqual as i32,
             target: pb::compare::CompareTarget::Lease as i32,
@@ -111,7 +111,7 @@ fn compare_has_its_range_end_at_64() {
 
 #[test]
 fn watch_response_has_its_events_at_11() {
-    is(
+    assert_encodes_to(
         pb::WatchResponse {
             header: None,
             watch_id: -1,
@@ -128,7 +128,7 @@ fn watch_response_has_its_events_at_11() {
 
 #[test]
 fn member_status_and_permission() {
-    is(
+    assert_encodes_to(
         pb::Member {
             id: 1,
             name: "n".into(),
@@ -138,7 +138,7 @@ fn member_status_and_permission() {
         },
         b"\x08\x01\x12\x01n\x1a\x01p\x22\x01c\x28\x01",
     );
-    is(
+    assert_encodes_to(
         pb::StatusResponse {
             header: None,
             version: "v".into(),
@@ -156,7 +156,7 @@ fn member_status_and_permission() {
         },
         b"\x12\x01v\x18\x03\x20\x04\x28\x05\x30\x06\x38\x07\x42\x01e\x48\x09\x50\x01\x5a\x01s\x60\x0c\x6a\x05\x08\x01\x12\x01t",
     );
-    is(
+    assert_encodes_to(
         Permission {
             perm_type: permission::Type::Readwrite as i32,
             key: Bytes::from_static(b"k"),
@@ -168,7 +168,7 @@ fn member_status_and_permission() {
 
 #[test]
 fn raft_request_uses_the_high_numbers() {
-    is(
+    assert_encodes_to(
         pb::InternalRaftRequest {
             header: Some(pb::RequestHeader { id: 1, username: "u".into(), auth_revision: 2 }),
             put: Some(pb::PutRequest { lease: 3, ..Default::default() }),

@@ -2,7 +2,7 @@
 
 use std::{any::Any, io, net::SocketAddr, sync::Arc, time::{Duration, Instant}};
 
-use crate::call::{CallId, HttpRequest, LoopId, Metadata, Method, Parcel, Status, StreamOut};
+use crate::call::{CallId, HttpRequest, LoopId, Metadata, Method, InboxItem, Status, StreamOut};
 use crate::{IncomingConnection, LogRateLimiter, NetStream, loops::LoopInbox, tls::PeerCertificate};
 
 pub(crate) mod root {
@@ -53,15 +53,15 @@ pub(crate) mod tls {
 
 #[cfg(feature = "testing")]
 pub(crate) mod testing {
-    use super::{Any, Arc, CallId, Parcel, Status};
-    use crate::{call::{Contents, Frame}, loops::PreparedLoops, testing::{FakeStreamClient, take_completions}};
+    use super::{Any, Arc, CallId, InboxItem, Status};
+    use crate::{call::{InboxContents, Frame}, loops::PreparedLoops, testing::{FakeStreamClient, take_completions}};
     #[doc(hidden)] #[deprecated(note = "use `FakeStreamClient`")] pub type StreamEnd = FakeStreamClient;
     #[doc(hidden)] #[deprecated(note = "use `take_completions`")] pub fn answers(loops: &PreparedLoops) -> Vec<(CallId, Result<Frame, Status>)> { take_completions(loops) }
     #[doc(hidden)] #[deprecated(note = "drain the `PostQueue` instead")] pub fn posts(loops: &PreparedLoops) -> Vec<Arc<dyn Any + Send + Sync>> {
-        let mut contents = Contents::default();
+        let mut contents = InboxContents::default();
         loops.inboxes[0].take(&mut contents);
         let signal = loops.inboxes[0].take_post_signal().then(|| Arc::new(()) as _);
-        signal.into_iter().chain(contents.parcels.into_iter().filter_map(|parcel| match parcel { Parcel::Post(item) => Some(item), _ => None })).collect()
+        signal.into_iter().chain(contents.items.into_iter().filter_map(|queued| match queued { InboxItem::Post(item) => Some(item), _ => None })).collect()
     }
 }
 
@@ -80,7 +80,7 @@ impl PeerCertificate { #[doc(hidden)] #[deprecated(note = "use `is_valid_for`")]
 #[doc(hidden)]
 impl LoopInbox {
     #[deprecated(note = "post an enum through a `PostQueue` instead")]
-    pub fn post(&self, to: LoopId, item: Arc<dyn Any + Send + Sync>) { if let Some(inbox) = self.inboxes.get(to.index()) { inbox.send(Parcel::Post(item)); } }
+    pub fn post(&self, to: LoopId, item: Arc<dyn Any + Send + Sync>) { if let Some(inbox) = self.inboxes.get(to.index()) { inbox.send(InboxItem::Post(item)); } }
     #[deprecated(note = "post an enum through a `PostQueue` instead")]
-    pub fn broadcast(&self, item: &Arc<dyn Any + Send + Sync>) { self.inboxes.iter().for_each(|inbox| inbox.send(Parcel::Post(item.clone()))); }
+    pub fn broadcast(&self, item: &Arc<dyn Any + Send + Sync>) { self.inboxes.iter().for_each(|inbox| inbox.send(InboxItem::Post(item.clone()))); }
 }

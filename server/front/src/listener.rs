@@ -1,4 +1,4 @@
-//! Accepting connections and dealing them out.
+//! Listeners: accepting connections, and their TLS handshake.
 
 use std::io;
 use std::net::TcpListener;
@@ -10,29 +10,29 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::net::{Accepted, NetStream, Protocols};
-use crate::tls::{Admitted, Tls};
+use crate::tls::{Established, Tls};
 
-/// How a TLS connection begins: with a record of the handshake.
-const HANDSHAKE: u8 = 0x16;
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 
-/// Whether a listener's connections are under TLS.
+/// Whether a listener uses TLS.
 #[derive(Clone, Debug, Default)]
 pub enum Security {
-    /// None is.
+    /// Plaintext only.
     #[default]
     Plain,
-    /// All are.
+    /// TLS only.
     Tls(Arc<Tls>),
-    /// The first byte tells.
+    /// Both, detected from the first byte.
     Either(Arc<Tls>),
 }
 
-/// Bound and listening.
+/// A listening socket.
 #[derive(Debug)]
 pub enum BoundSocket {
-    /// To an address.
+    /// A TCP socket.
     Tcp(TcpListener),
-    /// To a path.
+    /// A Unix socket.
     Unix(UnixListener),
 }
 
@@ -48,33 +48,33 @@ impl From<UnixListener> for BoundSocket {
     }
 }
 
-/// A bound socket and what it serves.
+/// A listening socket and its configuration.
 #[derive(Debug)]
 pub struct Listener {
-    /// Where connections come in.
+    /// The socket.
     pub socket: BoundSocket,
-    /// What its connections may speak.
+    /// The protocols that it serves.
     pub serves: Protocols,
-    /// And under what.
+    /// Whether it uses TLS.
     pub security: Security,
 }
 
-/// A listener that takes connections, for the loops or for a server of another protocol.
+/// Accepts connections from a listener, for the loops or for another server such as the peer transport.
 pub struct Acceptor {
-    socket: Accepting,
+    socket: AsyncListener,
     serves: Protocols,
     security: Security,
 }
 
 impl Acceptor {
-    /// On the current runtime. `None` if the socket is unusable; the log knows why.
+    /// Registers the listener with the current runtime. Logs the error and returns `None` if that fails.
     pub fn open(Listener { socket, serves, security }: Listener) -> Option<Acceptor> {
-        let socket =
-            Accepting::open(socket).inspect_err(|error| tracing::error!(%error, "listener is unusable"));
+        let socket = AsyncListener::open(socket)
+            .inspect_err(|error| tracing::error!(%error, "failed to register listener"));
         Some(Acceptor { socket: socket.ok()?, serves, security })
     }
 
-    /// The next connection. An error of one accept never ends the server.
+    /// Waits for the next connection. Accept errors are logged and retried.
     pub async fn next(&self) -> IncomingConnection {
         loop {
             match self.socket.accept().await {
@@ -85,11 +85,11 @@ impl Acceptor {
                         security: self.security.clone(),
                     };
                 }
-                Ok(Err(error)) => tracing::warn!(%error, "connection lost before it began"),
+                Ok(Err(error)) => tracing::warn!(%error, "failed to set up an accepted connection"),
                 Err(error) => {
                     tracing::warn!(%error, "accept failed");
                     if !concerns_one_connection(&error) {
-                        // Out of descriptors or memory: give connections time to end.
+                        // Out of file descriptors or memory: back off until some connections have closed.
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }
                 }
@@ -98,7 +98,7 @@ impl Acceptor {
     }
 }
 
-/// An accepted connection on its way to its loop.
+/// An accepted connection that is not yet registered with a runtime.
 pub struct IncomingConnection {
     pub(crate) socket: Accepted,
     pub(crate) serves: Protocols,
@@ -106,58 +106,61 @@ pub struct IncomingConnection {
 }
 
 impl IncomingConnection {
-    /// Opens it with the checks of its listener, for a server of another protocol. `None` if the caller was turned away.
-    pub async fn handshake(self, patience: Duration) -> Option<NetStream> {
-        Some(self.open(patience).await?.wire)
+    /// Opens the connection for a server other than the loops, with the listener's TLS handshake and client checks.
+    /// `limit` bounds the wait for the first byte if TLS is optional. Returns `None` if the client is rejected.
+    pub async fn handshake(self, limit: Duration) -> Option<NetStream> {
+        Some(self.open(limit).await?.stream)
     }
 
-    /// Opens the connection, with a handshake if it is under TLS.
-    pub(crate) async fn open(self, patience: Duration) -> Option<Admitted> {
-        let wire = match NetStream::open(self.socket) {
-            Ok(wire) => wire,
+    /// Opens the connection, with a handshake if it uses TLS.
+    pub(crate) async fn open(self, limit: Duration) -> Option<Established> {
+        let stream = match NetStream::open(self.socket) {
+            Ok(stream) => stream,
             Err(error) => {
-                tracing::debug!(%error, "connection ended before it began");
+                tracing::debug!(%error, "connection closed before its first request");
                 return None;
             }
         };
         match self.security {
-            Security::Plain => Some(Admitted { wire, common_name: None }),
-            // Boxed, as what follows: its state is large, and the task of a connection that says nothing would have room for it.
-            Security::Tls(tls) => Box::pin(tls.admit(wire, self.serves)).await,
-            Security::Either(tls) => match timeout(patience, wire.first_byte()).await {
-                Ok(Ok(Some(HANDSHAKE))) => Box::pin(tls.admit(wire, self.serves)).await,
-                Ok(Ok(Some(_))) => Some(Admitted { wire, common_name: None }),
+            Security::Plain => Some(Established { stream, common_name: None }),
+            // Boxed because the handshake's future is large, and would otherwise enlarge the task of every idle
+            // connection.
+            Security::Tls(tls) => Box::pin(tls.accept(stream, self.serves)).await,
+            Security::Either(tls) => match timeout(limit, stream.first_byte()).await {
+                Ok(Ok(Some(TLS_HANDSHAKE_RECORD))) => Box::pin(tls.accept(stream, self.serves)).await,
+                Ok(Ok(Some(_))) => Some(Established { stream, common_name: None }),
                 _ => None,
             },
         }
     }
 }
 
-/// A listener on its loop's runtime.
-enum Accepting {
+/// A listener that is registered with a runtime.
+enum AsyncListener {
     Tcp(tokio::net::TcpListener),
     Unix(tokio::net::UnixListener),
 }
 
-impl Accepting {
-    fn open(socket: BoundSocket) -> io::Result<Accepting> {
+impl AsyncListener {
+    fn open(socket: BoundSocket) -> io::Result<AsyncListener> {
         Ok(match socket {
             BoundSocket::Tcp(socket) => {
                 socket.set_nonblocking(true)?;
-                Accepting::Tcp(tokio::net::TcpListener::from_std(socket)?)
+                AsyncListener::Tcp(tokio::net::TcpListener::from_std(socket)?)
             }
             BoundSocket::Unix(socket) => {
                 socket.set_nonblocking(true)?;
-                Accepting::Unix(tokio::net::UnixListener::from_std(socket)?)
+                AsyncListener::Unix(tokio::net::UnixListener::from_std(socket)?)
             }
         })
     }
 
-    /// The next connection, taken from this runtime for another loop's. The inner error is that connection's.
+    /// Accepts a connection and detaches it from this runtime, so that any loop can take it. The inner error affects
+    /// only that connection.
     async fn accept(&self) -> io::Result<io::Result<Accepted>> {
         Ok(match self {
-            Accepting::Tcp(socket) => socket.accept().await?.0.into_std().map(Accepted::Tcp),
-            Accepting::Unix(socket) => socket.accept().await?.0.into_std().map(Accepted::Unix),
+            AsyncListener::Tcp(socket) => socket.accept().await?.0.into_std().map(Accepted::Tcp),
+            AsyncListener::Unix(socket) => socket.accept().await?.0.into_std().map(Accepted::Unix),
         })
     }
 }

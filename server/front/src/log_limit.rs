@@ -1,35 +1,35 @@
-//! Clients that are refused try again and again; the log tells of a few and counts the rest.
+//! A rate limit for log lines, because rejected clients retry without pause.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const PERIOD: Duration = Duration::from_secs(10);
-const LINES_A_PERIOD: u32 = 20;
+const MAX_LINES_PER_PERIOD: u32 = 20;
 
-/// Bounds the lines of one kind.
+/// Limits one kind of log line to 20 per 10 seconds.
 #[derive(Debug, Default)]
 pub struct LogRateLimiter(Mutex<Period>);
 
 #[derive(Debug, Default)]
 struct Period {
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     lines: u32,
-    untold: u32,
+    suppressed: u32,
 }
 
 impl LogRateLimiter {
-    /// Whether there may be another line; then also how many there were not since the last one.
+    /// Returns `None` if the line must be suppressed, and otherwise the number of lines suppressed since the last one.
     pub fn allow_line(&self, now: Instant) -> Option<u32> {
         let period = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if period.began.is_none_or(|began| now.duration_since(began) >= PERIOD) {
-            (period.began, period.lines) = (Some(now), 0);
+        if period.started_at.is_none_or(|started_at| now.duration_since(started_at) >= PERIOD) {
+            (period.started_at, period.lines) = (Some(now), 0);
         }
-        if period.lines == LINES_A_PERIOD {
-            period.untold += 1;
+        if period.lines == MAX_LINES_PER_PERIOD {
+            period.suppressed += 1;
             return None;
         }
         period.lines += 1;
-        Some(std::mem::take(&mut period.untold))
+        Some(std::mem::take(&mut period.suppressed))
     }
 }
 
@@ -38,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_and_not_told() {
+    fn suppresses_and_counts_excess_lines() {
         let (limit, begin) = (LogRateLimiter::default(), Instant::now());
-        let told = (0..100).filter_map(|_| limit.allow_line(begin)).collect::<Vec<_>>();
-        assert_eq!(told, [0; LINES_A_PERIOD as usize]);
-        assert_eq!(limit.allow_line(begin + PERIOD), Some(100 - LINES_A_PERIOD));
+        let logged = (0..100).filter_map(|_| limit.allow_line(begin)).collect::<Vec<_>>();
+        assert_eq!(logged, [0; MAX_LINES_PER_PERIOD as usize]);
+        assert_eq!(limit.allow_line(begin + PERIOD), Some(100 - MAX_LINES_PER_PERIOD));
         assert_eq!(limit.allow_line(begin + PERIOD), Some(0));
     }
 }

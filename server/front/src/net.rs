@@ -1,7 +1,4 @@
-//! What carries the bytes of a connection, the same under HTTP/1.1 and HTTP/2.
-//!
-//! It is made before the first bytes are looked at: TLS, which lies between a socket and HTTP, belongs here, and so
-//! does every kind of socket.
+//! The byte stream under HTTP/1.1 and HTTP/2 (TCP, a Unix socket, or TLS over either), and a connection's properties.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,78 +13,77 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// As long as the kernel can count.
-pub(crate) const LONGEST_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
+/// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
+pub(crate) const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
 
-/// A client that says nothing for so long is asked by the kernel whether it is still there, again and again. It also
-/// tells load balancers that a quiet watch is alive.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+/// The idle time before TCP keepalive probes, and their interval. They also keep load balancers from closing a quiet
+/// watch.
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a listener's connections may speak. `tag` is passed on with every call and request.
+/// The protocols that a listener serves, and its tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Protocols {
     /// gRPC over HTTP/2.
     pub grpc: bool,
     /// HTTP/1.1.
     pub http: bool,
-    /// The listener's number, for services that answer differently by listener.
+    /// Passed to the services with each request, so that they can respond differently per listener.
     pub tag: u16,
 }
 
 impl Protocols {
-    /// gRPC and HTTP, told apart by the first bytes.
+    /// gRPC and HTTP, detected from the first bytes.
     pub const EVERYTHING: Protocols = Protocols { grpc: true, http: true, tag: 0 };
     /// HTTP only (`--listen-metrics-urls`, `--listen-client-http-urls`).
     pub const HTTP: Protocols = Protocols { grpc: false, http: true, tag: 0 };
     /// gRPC only (client URLs when there are separate ones for HTTP).
     pub const GRPC: Protocols = Protocols { grpc: true, http: false, tag: 0 };
 
-    /// The same with a tag.
+    /// Sets the tag.
     pub const fn tagged(self, tag: u16) -> Protocols {
         Protocols { tag, ..self }
     }
 }
 
-/// What is known of a connection before it says anything.
+/// The properties of a connection that its calls inherit.
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) serves: Protocols,
-    /// Under TLS.
+    /// Whether the connection uses TLS.
     pub(crate) secure: bool,
-    /// Of the caller's certificate, where that decides who it is.
+    /// The common name of the client certificate, if it authenticates the user.
     pub(crate) common_name: Option<Arc<str>>,
-    /// Where the caller is, as [`Call::address`](crate::grpc::Call::address).
+    /// The client's IP address. `None` on a Unix socket.
     pub(crate) address: Option<IpAddr>,
     /// The address that the client connected to. Set only when tracing is enabled.
-    pub(crate) place: Option<Place>,
+    pub(crate) local_address: Option<LocalAddress>,
 }
 
-/// A socket that belongs to no runtime.
 pub(crate) enum Accepted {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
-/// An address of this server, as traces name it.
+/// A server address, for trace attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
-    /// Or the path of a unix socket.
+pub(crate) struct LocalAddress {
+    /// An IP address or the path of a Unix socket.
     pub(crate) host: String,
     pub(crate) port: Option<u16>,
 }
 
-/// An open connection on its loop.
+/// An open connection, registered with a runtime.
 pub enum NetStream {
-    /// Over the network.
+    /// TCP.
     Tcp(TcpStream),
-    /// On this machine.
+    /// A Unix socket.
     Unix(UnixStream),
-    /// Around one of the others.
+    /// TLS over one of the other variants.
     Tls(Box<tokio_rustls::TlsStream<NetStream>>),
 }
 
 impl NetStream {
-    /// A connection that this side has made, with the options of an accepted one.
+    /// Wraps an outgoing connection, and sets the same socket options as on an accepted one.
     pub fn dialed(socket: TcpStream) -> io::Result<NetStream> {
         NetStream::open(Accepted::Tcp(socket.into_std()?))
     }
@@ -96,7 +92,9 @@ impl NetStream {
         match socket {
             Accepted::Tcp(socket) => {
                 socket.set_nodelay(true)?;
-                let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+                let keepalive = TcpKeepalive::new()
+                    .with_time(TCP_KEEPALIVE_INTERVAL)
+                    .with_interval(TCP_KEEPALIVE_INTERVAL);
                 SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
                 Ok(NetStream::Tcp(TcpStream::from_std(socket)?))
             }
@@ -104,20 +102,20 @@ impl NetStream {
         }
     }
 
-    /// For how long the kernel tries to send to a client that has vanished: as grpc-go says it, for without it that is a
-    /// quarter of an hour.
+    /// Sets `TCP_USER_TIMEOUT`, as grpc-go does. Without it the kernel retransmits to a dead client for about 15
+    /// minutes.
     pub fn set_user_timeout(&self, limit: Duration) -> io::Result<()> {
         match self {
             NetStream::Tcp(socket) => {
-                SockRef::from(socket).set_tcp_user_timeout(Some(limit.min(LONGEST_USER_TIMEOUT)))
+                SockRef::from(socket).set_tcp_user_timeout(Some(limit.min(MAX_USER_TIMEOUT)))
             }
-            // Nobody on the same machine vanishes unnoticed.
+            // The kernel always notices when a local peer exits.
             NetStream::Unix(_) => Ok(()),
             NetStream::Tls(stream) => stream.get_ref().0.set_user_timeout(limit),
         }
     }
 
-    /// Where it comes from.
+    /// The remote address. `None` on a Unix socket.
     pub fn peer_addr(&self) -> Option<SocketAddr> {
         SockRef::from(self).peer_addr().ok()?.as_socket()
     }
@@ -127,22 +125,24 @@ impl NetStream {
         match self {
             NetStream::Tcp(socket) => socket.readable().await,
             NetStream::Unix(socket) => socket.readable().await,
-            // It may have read ahead.
+            // TLS may have buffered input.
             NetStream::Tls(_) => Ok(()),
         }
     }
 
-    /// Where it has arrived.
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn local_address(&self) -> Option<LocalAddress> {
         let address = SockRef::from(self).local_addr().ok()?;
         if let Some(address) = address.as_socket() {
-            return Some(Place { host: address.ip().to_canonical().to_string(), port: Some(address.port()) });
+            return Some(LocalAddress {
+                host: address.ip().to_canonical().to_string(),
+                port: Some(address.port()),
+            });
         }
         let path = address.as_pathname()?.display().to_string();
-        Some(Place { host: path, port: None })
+        Some(LocalAddress { host: path, port: None })
     }
 
-    /// The first byte, which stays there to be read; `None` at the end.
+    /// Peeks at the first byte. Returns `None` at the end of the stream.
     pub(crate) async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
         let peek = || Ok(rustix::net::recv(self, &mut first, RecvFlags::PEEK)?.0);
@@ -184,7 +184,7 @@ impl AsyncWrite for NetStream {
         }
     }
 
-    /// TLS takes more than the socket does: what was written has left only after this.
+    /// TLS buffers its output, so written bytes may leave only after a flush.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             NetStream::Tcp(_) | NetStream::Unix(_) => Poll::Ready(Ok(())),
@@ -197,7 +197,7 @@ impl AsyncWrite for NetStream {
             NetStream::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
             NetStream::Unix(socket) => Pin::new(socket).poll_shutdown(cx),
             NetStream::Tls(stream) => match Pin::new(&mut *stream).poll_shutdown(cx) {
-                // Nobody waits for a client that does not read to hear the end.
+                // Do not wait for a client that does not read the `close_notify`.
                 Poll::Pending => Pin::new(stream.get_mut().0).poll_shutdown(cx),
                 ended => ended,
             },

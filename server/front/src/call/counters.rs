@@ -1,4 +1,4 @@
-//! Counters of connections and gRPC calls: plain cells per loop, summed up when they are looked at.
+//! Metrics of connections and gRPC calls. Each loop writes its own counters, and a scrape sums them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,27 +12,27 @@ use self::durations::Durations;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::status::{Code, Status};
-use super::unsent::Total;
+use super::unsent::TotalUnsentBytes;
 
 mod durations;
 
 const METHODS: usize = Method::ALL.len();
 const CODES: usize = Code::ALL.len();
-/// Different versions that clients may name; the label is theirs to choose.
-const VERSIONS: usize = 64;
-/// Length of a version that is shown.
-const VERSION_BYTES: usize = 64;
+/// Limits the label's cardinality, because clients choose its value.
+const MAX_CLIENT_VERSIONS: usize = 64;
+/// Longer versions are counted as `other`.
+const MAX_VERSION_BYTES: usize = 64;
 
-/// What the front end counts.
+/// The metrics of the front end.
 pub struct Counters {
     shards: Box<[GrpcShard]>,
     requests: ClientRequests,
     connections: AtomicUsize,
-    unsent: Arc<Total>,
+    unsent: Arc<TotalUnsentBytes>,
 }
 
 impl Counters {
-    /// Everything at zero, for that many loops.
+    /// Creates zeroed counters for `loops` loops.
     pub fn new(loops: usize) -> Counters {
         Counters {
             shards: (0..loops.max(1)).map(|_| GrpcShard::default()).collect(),
@@ -42,7 +42,7 @@ impl Counters {
         }
     }
 
-    /// Also counts how long calls take.
+    /// Also records a histogram of call durations.
     pub fn with_durations(mut self) -> Counters {
         for shard in &mut self.shards {
             shard.durations = Some(Box::default());
@@ -67,12 +67,12 @@ impl Counters {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// What waits for clients to take it.
-    pub(crate) fn unsent(&self) -> &Arc<Total> {
+    /// Response bytes that clients have not read yet.
+    pub(crate) fn unsent(&self) -> &Arc<TotalUnsentBytes> {
         &self.unsent
     }
 
-    /// Writes etcd's families, and one of our own, in the text format of Prometheus.
+    /// Writes etcd's metric families and `graven_unsent_bytes` in the Prometheus text format.
     pub fn render(&self, out: &mut String) {
         render(&self.shards, &self.requests, out);
         let _ = writeln!(
@@ -85,8 +85,7 @@ impl Counters {
     }
 }
 
-/// The calls of one loop. Written by that loop's thread only, so that counting is a plain addition, and on
-/// cache lines of its own.
+/// The counters of one loop, on their own cache lines. Only that loop's thread writes them.
 #[repr(align(128))]
 pub(crate) struct GrpcShard {
     methods: Box<[MethodCells; METHODS]>,
@@ -116,13 +115,13 @@ impl Default for MethodCells {
 impl Default for GrpcShard {
     fn default() -> GrpcShard {
         let methods: Vec<MethodCells> = (0..METHODS).map(|_| MethodCells::default()).collect();
-        let methods = methods.try_into().unwrap_or_else(|_| unreachable!("made with that length"));
+        let methods = methods.try_into().unwrap_or_else(|_| unreachable!("the vector has that length"));
         let (received_bytes, sent_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
         GrpcShard { methods, received_bytes, sent_bytes, durations: None }
     }
 }
 
-/// One writer: no locked instruction needed.
+/// There is only one writer, so no atomic read-modify-write is needed.
 fn add(cell: &AtomicU64, count: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
 }
@@ -142,11 +141,11 @@ impl GrpcShard {
         add(&self.sent_bytes, bytes as u64);
     }
 
-    /// A call that began then has ended.
-    pub(crate) fn handled(&self, method: Method, code: Code, begun: Instant) {
+    /// Counts a finished call.
+    pub(crate) fn handled(&self, method: Method, code: Code, started_at: Instant) {
         add(&self.methods[method as usize].handled[code as usize], 1);
         if let Some(durations) = &self.durations {
-            durations.add(method, begun.elapsed());
+            durations.add(method, started_at.elapsed());
         }
     }
 }
@@ -155,7 +154,7 @@ fn render(shards: &[GrpcShard], requests: &ClientRequests, out: &mut String) {
     let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
         shards.iter().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
     };
-    head(
+    write_header(
         out,
         "etcd_network_client_grpc_received_bytes_total",
         "The total number of bytes received from grpc clients.",
@@ -165,7 +164,11 @@ fn render(shards: &[GrpcShard], requests: &ClientRequests, out: &mut String) {
         "etcd_network_client_grpc_received_bytes_total {}",
         sum(&|shard| &shard.received_bytes)
     );
-    head(out, "etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.");
+    write_header(
+        out,
+        "etcd_network_client_grpc_sent_bytes_total",
+        "The total number of bytes sent to grpc clients.",
+    );
     let _ = writeln!(out, "etcd_network_client_grpc_sent_bytes_total {}", sum(&|shard| &shard.sent_bytes));
     requests.render(out);
 
@@ -184,39 +187,39 @@ fn render(shards: &[GrpcShard], requests: &ClientRequests, out: &mut String) {
         }),
         ("grpc_server_started_total", "Total number of RPCs started on the server.", |m| &m.started),
     ];
-    head(
+    write_header(
         out,
         "grpc_server_handled_total",
         "Total number of RPCs completed on the server, regardless of success or failure.",
     );
-    for &method in Method::ALL.iter().filter(|method| is_shown(**method)) {
+    for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
         for code in Code::ALL {
             let count = sum(&|shard| &shard.methods[method as usize].handled[code as usize]);
             let _ = write!(out, "grpc_server_handled_total{{grpc_code=\"{}\",", code.name());
-            labels(out, method, count);
+            write_sample(out, method, count);
         }
     }
     for (name, help, cell) in families {
-        head(out, name, help);
-        for &method in Method::ALL.iter().filter(|method| is_shown(**method)) {
+        write_header(out, name, help);
+        for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
             let count = sum(&|shard| cell(&shard.methods[method as usize]));
             let _ = write!(out, "{name}{{");
-            labels(out, method, count);
+            write_sample(out, method, count);
         }
     }
 }
 
-/// etcd pre-initialises the services it registers at its main server; lock and election are not among them.
-fn is_shown(method: Method) -> bool {
+/// etcd pre-initializes the metrics of the services on its main gRPC server, which excludes lock and election.
+fn is_exported(method: Method) -> bool {
     !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election")
 }
 
-fn labels(out: &mut String, method: Method, count: u64) {
+fn write_sample(out: &mut String, method: Method, count: u64) {
     let (name, service, kind) = (method.name(), method.service(), method.kind().label());
     let _ = writeln!(out, "grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"}} {count}");
 }
 
-fn head(out: &mut String, name: &str, help: &str) {
+fn write_header(out: &mut String, name: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter");
 }
 
@@ -226,7 +229,7 @@ struct ClientRequests {
 }
 
 impl Default for ClientRequests {
-    /// With the version of clients that name none, so that the family is there from the start.
+    /// Starts with the version `unknown`, so that the family is exported before the first request.
     fn default() -> ClientRequests {
         let versions = BTreeMap::from([("unknown".to_owned(), Arc::default())]);
         ClientRequests { versions: Mutex::new(versions) }
@@ -240,18 +243,18 @@ struct Counts {
 }
 
 impl ClientRequests {
-    fn of(&self, version: &str) -> Arc<Counts> {
+    fn for_version(&self, version: &str) -> Arc<Counts> {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let known = versions.contains_key(version);
-        let fits = version.len() <= VERSION_BYTES && versions.len() < VERSIONS;
-        let shown = if known || fits { version } else { "other" };
-        versions.entry(shown.to_string()).or_default().clone()
+        let fits = version.len() <= MAX_VERSION_BYTES && versions.len() < MAX_CLIENT_VERSIONS;
+        let label = if known || fits { version } else { "other" };
+        versions.entry(label.to_string()).or_default().clone()
     }
 
     fn render(&self, out: &mut String) {
         let name = "etcd_server_client_requests_total";
         let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        head(out, name, "The total number of client requests per client version.");
+        write_header(out, name, "The total number of client requests per client version.");
         for (version, counts) in &*versions {
             let version = version.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             for (kind, count) in [("unary", &counts.unary), ("stream", &counts.stream)] {
@@ -262,25 +265,25 @@ impl ClientRequests {
     }
 }
 
-/// A connection's counter for the version its client names, which hardly ever changes.
+/// Caches the counter for a connection's client version, which rarely changes.
 pub(crate) struct ClientCounter {
-    named: Option<HeaderValue>,
+    version_header: Option<HeaderValue>,
     counts: Arc<Counts>,
 }
 
 impl ClientCounter {
-    /// The counter for this call's version: the one at hand, or else another. An error when the version is no text.
-    pub(crate) fn of<'a>(
+    /// Returns the cached counter, and replaces it first if the version has changed. Fails if the version is not UTF-8.
+    pub(crate) fn for_version<'a>(
         known: &'a mut Option<ClientCounter>,
         metadata: &Metadata,
         counters: &Counters,
     ) -> Result<&'a ClientCounter, Status> {
-        let same = known.as_ref().is_some_and(|known| known.named == metadata.client_api_version);
+        let same = known.as_ref().is_some_and(|known| known.version_header == metadata.client_api_version);
         if !same {
-            let counts = counters.requests.of(metadata.client_api_version()?);
-            *known = Some(ClientCounter { named: metadata.client_api_version.clone(), counts });
+            let counts = counters.requests.for_version(metadata.client_api_version()?);
+            *known = Some(ClientCounter { version_header: metadata.client_api_version.clone(), counts });
         }
-        Ok(known.as_ref().expect("set just now"))
+        Ok(known.as_ref().expect("set above"))
     }
 
     pub(crate) fn count(&self, stream: bool) {
@@ -294,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_loops_are_summed_up() {
+    fn sums_the_counters_of_all_loops() {
         let counters = Counters::new(2);
         for shard in [0, 1] {
             counters.grpc_shard(shard).started(Method::Put);

@@ -1,7 +1,6 @@
-//! etcd's declared errors (`rpctypes`): code and text, letter for letter.
+//! The errors of etcd's `rpctypes` package, with identical codes and messages.
 //!
-//! The names are etcd's without the prefix `ErrGRPC`. What maps an internal error to one of these lives with the
-//! code that raises it; the wire form has this one home.
+//! The names are etcd's without the prefix `ErrGRPC`. The code that raises an internal error maps it to one of these.
 
 use super::status::{Code, Status};
 
@@ -34,11 +33,10 @@ pub const FUTURE_REV: Status =
 /// `ErrGRPCNoSpace`.
 pub const NO_SPACE: Status =
     Status::fixed(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-/// Not etcd's, which has no such state: damage was found in the log, and for the time that it takes to store the state and
-/// to begin a new log nothing is taken that changes anything.
+/// Graven only: the log is corrupt. Writes are rejected until the state is checkpointed and a new log is started.
 pub const LOG_CORRUPT: Status =
     Status::fixed(Code::Unavailable, "etcdserver: the log is damaged, it is being replaced");
-/// Not etcd's, which keeps whatever clients don't read. What the call was to do has been done.
+/// Graven only: unread responses exceed the memory limit, which etcd does not have. The request was executed.
 pub const TOO_MANY_UNSENT_BYTES: Status = Status::fixed(
     Code::ResourceExhausted,
     "etcdserver: no memory for the answer, clients have yet to read others",

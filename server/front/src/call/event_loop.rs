@@ -1,4 +1,4 @@
-//! What the connections of one loop share, and how the inbox's contents reach them.
+//! The state that the connections of one loop share, and the delivery of inbox items to them.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -9,15 +9,16 @@ use bytes::BytesMut;
 use tokio::sync::Notify;
 
 use super::counters::{Counters, GrpcShard};
-use super::inbox::{Completion, Contents, Inbox, LoopId, Parcel};
+use super::inbox::{Completion, Inbox, InboxContents, InboxItem, LoopId};
 use super::method::Method;
 use super::options::Options;
 use super::service::{CallId, Services};
-use super::single_client::LoneClient;
+use super::single_client::SingleClientDetector;
 use super::wakers::ConnectionWaker;
 use crate::listener::IncomingConnection;
 
-/// Arena for answers. Small, because one frame that a slow client does not take keeps its whole chunk alive.
+/// The size of the response arena. Small, because one frame that a slow client does not read keeps the whole chunk
+/// alive.
 const ARENA_CHUNK: usize = 16 << 10;
 
 /// One loop, as its connections see it.
@@ -30,19 +31,19 @@ pub(crate) struct EventLoop {
     pub(crate) arena: RefCell<BytesMut>,
     mailboxes: RefCell<Vec<Option<Rc<Mailbox>>>>,
     vacant: RefCell<Vec<u32>>,
-    spare: RefCell<Contents>,
-    arrivals: RefCell<Vec<IncomingConnection>>,
+    spare: RefCell<InboxContents>,
+    new_connections: RefCell<Vec<IncomingConnection>>,
     generation: Cell<u32>,
-    turn: Cell<usize>,
-    pub(crate) lone_client: LoneClient,
+    next_loop: Cell<usize>,
+    pub(crate) single_client: SingleClientDetector,
     open: Cell<usize>,
-    stop_by: Cell<Option<Instant>>,
-    stop_bell: Notify,
+    stop_deadline: Cell<Option<Instant>>,
+    stop_notify: Notify,
     /// The empty item with which `Services::on_post` reports that a `PostQueue` has items.
     post_signal: Arc<()>,
 }
 
-/// Where one connection finds what came for it.
+/// The completions and stream wakes that wait for one connection.
 pub(crate) struct Mailbox {
     pub(crate) index: u32,
     pub(crate) completions: RefCell<Vec<Completion>>,
@@ -68,42 +69,42 @@ impl EventLoop {
             mailboxes: RefCell::default(),
             vacant: RefCell::default(),
             spare: RefCell::default(),
-            arrivals: RefCell::default(),
+            new_connections: RefCell::default(),
             generation: Cell::new(0),
-            turn: Cell::new(0),
-            lone_client: LoneClient::default(),
+            next_loop: Cell::new(0),
+            single_client: SingleClientDetector::default(),
             open: Cell::new(0),
-            stop_by: Cell::new(None),
-            stop_bell: Notify::new(),
+            stop_deadline: Cell::new(None),
+            stop_notify: Notify::new(),
             post_signal: Arc::new(()),
         }
     }
 
     /// The loop's counters of gRPC calls; only this thread writes them.
-    pub(crate) fn grpc(&self) -> &GrpcShard {
+    pub(crate) fn grpc_counters(&self) -> &GrpcShard {
         self.counters.grpc_shard(self.id.index())
     }
 
-    /// A number that no call of this loop has had for four billion calls.
+    /// Repeats only after 2^32 calls.
     pub(crate) fn next_generation(&self) -> u32 {
         let next = self.generation.get().wrapping_add(1);
         self.generation.set(next);
         next
     }
 
-    pub(crate) fn next_turn(&self, of: usize) -> usize {
-        let turn = self.turn.get();
-        self.turn.set((turn + 1) % of);
-        turn
+    pub(crate) fn next_round_robin(&self, count: usize) -> usize {
+        let next_loop = self.next_loop.get();
+        self.next_loop.set((next_loop + 1) % count);
+        next_loop
     }
 
-    /// Busy or idle.
+    /// Counts idle connections too.
     pub(crate) fn has_one_connection(&self) -> bool {
         self.open.get() == 1
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stop_by.get().is_some()
+        self.stop_deadline.get().is_some()
     }
 
     /// Whether calls of `method` are rejected or ended now, because a shutdown does not wait for them.
@@ -111,36 +112,35 @@ impl EventLoop {
         self.is_stopping() && method.is_long_lived()
     }
 
-    /// When whatever is still open is to be ended, once a stop was asked for.
-    pub(crate) fn stop_by(&self) -> Option<Instant> {
-        self.stop_by.get()
+    /// During a shutdown, the time at which the remaining calls are ended.
+    pub(crate) fn stop_deadline(&self) -> Option<Instant> {
+        self.stop_deadline.get()
     }
 
-    /// Resolves once a stop was asked for.
+    /// Resolves when a shutdown starts.
     pub(crate) async fn stopping(&self) {
-        let bell = self.stop_bell.notified();
+        let notified = self.stop_notify.notified();
         if !self.is_stopping() {
-            bell.await;
+            notified.await;
         }
     }
 
-    /// Connections of any kind that have not ended.
     pub(crate) fn open_connections(&self) -> usize {
         self.open.get()
     }
 
     /// Counts a connection until the guard is dropped.
-    pub(crate) fn enter(self: &Rc<EventLoop>) -> OpenGuard {
+    pub(crate) fn track_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
         self.open.set(self.open.get() + 1);
         self.counters.connection_opened();
-        OpenGuard(self.clone())
+        ConnectionGuard(self.clone())
     }
 
-    pub(crate) fn take_arrivals(&self) -> Vec<IncomingConnection> {
-        std::mem::take(&mut self.arrivals.borrow_mut())
+    pub(crate) fn take_new_connections(&self) -> Vec<IncomingConnection> {
+        std::mem::take(&mut self.new_connections.borrow_mut())
     }
 
-    /// Gives a gRPC connection an address for completions and wakes.
+    /// Gives a connection a mailbox for completions and wakes.
     pub(crate) fn register(&self, waker: Arc<ConnectionWaker>) -> Rc<Mailbox> {
         let mut mailboxes = self.mailboxes.borrow_mut();
         let index = self.vacant.borrow_mut().pop().unwrap_or_else(|| {
@@ -158,12 +158,12 @@ impl EventLoop {
         self.vacant.borrow_mut().push(mailbox.index);
     }
 
-    /// Empties the inbox: posts to the service first, then answers and wakes to their connections.
+    /// Empties the inbox: first posts go to the services, then wakes and completions go to their connections.
     pub(crate) fn deliver(&self) {
-        // A post may wake streams of this loop, which fills the inbox again. Two rounds settle that; whatever keeps
-        // coming is found at the next turn or before the loop sleeps.
+        // A post may wake streams of this loop, which refills the inbox, so run twice. Later items are found in the
+        // next iteration or before the loop parks.
         for _ in 0..2 {
-            let contents = self.inbox.is_filled().then(|| {
+            let contents = self.inbox.has_items().then(|| {
                 let mut contents = self.spare.take();
                 self.inbox.take(&mut contents);
                 contents
@@ -178,24 +178,26 @@ impl EventLoop {
                 None if has_posts => continue,
                 None => return,
             };
-            for parcel in contents.parcels.drain(..) {
-                match parcel {
-                    Parcel::Post(item) => self.services.on_post(self.id, item),
-                    Parcel::Wake(id) => self.with_mailbox(id, |mailbox| mailbox.wakes.borrow_mut().push(id)),
-                    Parcel::Connection(arrival) => {
-                        self.arrivals.borrow_mut().push(arrival);
-                        self.inbox.nudge();
+            for item in contents.items.drain(..) {
+                match item {
+                    InboxItem::Post(item) => self.services.on_post(self.id, item),
+                    InboxItem::Wake(id) => {
+                        self.with_mailbox(id, |mailbox| mailbox.wakes.borrow_mut().push(id))
                     }
-                    Parcel::Stop(deadline) => {
-                        self.stop_by.set(Some(deadline));
-                        self.stop_bell.notify_waiters();
+                    InboxItem::Connection(incoming) => {
+                        self.new_connections.borrow_mut().push(incoming);
+                        self.inbox.wake_loop();
+                    }
+                    InboxItem::Stop(deadline) => {
+                        self.stop_deadline.set(Some(deadline));
+                        self.stop_notify.notify_waiters();
                         self.wake_all();
-                        self.inbox.nudge();
+                        self.inbox.wake_loop();
                     }
                 }
             }
-            for (id, answer) in contents.completions.drain(..) {
-                self.with_mailbox(id, |mailbox| mailbox.completions.borrow_mut().push((id, answer)));
+            for (id, result) in contents.completions.drain(..) {
+                self.with_mailbox(id, |mailbox| mailbox.completions.borrow_mut().push((id, result)));
             }
             *self.spare.borrow_mut() = contents;
         }
@@ -222,15 +224,15 @@ impl Mailbox {
     }
 }
 
-/// One open connection; see `EventLoop::enter`.
-pub(crate) struct OpenGuard(Rc<EventLoop>);
+/// Counts one open connection. See `EventLoop::track_connection`.
+pub(crate) struct ConnectionGuard(Rc<EventLoop>);
 
-impl Drop for OpenGuard {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.open.set(self.0.open.get() - 1);
         self.0.counters.connection_closed();
         if self.0.is_stopping() {
-            self.0.inbox.nudge();
+            self.0.inbox.wake_loop();
         }
     }
 }

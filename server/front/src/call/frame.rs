@@ -1,18 +1,18 @@
-//! One gRPC message as it travels: a flag byte, the length in four bytes, the message.
+//! The wire format of a gRPC message: a flag byte, a four-byte length, and the message.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-/// An arena that has grown beyond this many bytes is given up.
-const LARGEST_ARENA: usize = 64 << 10;
+/// An arena that has grown beyond this size is replaced.
+const MAX_ARENA_BYTES: usize = 64 << 10;
 
-/// Bytes before every message: compressed flag and length.
-pub(crate) const PREFIX: usize = 5;
+/// The size of the compression flag and the length.
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// A framed message, ready to be sent. Cloning shares the bytes.
 ///
-/// It has two parts so that a large piece that many receivers share (the events of a watch response) need not be
-/// copied for each of them: `head` holds the prefix and what is particular to the receiver, `tail` the rest.
+/// `head` holds the prefix and the receiver's own bytes. `tail` can be shared among many receivers without a copy, as
+/// the events of a watch response are.
 #[derive(Clone, Debug, Default)]
 pub struct Frame {
     head: Bytes,
@@ -20,43 +20,43 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Encodes `message` in `buffer`, which holds nothing of worth, and splits it off. Allocates only when `buffer` is used up.
+    /// Clears `buffer`, encodes `message` in it and splits the frame off. Allocates only if `buffer` lacks capacity.
     pub fn encode(message: &impl Message, buffer: &mut BytesMut) -> Frame {
         let length = message.encoded_len();
-        // A frame that was begun and given up may have left bytes behind.
+        // An abandoned `FrameBuilder` may have left bytes behind.
         buffer.clear();
-        buffer.reserve(PREFIX + length);
+        buffer.reserve(PREFIX_BYTES + length);
         put_prefix(buffer, length);
         message.encode_raw(buffer);
         Frame { head: take(buffer), tail: Bytes::new() }
     }
 
-    /// Begins a frame whose message is appended piece by piece.
+    /// Starts a frame whose message is appended in parts.
     #[inline]
     pub fn build(buffer: &mut BytesMut) -> FrameBuilder<'_> {
         buffer.clear();
-        buffer.put_bytes(0, PREFIX);
+        buffer.put_bytes(0, PREFIX_BYTES);
         FrameBuilder { buffer }
     }
 
-    /// All bytes on the wire, prefix included.
+    /// The size on the wire, including the prefix.
     #[inline]
     pub fn len(&self) -> usize {
         self.head.len() + self.tail.len()
     }
 
-    /// Never true for a frame made here; there for the sake of `len`.
+    /// Always false, because a frame has a prefix.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The message without its prefix, joined. For tests and for callers that are in no hurry.
+    /// The message without its prefix. Copies if the frame has a tail, so avoid it on hot paths.
     pub fn message(&self) -> Bytes {
         if self.tail.is_empty() {
-            return self.head.slice(PREFIX..);
+            return self.head.slice(PREFIX_BYTES..);
         }
-        [&self.head[PREFIX..], &self.tail[..]].concat().into()
+        [&self.head[PREFIX_BYTES..], &self.tail[..]].concat().into()
     }
 
     pub(crate) fn append_to(&self, out: &mut BytesMut) {
@@ -69,54 +69,53 @@ impl Frame {
     }
 }
 
-/// Appends the pieces of one message; protobuf allows fields in any order, so a message can be assembled from bytes
-/// that were encoded before.
+/// Builds one message from parts. Protobuf allows fields in any order, so the parts can be encoded in advance.
 pub struct FrameBuilder<'a> {
     buffer: &'a mut BytesMut,
 }
 
 impl FrameBuilder<'_> {
-    /// Where the pieces go. Only append.
+    /// The output buffer. The caller must only append.
     #[inline]
     pub fn buffer(&mut self) -> &mut BytesMut {
         self.buffer
     }
 
-    /// Bytes of the message so far.
+    /// The size of the message so far.
     #[inline]
     pub fn len(&self) -> usize {
-        self.buffer.len() - PREFIX
+        self.buffer.len() - PREFIX_BYTES
     }
 
-    /// True as long as nothing was appended.
+    /// Whether nothing was appended yet.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The frame of what was appended.
+    /// Completes the frame.
     #[inline]
     pub fn finish(self) -> Frame {
         self.finish_with(Bytes::new())
     }
 
-    /// The frame of what was appended, followed by `tail`, which is shared and not copied.
+    /// Completes the frame with `tail`, which is shared and not copied.
     #[inline]
     pub fn finish_with(self, tail: Bytes) -> Frame {
         let length = self.len() + tail.len();
-        let mut prefix = &mut self.buffer[..PREFIX];
+        let mut prefix = &mut self.buffer[..PREFIX_BYTES];
         prefix.put_u8(0);
         prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
         Frame { head: take(self.buffer), tail }
     }
 }
 
-/// Splits off what was built. A large message takes its memory with it: what is left of the arena would otherwise keep
-/// the whole of it alive, and reuse it, for ever.
+/// Splits the frame off. After a large message the arena is replaced, because its remainder would keep the whole
+/// allocation alive.
 #[inline]
 fn take(buffer: &mut BytesMut) -> Bytes {
     let built = buffer.split().freeze();
-    if built.len() + buffer.capacity() > LARGEST_ARENA {
+    if built.len() + buffer.capacity() > MAX_ARENA_BYTES {
         *buffer = BytesMut::new();
     }
     built
@@ -138,9 +137,9 @@ mod tests {
         for size in [10, 5 << 20, 10] {
             let mut builder = Frame::build(&mut arena);
             builder.buffer().put_bytes(7, size);
-            assert_eq!(builder.finish().len(), PREFIX + size);
+            assert_eq!(builder.finish().len(), PREFIX_BYTES + size);
             assert!(
-                arena.capacity() <= LARGEST_ARENA,
+                arena.capacity() <= MAX_ARENA_BYTES,
                 "{} bytes after a message of {size}",
                 arena.capacity()
             );
@@ -148,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn pieces_and_tail_make_one_message() {
+    fn head_and_tail_form_one_message() {
         let mut arena = BytesMut::new();
         let mut builder = Frame::build(&mut arena);
         builder.buffer().put_slice(b"ab");
         let frame = builder.finish_with(Bytes::from_static(b"cde"));
-        assert_eq!(frame.len(), PREFIX + 5);
+        assert_eq!(frame.len(), PREFIX_BYTES + 5);
         assert_eq!(&frame.message()[..], b"abcde");
         let (head, tail) = frame.into_parts();
         assert_eq!(&head[..], b"\0\0\0\0\x05ab");

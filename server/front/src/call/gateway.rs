@@ -1,8 +1,7 @@
-//! One RPC over plain HTTP, from the services' side: what a gRPC connection does for its calls (`grpc/unary.rs`,
-//! `grpc/streaming.rs`), for one at a time.
+//! One call of the JSON gateway, independent of its transport: HTTP/1.1, HTTP/2 or WebSocket.
 //!
-//! Whoever has the client's bytes gives them, takes what is to be sent, and says how much of that still waits. Dropping the
-//! exchange is the client leaving.
+//! The transport pushes the request bytes, polls for response parts, and reports how many bytes are unsent. It drops
+//! the call when the client disconnects.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -19,119 +18,113 @@ use super::counters::ClientCounter;
 use super::errors::STOPPED;
 use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc};
-use super::http_context::Asking;
+use super::http_context::HttpContext;
 use super::http_message::{HttpRequest, HttpResponse};
-use super::lifecycle::{Begun, Dispatch, Expiry, GONE, StreamEvent, StreamHandler, UnaryOutcome, start_span};
+use super::lifecycle::{
+    ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,
+};
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
 use super::service::{CallId, StreamState};
 use super::status::{Code, Status};
 use super::timer::CallTimer;
-use super::unsent::{STEP, Unsent};
+use super::unsent::{REPORT_STEP, UnsentBytes};
 
-/// Something to send.
-pub(crate) enum Piece {
-    /// The whole answer.
+pub(crate) enum ResponsePart {
+    /// A complete response.
     Whole(HttpResponse),
-    /// The beginning of one that goes on.
+    /// The head and first chunk of a streamed response.
     First(HttpResponse),
     More(Bytes),
-    /// Nothing follows.
     End,
 }
 
-pub(crate) struct Exchange<'a> {
-    asking: &'a Asking,
+pub(crate) struct GatewayCall<'a> {
+    context: &'a HttpContext,
     method: Method,
     metadata: Metadata,
-
-    /// What the client says of its trace.
+    /// The client's W3C trace context.
     trace: HeaderMap,
     form: Box<dyn GatewayCodec>,
     headers: Vec<(&'static str, String)>,
     input: BytesMut,
-    /// The client has said all.
-    all: bool,
-    /// All of it was passed on.
-    heard: bool,
+    /// The client has sent the whole request body.
+    input_ended: bool,
+    /// All requests were passed to the service.
+    half_closed: bool,
     opened: Instant,
-    /// When the client last said something.
-    given: Instant,
-    work: Work,
+    last_input: Instant,
+    stage: Stage,
     id: CallId,
     state: StreamState,
-    /// Bytes of the answer that the client has yet to take.
-    unsent: Unsent,
-    /// The least there was of them since the client last took some, and when that is too long ago.
-    stuck: Option<(usize, Pin<Box<Sleep>>)>,
-    /// What the handler sent and nobody has taken.
+    unsent: UnsentBytes,
+    /// The lowest number of unsent bytes since the client last read, and the timer for disconnecting it.
+    stalled: Option<(usize, Pin<Box<Sleep>>)>,
+    /// Responses that the transport has not polled yet.
     sending: VecDeque<Frame>,
-    /// The response of a unary call, until it is known how the call ends.
-    response: Option<Frame>,
-    /// The beginning of the answer was taken.
-    answers: bool,
-    over: bool,
-    /// The call, until it has ended.
-    begun: Option<Begun>,
+    /// Held back until the final status is known.
+    unary_response: Option<Frame>,
+    head_sent: bool,
+    finished: bool,
+    /// Set from the start of the call to its end.
+    active: Option<ActiveCall>,
     timer: Pin<Box<Sleep>>,
 }
 
-enum Work {
-    /// The request is not there yet.
+enum Stage {
+    /// No service call is in progress.
     None,
-    /// A unary call until its answer comes; what the client is told if it doesn't, and when.
+    /// A unary call waits for its completion.
     Pending(Expiry),
     Stream(StreamHandler),
 }
 
-impl<'a> Exchange<'a> {
-    pub(crate) fn open(asking: &'a Asking, rpc: GatewayRpc, head: &HttpRequest) -> Exchange<'a> {
+impl<'a> GatewayCall<'a> {
+    pub(crate) fn open(context: &'a HttpContext, rpc: GatewayRpc, head: &HttpRequest) -> GatewayCall<'a> {
         let GatewayRpc { method, metadata, form, headers } = rpc;
-        let event_loop = &asking.event_loop;
+        let event_loop = &context.event_loop;
         let now = Instant::now();
-        let mut exchange = Exchange {
-            id: asking.next_id(),
-            asking,
+        let mut call = GatewayCall {
+            id: context.next_id(),
+            context,
             method,
             metadata,
-
-            trace: trace_of(head),
+            trace: trace_headers(head),
             form,
             headers,
             input: BytesMut::new(),
-            all: false,
-            heard: false,
+            input_ended: false,
+            half_closed: false,
             opened: now,
-            given: now,
-            work: Work::None,
-            state: StreamState { bound: event_loop.options.stream_buffer, ..StreamState::default() },
-            unsent: Unsent::of(event_loop),
-            stuck: None,
+            last_input: now,
+            stage: Stage::None,
+            state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
+            unsent: UnsentBytes::for_loop(event_loop),
+            stalled: None,
             sending: VecDeque::new(),
-            response: None,
-            answers: false,
-            over: false,
-            begun: None,
+            unary_response: None,
+            head_sent: false,
+            finished: false,
+            active: None,
             timer: Box::pin(sleep_until(now.into())),
         };
-        // Others begin with their request, if it is one.
+        // Other calls start when their request has been decoded.
         if method.kind() == Kind::BidiStream {
-            exchange.begin();
+            call.begin();
         }
-        exchange
+        call
     }
 
     fn begin(&mut self) {
-        let asking = self.asking;
-        let event_loop = &asking.event_loop;
-
+        let context = self.context;
+        let event_loop = &context.event_loop;
         let at = Instant::now();
         if let Some(tracer) = &event_loop.options.tracer {
             self.metadata.span =
-                start_span(tracer, self.method, &self.trace, asking.origin.place.as_ref(), at);
+                start_span(tracer, self.method, &self.trace, context.origin.local_address.as_ref(), at);
         }
-        self.begun = Some(Begun::start(event_loop, self.method, at, self.metadata.span.clone()));
-        match ClientCounter::of(&mut None, &self.metadata, &event_loop.counters) {
+        self.active = Some(ActiveCall::start(event_loop, self.method, at, self.metadata.span.clone()));
+        match ClientCounter::for_version(&mut None, &self.metadata, &event_loop.counters) {
             Ok(counter) => counter.count(self.method.kind().is_stream()),
             Err(status) => self.state.finish = Some(status),
         }
@@ -140,10 +133,10 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// The call has ended, if it had begun.
+    /// Records the end of the call, if it had started.
     fn end(&mut self, status: &Status) {
-        if let Some(begun) = self.begun.take() {
-            begun.end(&self.asking.event_loop, status);
+        if let Some(active) = self.active.take() {
+            active.end(&self.context.event_loop, status);
         }
     }
 
@@ -151,123 +144,128 @@ impl<'a> Exchange<'a> {
         self.method
     }
 
-    /// Whether `give` is welcome. A client that doesn't take what it gets isn't listened to.
+    /// Whether the transport should call `push_input`. False under backpressure.
     pub(crate) fn wants_input(&self) -> bool {
-        !self.all && !self.over && self.state.buffered < self.state.bound
+        !self.input_ended && !self.finished && self.state.buffered < self.state.buffer_limit
     }
 
-    /// More of what the client says.
-    pub(crate) fn give(&mut self, bytes: &[u8]) {
-        let max = self.asking.event_loop.options.max_http_body;
+    /// Appends bytes of the request body.
+    pub(crate) fn push_input(&mut self, bytes: &[u8]) {
+        let max = self.context.event_loop.options.max_http_body;
         self.input.extend_from_slice(bytes);
-        self.given = Instant::now();
+        self.last_input = Instant::now();
         if self.input.len() > max {
-            self.refuse_length(self.input.len(), max);
+            self.reject_too_large(self.input.len(), max);
         }
     }
 
-    /// The client has said all.
-    pub(crate) fn give_end(&mut self) {
-        self.all = true;
+    /// Marks the end of the request body.
+    pub(crate) fn end_input(&mut self) {
+        self.input_ended = true;
     }
 
-    /// What is to be sent next, where `unsent` bytes still wait to be.
-    pub(crate) fn poll_next(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<Piece> {
-        self.asking.waker.wait(cx.waker());
+    /// Polls for the next part of the response. `unsent` is the number of bytes that the transport still holds.
+    pub(crate) fn poll_next(&mut self, unsent: usize, cx: &mut Context<'_>) -> Poll<ResponsePart> {
+        self.context.waker.wait(cx.waker());
         loop {
-            if let Some(piece) = self.take_piece() {
-                return Poll::Ready(piece);
+            if let Some(part) = self.take_part() {
+                return Poll::Ready(part);
             }
-            self.hold(unsent);
+            self.set_unsent(unsent);
             self.state.buffered = unsent;
-            self.state.bound = self.unsent.stream_bound(self.asking.event_loop.options.stream_buffer);
-            if !(self.listen() | self.take_mail() | self.take_time(cx)) {
+            self.state.buffer_limit = self.unsent.stream_limit(self.context.event_loop.options.stream_buffer);
+            if !(self.take_request() | self.process_mailbox() | self.poll_timers(cx)) {
                 return Poll::Pending;
             }
         }
     }
 
-    /// So many bytes of what was taken wait to be sent.
-    pub(crate) fn hold(&self, unsent: usize) {
+    /// Records the number of response bytes that the transport still holds.
+    pub(crate) fn set_unsent(&self, unsent: usize) {
         self.unsent.set(unsent);
     }
 
-    /// Whether the client takes nothing while there is no memory for answers to others. Wakes whoever waits when that may be.
-    pub(crate) fn is_stuck(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Whether the client has stopped reading while the total of unsent bytes is over its limit. Schedules a wake for
+    /// the next check.
+    pub(crate) fn is_stalled(&mut self, cx: &mut Context<'_>) -> bool {
         let unsent = self.unsent.get();
-        if unsent < STEP {
-            self.stuck = None;
+        if unsent < REPORT_STEP {
+            self.stalled = None;
             return false;
         }
-        let patience = self.asking.event_loop.options.head_timeout;
-        let (least, timer) = self.stuck.get_or_insert_with(|| (unsent, Box::pin(sleep(patience))));
-        if unsent < *least {
-            *least = unsent;
-            timer.set(sleep(patience));
+        let limit = self.context.event_loop.options.head_timeout;
+        let (min_unsent, timer) = self.stalled.get_or_insert_with(|| (unsent, Box::pin(sleep(limit))));
+        if unsent < *min_unsent {
+            *min_unsent = unsent;
+            timer.set(sleep(limit));
         }
         while timer.as_mut().poll(cx).is_ready() {
-            if self.unsent.is_too_much() {
+            if self.unsent.is_over_limit() {
                 return true;
             }
-            timer.set(sleep(patience));
+            timer.set(sleep(limit));
         }
         false
     }
 
-    fn take_piece(&mut self) -> Option<Piece> {
-        if self.over {
-            return Some(Piece::End);
+    fn take_part(&mut self) -> Option<ResponsePart> {
+        if self.finished {
+            return Some(ResponsePart::End);
         }
         if self.sending.is_empty() {
             self.sending.extend(self.state.outbox.drain(..));
-            self.state.held = 0;
+            self.state.outbox_bytes = 0;
         }
         if let Some(frame) = self.sending.pop_front() {
-            if let Some(begun) = &self.begun {
-                begun.count_response(&self.asking.event_loop, &frame);
+            if let Some(active) = &self.active {
+                active.count_response(&self.context.event_loop, &frame);
             }
             if !self.method.kind().is_stream() {
-                self.response = Some(frame);
-                return self.take_piece();
+                self.unary_response = Some(frame);
+                return self.take_part();
             }
-            let answer = self.form.response(&frame);
-            let is_first = !std::mem::replace(&mut self.answers, true);
+            let response = self.form.response(&frame);
+            let is_first = !std::mem::replace(&mut self.head_sent, true);
             return Some(if is_first {
-                Piece::First(self.with_headers(answer))
+                ResponsePart::First(self.with_headers(response))
             } else {
-                Piece::More(answer.body)
+                ResponsePart::More(response.body)
             });
         }
         let status = self.state.finish.take()?;
-        self.over = true;
-        self.work = Work::None;
+        self.finished = true;
+        self.stage = Stage::None;
         self.end(&status);
-        let answer = match self.response.take() {
+        let response = match self.unary_response.take() {
             Some(frame) if status.code == Code::Ok => self.form.response(&frame),
-            _ if self.answers && status.code == Code::Ok => return Some(Piece::End),
+            _ if self.head_sent && status.code == Code::Ok => return Some(ResponsePart::End),
             _ => self.form.end(&status),
         };
-        Some(if self.answers { Piece::More(answer.body) } else { Piece::Whole(self.with_headers(answer)) })
+        Some(if self.head_sent {
+            ResponsePart::More(response.body)
+        } else {
+            ResponsePart::Whole(self.with_headers(response))
+        })
     }
 
-    fn with_headers(&mut self, mut answer: HttpResponse) -> HttpResponse {
-        answer.headers.append(&mut self.headers);
-        answer
+    fn with_headers(&mut self, mut response: HttpResponse) -> HttpResponse {
+        response.headers.append(&mut self.headers);
+        response
     }
 
-    /// Passes a request on. Whether there was one, or the end of them.
-    fn listen(&mut self) -> bool {
-        if self.heard || self.state.buffered >= self.state.bound || self.state.finish.is_some() {
+    /// Decodes one request, or the end of input, and passes it on. Returns whether there was any progress.
+    fn take_request(&mut self) -> bool {
+        if self.half_closed || self.state.buffered >= self.state.buffer_limit || self.state.finish.is_some() {
             return false;
         }
-        match self.form.request(&mut self.input, self.all) {
+        match self.form.request(&mut self.input, self.input_ended) {
             Ok(Some(message)) => {
-                self.ask(message);
+                self.dispatch_message(message);
                 if self.method.kind() != Kind::BidiStream {
                     self.half_close();
                 }
             }
-            Ok(None) if self.all => self.half_close(),
+            Ok(None) if self.input_ended => self.half_close(),
             Ok(None) => return false,
             Err(status) => self.state.finish = Some(status),
         }
@@ -275,16 +273,16 @@ impl<'a> Exchange<'a> {
     }
 
     fn half_close(&mut self) {
-        self.heard = true;
+        self.half_closed = true;
         self.input = BytesMut::new();
-        self.enter(StreamEvent::HalfClosed);
+        self.run_handler(StreamEvent::HalfClosed);
     }
 
-    fn ask(&mut self, message: Bytes) {
-        let event_loop = &self.asking.event_loop;
+    fn dispatch_message(&mut self, message: Bytes) {
+        let event_loop = &self.context.event_loop;
         let max = event_loop.options.max_receive_bytes;
         if message.len() > max {
-            return self.refuse_length(message.len(), max);
+            return self.reject_too_large(message.len(), max);
         }
         if self.method.kind() != Kind::BidiStream {
             self.begin();
@@ -292,42 +290,42 @@ impl<'a> Exchange<'a> {
         if self.state.finish.is_some() {
             return;
         }
-        if let Some(begun) = &self.begun {
-            begun.count_request(event_loop, &message);
+        if let Some(active) = &self.active {
+            active.count_request(event_loop, &message);
         }
         if self.method.runs_as_stream() {
-            return self.enter(StreamEvent::Message(message));
+            return self.run_handler(StreamEvent::Message(message));
         }
         match self.dispatch().unary(message, false, &CallTimer::default()) {
-            UnaryOutcome::Ready(answer) => self.answer(answer),
-            UnaryOutcome::Pending(expiry) => self.work = Work::Pending(expiry),
+            UnaryOutcome::Ready(result) => self.complete_unary(result),
+            UnaryOutcome::Pending(expiry) => self.stage = Stage::Pending(expiry),
         }
     }
 
-    fn refuse_length(&mut self, length: usize, max: usize) {
+    fn reject_too_large(&mut self, length: usize, max: usize) {
         self.state.finish.get_or_insert(Status::message_too_large(length, max));
     }
 
     fn dispatch(&self) -> Dispatch<'_> {
-        let Asking { event_loop, origin, .. } = self.asking;
+        let HttpContext { event_loop, origin, .. } = self.context;
         let (method, id, metadata) = (self.method, self.id, &self.metadata);
         Dispatch { event_loop, origin, method, id, metadata, now: Instant::now() }
     }
 
     fn open_stream(&mut self) {
-        if self.asking.event_loop.is_stopping_for(self.method) {
+        if self.context.event_loop.is_stopping_for(self.method) {
             self.state.finish = Some(STOPPED);
             return;
         }
         match self.dispatch().open_stream() {
-            Ok(handler) => self.work = Work::Stream(handler),
+            Ok(handler) => self.stage = Stage::Stream(handler),
             Err(status) => self.state.finish = Some(status),
         }
     }
 
-    fn answer(&mut self, answer: Result<Frame, Status>) {
-        self.work = Work::None;
-        let status = match answer.and_then(|frame| self.unsent.admit(frame)) {
+    fn complete_unary(&mut self, result: Result<Frame, Status>) {
+        self.stage = Stage::None;
+        let status = match result.and_then(|frame| self.unsent.admit(frame)) {
             Ok(frame) => {
                 self.state.outbox.push(frame);
                 Status::OK
@@ -337,51 +335,54 @@ impl<'a> Exchange<'a> {
         self.state.finish = Some(status);
     }
 
-    fn enter(&mut self, event: StreamEvent) {
-        if let Work::Stream(handler) = &mut self.work {
-            handler.handle(event, &mut self.state, &self.asking.event_loop, Instant::now());
+    fn run_handler(&mut self, event: StreamEvent) {
+        if let Stage::Stream(handler) = &mut self.stage {
+            handler.handle(event, &mut self.state, &self.context.event_loop, Instant::now());
         }
     }
 
-    /// What came for the call from elsewhere. Whether anything did.
-    fn take_mail(&mut self) -> bool {
-        let mailbox = self.asking.mailbox.clone();
+    /// Handles completions, wakes and shutdown. Returns whether there was any progress.
+    fn process_mailbox(&mut self) -> bool {
+        let mailbox = self.context.mailbox.clone();
         let completions = mailbox.completions.take();
         let wakes = mailbox.wakes.take();
-        let mut came = false;
-        // What came too late for a request before this one is dropped.
+        let mut progressed = false;
+        // Drop late completions of earlier requests.
         let own = self.id;
-        for (_, answer) in completions.into_iter().filter(|(id, _)| *id == own) {
-            came = true;
-            if matches!(self.work, Work::Pending(..)) {
-                self.answer(answer);
+        for (_, result) in completions.into_iter().filter(|(id, _)| *id == own) {
+            progressed = true;
+            if matches!(self.stage, Stage::Pending(..)) {
+                self.complete_unary(result);
             } else {
-                self.enter(StreamEvent::Completed(answer));
+                self.run_handler(StreamEvent::Completed(result));
             }
         }
         if wakes.contains(&self.id) {
-            came = true;
-            self.enter(StreamEvent::Woken);
+            progressed = true;
+            self.run_handler(StreamEvent::Woken);
         }
-        if self.asking.event_loop.is_stopping_for(self.method) && self.state.finish.is_none() {
-            came = true;
+        if self.context.event_loop.is_stopping_for(self.method) && self.state.finish.is_none() {
+            progressed = true;
             self.state.finish = Some(STOPPED);
         }
-        came
+        progressed
     }
 
-    /// Whether something was due, or the client has taken enough for the stream to go on.
-    fn take_time(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Handles the end of backpressure and expired timers. Returns whether there was any progress.
+    fn poll_timers(&mut self, cx: &mut Context<'_>) -> bool {
         if self.state.is_drained(self.state.buffered) {
-            self.enter(StreamEvent::Drained);
+            self.run_handler(StreamEvent::Drained);
             return true;
         }
-        let pending = match &self.work {
-            Work::Pending(expiry) => Some(expiry.at),
+        let pending = match &self.stage {
+            Stage::Pending(expiry) => Some(expiry.at),
             _ => None,
         };
-        let silence = self.silent_until();
-        let due = [self.metadata.deadline, self.state.wake_at, pending, silence].into_iter().flatten().min();
+        let request_deadline = self.request_deadline();
+        let due = [self.metadata.deadline, self.state.wake_at, pending, request_deadline]
+            .into_iter()
+            .flatten()
+            .min();
         let Some(due) = due else { return false };
         if self.timer.deadline() != due.into() {
             self.timer.as_mut().reset(due.into());
@@ -390,26 +391,26 @@ impl<'a> Exchange<'a> {
             return false;
         }
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= due);
-        if is_due(self.metadata.deadline) || is_due(silence) {
+        if is_due(self.metadata.deadline) || is_due(request_deadline) {
             self.state.expire();
-        } else if let Work::Pending(expiry) = &self.work {
+        } else if let Stage::Pending(expiry) = &self.stage {
             self.state.finish = Some(expiry.status.clone());
         } else {
-            self.enter(StreamEvent::TimerExpired);
+            self.run_handler(StreamEvent::TimerExpired);
         }
         true
     }
 
-    /// How long a client may take over the one request that there is to be. Nobody waits for half of one for ever.
-    fn silent_until(&self) -> Option<Instant> {
-        let options = &self.asking.event_loop.options;
-        let waits = !self.heard && self.method.kind() != Kind::BidiStream;
-        waits.then(|| (self.given + options.head_timeout).min(self.opened + options.idle_timeout))
+    /// The deadline for receiving the request of a method without client streaming.
+    fn request_deadline(&self) -> Option<Instant> {
+        let options = &self.context.event_loop.options;
+        let waits = !self.half_closed && self.method.kind() != Kind::BidiStream;
+        waits.then(|| (self.last_input + options.head_timeout).min(self.opened + options.idle_timeout))
     }
 }
 
-/// The headers of W3C's trace context: as grpc-gateway wants them, or else as HTTP clients send them.
-fn trace_of(head: &HttpRequest) -> HeaderMap {
+/// The W3C trace context headers. grpc-gateway's prefixed names take precedence over the plain ones.
+fn trace_headers(head: &HttpRequest) -> HeaderMap {
     let names = [("grpc-metadata-traceparent", "traceparent"), ("grpc-metadata-tracestate", "tracestate")];
     let header = |(wrapped, plain): (&str, &'static str)| {
         let value = head.header(wrapped).or_else(|| head.header(plain))?;
@@ -418,8 +419,8 @@ fn trace_of(head: &HttpRequest) -> HeaderMap {
     names.into_iter().filter_map(header).collect()
 }
 
-impl Drop for Exchange<'_> {
+impl Drop for GatewayCall<'_> {
     fn drop(&mut self) {
-        self.end(&GONE);
+        self.end(&CLIENT_CANCELED);
     }
 }

@@ -1,4 +1,4 @@
-//! RPCs that clients make over plain HTTP, with messages of another form than gRPC's.
+//! The interface through which the services define the JSON gateway.
 
 use bytes::{Bytes, BytesMut};
 
@@ -8,28 +8,29 @@ use super::metadata::Metadata;
 use super::method::Method;
 use super::status::Status;
 
-/// One RPC, as asked for by the head of a request.
+/// The RPC that a plain HTTP request maps to.
 pub struct GatewayRpc {
-    /// Which.
+    /// The called method.
     pub method: Method,
-    /// What the client sent along.
+    /// The request headers.
     pub metadata: Metadata,
-    /// What its messages look like.
+    /// The codec for the call's messages.
     pub form: Box<dyn GatewayCodec>,
-    /// Further headers of the answer.
+    /// Additional response headers.
     pub headers: Vec<(&'static str, String)>,
 }
 
-/// Turns what a client sends into messages, and messages into what it gets.
+/// Converts HTTP request bodies to protobuf messages, and protobuf messages to HTTP responses.
 pub trait GatewayCodec {
-    /// Takes the next request off `input`, of which `all` is there or more may follow. `None`: there is none yet, or, once
-    /// all is there, no more. Whoever may ask only once has asked, whatever `input` holds.
+    /// Decodes the next request from `input`. `all` is whether the body is complete. Returns `None` if more input is
+    /// needed or, for a complete body, if no request is left. For a method with a single request, a complete body must
+    /// yield a request or an error.
     fn request(&mut self, input: &mut BytesMut, all: bool) -> Result<Option<Bytes>, Status>;
 
-    /// What a response looks like. In a stream, the first one's head is that of all, and the bodies follow each other.
+    /// Encodes a response. In a stream, the first response supplies the head, and the bodies are concatenated.
     fn response(&mut self, message: &Frame) -> HttpResponse;
 
-    /// What a call looks like that ended with this status. It may be OK where there was no response; after one, only the body
-    /// is sent.
+    /// Encodes the final status, which can be OK if the call sent no response. If the head was already sent, only the
+    /// body is used.
     fn end(&mut self, status: &Status) -> HttpResponse;
 }

@@ -1,4 +1,4 @@
-//! Asks the services for a page, and waits for it if its answer comes later: the same over HTTP/1.1 and HTTP/2.
+//! Passes plain HTTP requests to the services and waits for their completions, for HTTP/1.1 and HTTP/2.
 
 use std::future::poll_fn;
 
@@ -16,45 +16,44 @@ use super::status::Status;
 use super::wakers::ConnectionWaker;
 use crate::net::Origin;
 
-/// An address for answers, and one request at a time that may wait for one.
-pub(crate) struct Asking {
+/// A mailbox and the client's origin, for one plain HTTP request at a time.
+pub(crate) struct HttpContext {
     pub(super) event_loop: Rc<EventLoop>,
     pub(super) mailbox: Rc<Mailbox>,
     pub(super) waker: Arc<ConnectionWaker>,
     pub(crate) origin: Origin,
 }
 
-impl Asking {
-    pub(crate) fn new(event_loop: Rc<EventLoop>, origin: Origin) -> Asking {
+impl HttpContext {
+    pub(crate) fn new(event_loop: Rc<EventLoop>, origin: Origin) -> HttpContext {
         let waker = Arc::new(ConnectionWaker::default());
-        Asking { mailbox: event_loop.register(Arc::clone(&waker)), event_loop, waker, origin }
+        HttpContext { mailbox: event_loop.register(Arc::clone(&waker)), event_loop, waker, origin }
     }
 
-    /// For what is asked next.
     pub(super) fn next_id(&self) -> CallId {
         let generation = self.event_loop.next_generation();
         CallId { loop_id: self.event_loop.id, connection: self.mailbox.index, slot: 0, generation }
     }
 
-    pub(crate) async fn ask(&self, mut request: HttpRequest) -> HttpResponse {
+    pub(crate) async fn handle(&self, mut request: HttpRequest) -> HttpResponse {
         let id = self.next_id();
         request.id = id;
         match self.event_loop.services.http(request) {
-            HttpOutcome::Ready(answer) => answer,
-            HttpOutcome::Pending(patience, page) => {
-                let answer = timeout_at(Instant::now() + patience.limit, self.answer(id)).await;
-                page(answer.unwrap_or(Err(patience.late)))
+            HttpOutcome::Ready(response) => response,
+            HttpOutcome::Pending(timeout, into_response) => {
+                let result = timeout_at(Instant::now() + timeout.limit, self.completion(id)).await;
+                into_response(result.unwrap_or(Err(timeout.late)))
             }
         }
     }
 
-    /// Resolves when the answer has come. What came too late for the request before is dropped.
-    async fn answer(&self, id: CallId) -> Result<Frame, Status> {
+    /// Waits for the completion of `id`. Drops late completions of earlier requests.
+    async fn completion(&self, id: CallId) -> Result<Frame, Status> {
         poll_fn(|cx| {
             self.waker.wait(cx.waker());
             let mut arrived = self.mailbox.completions.borrow_mut();
-            match arrived.drain(..).find(|(of, _)| *of == id) {
-                Some((_, answer)) => Poll::Ready(answer),
+            match arrived.drain(..).find(|(completed_id, _)| *completed_id == id) {
+                Some((_, result)) => Poll::Ready(result),
                 None => Poll::Pending,
             }
         })
@@ -62,7 +61,7 @@ impl Asking {
     }
 }
 
-impl Drop for Asking {
+impl Drop for HttpContext {
     fn drop(&mut self) {
         self.event_loop.unregister(&self.mailbox);
     }

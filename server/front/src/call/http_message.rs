@@ -1,4 +1,4 @@
-//! Plain HTTP on the client port: `/health`, `/version`, `/metrics` and what else is not gRPC.
+//! Requests and responses of plain HTTP endpoints, such as `/health`, `/version` and `/metrics`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,26 +10,26 @@ use super::frame::Frame;
 use super::service::{CallId, Timeout};
 use super::status::Status;
 
-/// One request, head and body read.
+/// A plain HTTP request.
 #[derive(Clone, Debug, Default)]
 pub struct HttpRequest {
-    /// Names the request when it is answered later.
+    /// Identifies the request for a later completion.
     pub id: CallId,
-    /// For example `GET`. Whether it is allowed on the path is the service's business (`HttpResponse::method_not_allowed`).
+    /// For example `GET`. The service checks whether it is allowed (`HttpResponse::method_not_allowed`).
     pub method: String,
     /// As sent, without the query, for example `/health`.
     pub path: String,
-    /// What follows `?`, as sent; empty when there is none.
+    /// The text after `?`, not decoded. Empty if there is none.
     pub query: String,
-    /// Names in lower case, in the order they came.
+    /// In the order received, with lowercase names.
     pub headers: Vec<(String, Bytes)>,
-    /// Empty for most.
+    /// The decoded body.
     pub body: Bytes,
-    /// The tag of the listener it came through (`loops::Protocols::tag`).
+    /// The tag of the listener that accepted the connection (`loops::Protocols::tag`).
     pub listener: u16,
-    /// It came through TLS.
+    /// Whether the connection uses TLS.
     pub secure: bool,
-    /// The common name of the caller's certificate, as [`Call::common_name`](crate::grpc::Call::common_name).
+    /// The common name of the client certificate, as in [`Call::common_name`](crate::grpc::Call::common_name).
     pub common_name: Option<Arc<str>>,
 }
 
@@ -39,16 +39,16 @@ impl HttpRequest {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, value)| &value[..])
     }
 
-    /// Whether a header names one of its values, whatever the case.
-    pub(crate) fn says(&self, name: &str, word: &str) -> bool {
+    /// Whether a comma-separated header contains `token`, ignoring case.
+    pub(crate) fn has_header_token(&self, name: &str, token: &str) -> bool {
         let values = self.headers.iter().filter(|(known, _)| known == name);
-        let mut words = values.flat_map(|(_, value)| value.split(|byte| *byte == b','));
-        words.any(|given| given.trim_ascii().eq_ignore_ascii_case(word.as_bytes()))
+        let mut tokens = values.flat_map(|(_, value)| value.split(|byte| *byte == b','));
+        tokens.any(|given| given.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
     }
 
-    /// Whether the client wants to go on with a websocket.
+    /// Whether the client requests an upgrade to WebSocket.
     pub fn is_websocket_upgrade(&self) -> bool {
-        self.says("connection", "upgrade") && self.says("upgrade", "websocket")
+        self.has_header_token("connection", "upgrade") && self.has_header_token("upgrade", "websocket")
     }
 
     /// The values of a query parameter, percent-decoded, in order.
@@ -58,16 +58,16 @@ impl HttpRequest {
     }
 }
 
-/// The answer to a request.
+/// The response to a plain HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpResponse {
     /// For example 200.
     pub status: u16,
     /// The header `Content-Type`.
     pub content_type: Cow<'static, str>,
-    /// Further headers; `Content-Length`, `Date` and `Connection` are written by the front end.
+    /// Additional headers. The front end writes `Content-Length`, `Date` and `Connection`.
     pub headers: Vec<(&'static str, String)>,
-    /// Left out of the answer to HEAD.
+    /// Omitted in the response to HEAD.
     pub body: Bytes,
 }
 
@@ -87,66 +87,65 @@ impl HttpResponse {
         HttpResponse { content_type: "application/json".into(), ..HttpResponse::text(200, body) }
     }
 
-    /// Go's answer for a path that nobody serves.
+    /// Go's response for an unknown path.
     pub fn not_found() -> HttpResponse {
-        let mut answer = HttpResponse::text(404, "404 page not found\n");
-        answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
-        answer
+        let mut response = HttpResponse::text(404, "404 page not found\n");
+        response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+        response
     }
 
-    /// etcd's answer for a method other than GET.
+    /// etcd's response for a method other than GET.
     pub fn method_not_allowed() -> HttpResponse {
-        let mut answer = HttpResponse::text(405, "Method Not Allowed\n");
-        answer.headers.push(("Allow", "GET".into()));
-        answer.headers.push(("X-Content-Type-Options", "nosniff".into()));
-        answer
+        let mut response = HttpResponse::text(405, "Method Not Allowed\n");
+        response.headers.push(("Allow", "GET".into()));
+        response.headers.push(("X-Content-Type-Options", "nosniff".into()));
+        response
     }
 }
 
-/// Makes a page of an answer.
+/// Converts the result of a completion to an HTTP response.
 pub type ResponseFn = Box<dyn FnOnce(Result<Frame, Status>) -> HttpResponse>;
 
-/// What became of a request.
+/// The result of `Services::http`.
 pub enum HttpOutcome {
-    /// The answer.
+    /// The response.
     Ready(HttpResponse),
-    /// The answer comes through `Completions` under the request's id, as that of a call; the function makes a page of it,
-    /// on the loop.
+    /// A result follows through `Completions` under the request's id. The function converts it on the loop's thread.
     Pending(Timeout, ResponseFn),
 }
 
 impl HttpOutcome {
-    /// The same with further headers, whenever it comes.
+    /// Adds headers to the response, whether it is ready or pending.
     pub fn with_headers(self, headers: Vec<(&'static str, String)>) -> HttpOutcome {
-        let add = move |mut answer: HttpResponse| {
-            answer.headers.extend(headers);
-            answer
+        let add = move |mut response: HttpResponse| {
+            response.headers.extend(headers);
+            response
         };
         match self {
-            HttpOutcome::Ready(answer) => HttpOutcome::Ready(add(answer)),
-            HttpOutcome::Pending(patience, page) => {
-                HttpOutcome::Pending(patience, Box::new(move |answer| add(page(answer))))
+            HttpOutcome::Ready(response) => HttpOutcome::Ready(add(response)),
+            HttpOutcome::Pending(timeout, into_response) => {
+                HttpOutcome::Pending(timeout, Box::new(move |result| add(into_response(result))))
             }
         }
     }
 }
 
 impl From<HttpResponse> for HttpOutcome {
-    fn from(answer: HttpResponse) -> HttpOutcome {
-        HttpOutcome::Ready(answer)
+    fn from(response: HttpResponse) -> HttpOutcome {
+        HttpOutcome::Ready(response)
     }
 }
 
 impl fmt::Debug for HttpOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HttpOutcome::Ready(answer) => answer.fmt(f),
-            HttpOutcome::Pending(patience, _) => patience.fmt(f),
+            HttpOutcome::Ready(response) => response.fmt(f),
+            HttpOutcome::Pending(timeout, _) => timeout.fmt(f),
         }
     }
 }
 
-/// Percent-decoding as of a query; what does not decode stays as it is.
+/// Percent-decodes a query component. Invalid escapes stay unchanged.
 fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

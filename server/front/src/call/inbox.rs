@@ -1,8 +1,8 @@
-//! What other threads leave for a loop: one lock, and a wake only when the loop sleeps.
+//! The queue from other threads to a loop. Sending takes one lock, and wakes the loop only if it is parked.
 //!
-//! A loop that is awake looks into its inbox at every turn of a connection and once more before it sleeps
-//! (`before_sleep`, run by the runtime just before it parks the thread). Whoever fills the inbox therefore rings only
-//! when `asleep` is set; both sides use sequentially consistent stores, so that one of them always sees the other.
+//! A running loop checks its inbox in every iteration of a connection, and in `before_park`, which the runtime calls
+//! just before it parks the thread. A sender therefore wakes the loop only if `parked` is set. Both sides use
+//! sequentially consistent operations, so at least one sees the other's write.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,53 +16,52 @@ use super::service::CallId;
 use super::status::Status;
 use crate::listener::IncomingConnection;
 
-/// Numbers the loops from zero.
+/// The number of a loop, starting at zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LoopId(pub u16);
 
 impl LoopId {
-    /// For indexing.
+    /// The number as an index.
     #[inline]
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 }
 
-/// One answer on its way to its call.
+/// The result of a pending call.
 pub(crate) type Completion = (CallId, Result<Frame, Status>);
 
-/// One thing left for a loop.
-pub(crate) enum Parcel {
-    /// For `Services::on_post`.
+pub(crate) enum InboxItem {
+    /// An item of the deprecated `LoopInbox::post`.
     Post(Arc<dyn Any + Send + Sync>),
     /// A stream of this loop was woken.
     Wake(CallId),
     /// A connection assigned to this loop.
     Connection(IncomingConnection),
-    /// Stop taking calls; whatever is still open at the instant is ended.
+    /// Starts a shutdown. Calls that are still in flight at this time are ended.
     Stop(Instant),
 }
 
-/// Everything that waits for a loop, each kind in order of arrival.
+/// Each list is in order of arrival.
 #[derive(Default)]
-pub(crate) struct Contents {
+pub(crate) struct InboxContents {
     pub(crate) completions: Vec<Completion>,
-    pub(crate) parcels: Vec<Parcel>,
+    pub(crate) items: Vec<InboxItem>,
 }
 
 #[derive(Default)]
 pub(crate) struct Inbox {
-    contents: Mutex<Contents>,
-    filled: AtomicBool,
+    contents: Mutex<InboxContents>,
+    non_empty: AtomicBool,
     /// A `PostQueue` has items for this loop.
     posted: AtomicBool,
-    /// The loop sleeps or is about to: whoever fills the inbox must ring.
-    asleep: AtomicBool,
-    bell: Notify,
+    /// The loop is parked or about to park, so a sender must wake it.
+    parked: AtomicBool,
+    notify: Notify,
 }
 
 impl Inbox {
-    /// Takes over the list, leaving it empty with memory to use again.
+    /// Moves the completions out of `list`, which keeps an allocation for reuse.
     pub(crate) fn complete(&self, list: &mut Vec<Completion>) {
         {
             let mut contents = self.lock();
@@ -71,24 +70,24 @@ impl Inbox {
             } else {
                 contents.completions.append(list);
             }
-            self.filled.store(true, Ordering::SeqCst);
+            self.non_empty.store(true, Ordering::SeqCst);
         }
-        self.ring();
+        self.wake_if_parked();
     }
 
-    pub(crate) fn send(&self, parcel: Parcel) {
+    pub(crate) fn send(&self, item: InboxItem) {
         {
             let mut contents = self.lock();
-            contents.parcels.push(parcel);
-            self.filled.store(true, Ordering::SeqCst);
+            contents.items.push(item);
+            self.non_empty.store(true, Ordering::SeqCst);
         }
-        self.ring();
+        self.wake_if_parked();
     }
 
     /// Records that a `PostQueue` has items for this loop. Takes no lock.
     pub(crate) fn signal_posts(&self) {
         self.posted.store(true, Ordering::SeqCst);
-        self.ring();
+        self.wake_if_parked();
     }
 
     /// Whether `signal_posts` was called since the last call of this method.
@@ -96,72 +95,71 @@ impl Inbox {
         self.posted.load(Ordering::SeqCst) && self.posted.swap(false, Ordering::SeqCst)
     }
 
-    /// True when `take` would find something. One load: cheap enough for every turn.
-    pub(crate) fn is_filled(&self) -> bool {
-        self.filled.load(Ordering::SeqCst)
+    /// Whether `take` would return anything. One atomic load, so cheap enough for every iteration.
+    pub(crate) fn has_items(&self) -> bool {
+        self.non_empty.load(Ordering::SeqCst)
     }
 
-    /// Exchanges the contents for `spare`, which must be empty.
-    pub(crate) fn take(&self, spare: &mut Contents) {
-        debug_assert!(spare.completions.is_empty() && spare.parcels.is_empty());
+    /// Swaps the contents with `spare`, which must be empty.
+    pub(crate) fn take(&self, spare: &mut InboxContents) {
+        debug_assert!(spare.completions.is_empty() && spare.items.is_empty());
         let mut contents = self.lock();
-        self.filled.store(false, Ordering::SeqCst);
+        self.non_empty.store(false, Ordering::SeqCst);
         std::mem::swap(&mut *contents, spare);
     }
 
-    /// Resolves after a ring.
-    pub(crate) async fn rung(&self) {
-        self.bell.notified().await;
+    pub(crate) async fn notified(&self) {
+        self.notify.notified().await;
     }
 
-    /// Rings whether the loop sleeps or not, for what the loop itself must look at.
-    pub(crate) fn nudge(&self) {
-        self.bell.notify_one();
+    /// Wakes the loop's main task, even if the thread is not parked.
+    pub(crate) fn wake_loop(&self) {
+        self.notify.notify_one();
     }
 
     /// On the loop's thread, just before it parks.
-    pub(crate) fn before_sleep(&self) {
-        self.asleep.store(true, Ordering::SeqCst);
-        if self.is_filled() || self.posted.load(Ordering::SeqCst) {
-            self.asleep.store(false, Ordering::SeqCst);
-            self.bell.notify_one();
+    pub(crate) fn before_park(&self) {
+        self.parked.store(true, Ordering::SeqCst);
+        if self.has_items() || self.posted.load(Ordering::SeqCst) {
+            self.parked.store(false, Ordering::SeqCst);
+            self.notify.notify_one();
         }
     }
 
     /// On the loop's thread, after it was unparked.
-    pub(crate) fn after_sleep(&self) {
-        self.asleep.store(false, Ordering::SeqCst);
+    pub(crate) fn after_unpark(&self) {
+        self.parked.store(false, Ordering::SeqCst);
     }
 
-    fn ring(&self) {
-        // Only the one who clears the flag rings: a second wake before the loop is up would be a wasted system call.
-        if self.asleep.load(Ordering::SeqCst) && self.asleep.swap(false, Ordering::SeqCst) {
-            self.bell.notify_one();
+    fn wake_if_parked(&self) {
+        // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
+        if self.parked.load(Ordering::SeqCst) && self.parked.swap(false, Ordering::SeqCst) {
+            self.notify.notify_one();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
+    fn lock(&self) -> MutexGuard<'_, InboxContents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Where a `StreamWaker` points.
+/// The state that the clones of a `StreamWaker` share.
 pub(crate) struct WakeTarget {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) id: CallId,
-    /// Set between a wake and the stream's turn.
-    pub(crate) called: AtomicBool,
+    /// Set from a wake until the stream's handler runs.
+    pub(crate) woken: AtomicBool,
 }
 
 impl WakeTarget {
     pub(crate) fn new(inbox: Arc<Inbox>, id: CallId) -> Arc<WakeTarget> {
-        Arc::new(WakeTarget { inbox, id, called: AtomicBool::new(false) })
+        Arc::new(WakeTarget { inbox, id, woken: AtomicBool::new(false) })
     }
 
     #[inline]
     pub(crate) fn wake(&self) {
-        if !self.called.swap(true, Ordering::AcqRel) {
-            self.inbox.send(Parcel::Wake(self.id));
+        if !self.woken.swap(true, Ordering::AcqRel) {
+            self.inbox.send(InboxItem::Wake(self.id));
         }
     }
 

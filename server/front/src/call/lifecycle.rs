@@ -17,46 +17,52 @@ use http::HeaderMap;
 use spans::{Failure, Span, Tracer, Value};
 
 use super::event_loop::EventLoop;
-use super::frame::{Frame, PREFIX};
+use super::frame::{Frame, PREFIX_BYTES};
 use super::inbox::WakeTarget;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker};
 use super::status::{Code, Status};
 use super::timer::CallTimer;
-use crate::net::{Origin, Place};
+use crate::net::{LocalAddress, Origin};
 
 /// The status of a call whose client disconnected or reset it.
-pub(crate) const GONE: Status = Status::fixed(Code::Canceled, "context canceled");
-/// The status of a call whose `grpc-timeout` has expired.
-pub(crate) const DEADLINE: Status = Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "context canceled");
+/// The status of a call whose `grpc_counters-timeout` has expired.
+pub(crate) const DEADLINE_EXPIRED: Status =
+    Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
 
 /// The metrics and the trace span of a call, from its start to its end.
-pub(crate) struct Begun {
+pub(crate) struct ActiveCall {
     pub(crate) method: Method,
     started_at: Instant,
     span: Option<Span>,
 }
 
-impl Begun {
-    pub(crate) fn start(event_loop: &EventLoop, method: Method, now: Instant, span: Option<Span>) -> Begun {
-        event_loop.grpc().started(method);
-        Begun { method, started_at: now, span }
+impl ActiveCall {
+    pub(crate) fn start(
+        event_loop: &EventLoop,
+        method: Method,
+        now: Instant,
+        span: Option<Span>,
+    ) -> ActiveCall {
+        event_loop.grpc_counters().started(method);
+        ActiveCall { method, started_at: now, span }
     }
 
     pub(crate) fn count_request(&self, event_loop: &EventLoop, message: &[u8]) {
-        event_loop.grpc().received(self.method, message.len());
+        event_loop.grpc_counters().received(self.method, message.len());
     }
 
     pub(crate) fn count_response(&self, event_loop: &EventLoop, frame: &Frame) {
-        event_loop.grpc().sent(self.method, frame.len() - PREFIX);
+        event_loop.grpc_counters().sent(self.method, frame.len() - PREFIX_BYTES);
     }
 
     pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status) {
-        event_loop.grpc().handled(self.method, status.code, self.started_at);
+        event_loop.grpc_counters().handled(self.method, status.code, self.started_at);
         if let Some(span) = &self.span {
             let code = Value::Text(status.code.canonical_name().to_owned());
-            let failure = is_ours(status.code).then(|| Failure(status.message.to_string()));
+            let failure = is_server_error(status.code).then(|| Failure(status.message.to_string()));
             span.end(vec![("rpc.response.status_code", code)], failure);
         }
     }
@@ -87,15 +93,15 @@ impl Dispatch<'_> {
     /// Runs a unary call. If it stays pending, it expires at the service's timeout or the client's deadline, whichever is
     /// earlier.
     #[inline]
-    pub(crate) fn unary(self, request: Bytes, alone: bool, laps: &CallTimer) -> UnaryOutcome {
-        let timeout = match self.with_call(alone, laps, |call| self.event_loop.services.unary(call, request))
+    pub(crate) fn unary(self, request: Bytes, alone: bool, timer: &CallTimer) -> UnaryOutcome {
+        let timeout = match self.with_call(alone, timer, |call| self.event_loop.services.unary(call, request))
         {
             Outcome::Ready(response) => return UnaryOutcome::Ready(response),
             Outcome::Pending(timeout) => timeout,
         };
         let at = self.now + timeout.limit;
         UnaryOutcome::Pending(match self.metadata.deadline {
-            Some(deadline) if deadline < at => Expiry { at: deadline, status: DEADLINE },
+            Some(deadline) if deadline < at => Expiry { at: deadline, status: DEADLINE_EXPIRED },
             _ => Expiry { at, status: timeout.late },
         })
     }
@@ -110,11 +116,11 @@ impl Dispatch<'_> {
     }
 
     #[inline]
-    fn with_call<R>(&self, alone: bool, laps: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
+    fn with_call<R>(&self, alone: bool, timer: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
         let Dispatch { event_loop, origin, method, id, metadata, now } = *self;
         let (common_name, address) = (origin.common_name.as_deref(), origin.address);
         let buffer = &mut *event_loop.arena.borrow_mut();
-        run(Call { method, id, metadata, common_name, address, now, alone, laps, buffer })
+        run(Call { method, id, metadata, common_name, address, now, alone, laps: timer, buffer })
     }
 }
 
@@ -138,7 +144,7 @@ pub(crate) enum StreamEvent {
 }
 
 impl StreamHandler {
-    /// Runs the handler, unless the stream has finished. The transport first updates `state.buffered` and `state.bound`,
+    /// Runs the handler, unless the stream has finished. The transport first updates `state.buffered` and `state.buffer_limit`,
     /// and afterwards sends `state.outbox` and `state.finish`.
     pub(crate) fn handle(
         &mut self,
@@ -148,8 +154,8 @@ impl StreamHandler {
         now: Instant,
     ) {
         match event {
-            StreamEvent::Woken => self.target.called.store(false, Ordering::Release),
-            StreamEvent::Drained => state.starved = false,
+            StreamEvent::Woken => self.target.woken.store(false, Ordering::Release),
+            StreamEvent::Drained => state.backpressured = false,
             StreamEvent::TimerExpired => state.wake_at = None,
             StreamEvent::Message(_) | StreamEvent::HalfClosed | StreamEvent::Completed(_) => {}
         }
@@ -169,23 +175,23 @@ impl StreamHandler {
 impl StreamState {
     /// Whether a handler that waits under backpressure can continue, with `unsent` bytes left for the client to read.
     pub(crate) fn is_drained(&self, unsent: usize) -> bool {
-        self.starved && unsent <= self.bound / 2
+        self.backpressured && unsent <= self.buffer_limit / 2
     }
 
     /// Ends the call because its deadline has expired. Drops the responses that are still queued.
     pub(crate) fn expire(&mut self) {
         self.outbox.clear();
-        self.held = 0;
-        self.finish = Some(DEADLINE);
+        self.outbox_bytes = 0;
+        self.finish = Some(DEADLINE_EXPIRED);
     }
 }
 
-/// The span of a call, if its trace is followed: as etcd's gRPC library describes it.
+/// Starts the span of a call if its trace is sampled, with the attributes that etcd's otelgrpc sets.
 pub(crate) fn start_span(
     tracer: &Tracer,
     method: Method,
     headers: &HeaderMap,
-    place: Option<&Place>,
+    local_address: Option<&LocalAddress>,
     at: Instant,
 ) -> Option<Span> {
     tracer.begin(headers, at, || {
@@ -194,16 +200,16 @@ pub(crate) fn start_span(
             ("rpc.method", Value::Text(name.clone())),
             ("rpc.system.name", Value::Text("grpc".to_owned())),
         ];
-        if let Some(place) = place {
-            attributes.push(("server.address", Value::Text(place.host.clone())));
-            attributes.extend(place.port.map(|port| ("server.port", Value::Int(port.into()))));
+        if let Some(local_address) = local_address {
+            attributes.push(("server.address", Value::Text(local_address.host.clone())));
+            attributes.extend(local_address.port.map(|port| ("server.port", Value::Int(port.into()))));
         }
         (name, attributes)
     })
 }
 
-/// Whether the server is to blame, and the span says that it has failed.
-fn is_ours(code: Code) -> bool {
+/// Whether the code means a server error, which marks the span as failed.
+fn is_server_error(code: Code) -> bool {
     matches!(
         code,
         Code::Unknown

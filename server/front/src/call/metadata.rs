@@ -1,4 +1,4 @@
-//! What etcd reads from the headers of a request.
+//! The request headers that etcd interprets.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use super::http_message::HttpRequest;
 use super::status::{Code, Status};
 use super::timeout;
 
-/// The request headers that mean something to etcd (api.md 0.2). Cheap to clone.
+/// The request headers that etcd interprets. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
     pub(crate) token: Option<HeaderValue>,
@@ -23,7 +23,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// The auth token: `token`, or else `authorization` without the word `Bearer`.
+    /// The auth token: the `token` header, or else `authorization` without its `Bearer` prefix.
     #[inline]
     pub fn token(&self) -> Option<&[u8]> {
         if let Some(token) = &self.token {
@@ -33,13 +33,13 @@ impl Metadata {
         Some(value.strip_prefix(b"Bearer ").unwrap_or(value))
     }
 
-    /// `hasleader: true`: refuse, or cancel later, when this member knows no leader.
+    /// `hasleader: true`: the call is rejected, or canceled later, if this member has no leader.
     #[inline]
     pub fn require_leader(&self) -> bool {
         self.require_leader
     }
 
-    /// The client's version for the metrics, `unknown` when it names none. An error when it is not UTF-8.
+    /// The client's version for the metrics, or `unknown` if it sent none. Fails if it is not UTF-8.
     #[inline]
     pub fn client_api_version(&self) -> Result<&str, Status> {
         match &self.client_api_version {
@@ -48,28 +48,28 @@ impl Metadata {
         }
     }
 
-    /// Set by the JSON gateway: the identity of a client certificate does not count.
+    /// Whether the call came through the JSON gateway. If so, a client certificate does not authenticate it.
     #[inline]
     pub fn from_gateway(&self) -> bool {
         self.from_gateway
     }
 
-    /// When the client stops waiting. The front end enforces it; services may use it to give up earlier.
+    /// The client's deadline. The front end enforces it, and services may use it to stop early.
     #[inline]
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// What the head of a plain HTTP request says, by the rules of grpc-gateway.
+    /// Reads the metadata of a plain HTTP request by the rules of grpc-gateway.
     pub fn from_http(head: &HttpRequest) -> Result<Metadata, Status> {
         let mut metadata = Metadata { from_gateway: true, ..Metadata::default() };
         for (name, value) in &head.headers {
             if !value.iter().all(|byte| matches!(byte, b' '..=b'~')) {
                 continue;
             }
-            let place = match name.as_str() {
+            let field = match name.as_str() {
                 "grpc-timeout" => {
-                    let limit = timeout::of_gateway(value).ok_or_else(|| {
+                    let limit = timeout::parse_gateway(value).ok_or_else(|| {
                         let text = format!("invalid grpc-timeout: {}", String::from_utf8_lossy(value));
                         Status::new(Code::InvalidArgument, text)
                     })?;
@@ -85,14 +85,14 @@ impl Metadata {
                 "grpc-metadata-client-api-version" => &mut metadata.client_api_version,
                 _ => continue,
             };
-            if place.is_none() {
-                *place = HeaderValue::from_bytes(value).ok();
+            if field.is_none() {
+                *field = HeaderValue::from_bytes(value).ok();
             }
         }
         Ok(metadata)
     }
 
-    /// Where to say what the call does, if its trace is followed.
+    /// The call's span, if its trace is sampled.
     #[inline]
     pub fn span(&self) -> Option<&Span> {
         self.span.as_ref()
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_plain_http() {
+    fn reads_metadata_from_http_headers() {
         let token = |headers| of(headers).expect("valid").token().map(<[u8]>::to_vec);
         assert_eq!(token(&[("authorization", "abc.1")]), Some(b"abc.1".to_vec()));
         assert_eq!(token(&[("authorization", "Bearer abc.1")]), Some(b"abc.1".to_vec()));
@@ -127,8 +127,11 @@ mod tests {
         assert!(of(&[("grpc-timeout", "0S")]).expect("valid").deadline().is_none());
         assert!(of(&[("grpc-timeout", "5S")]).expect("valid").deadline().is_some());
         for wrong in ["5", "S", "5x", "1.5S", ""] {
-            let refusal = of(&[("grpc-timeout", wrong)]).expect_err(wrong);
-            assert_eq!(refusal, Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {wrong}")));
+            let rejection = of(&[("grpc-timeout", wrong)]).expect_err(wrong);
+            assert_eq!(
+                rejection,
+                Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {wrong}"))
+            );
         }
     }
 }

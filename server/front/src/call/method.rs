@@ -1,13 +1,13 @@
 //! Every RPC of etcd 3.7 and of gRPC health, by path.
 
-/// How requests and responses of a method travel.
+/// The streaming type of a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// One request, one response.
     Unary,
     /// One request, many responses.
     ServerStream,
-    /// Many of both.
+    /// Many requests, many responses.
     BidiStream,
 }
 
@@ -29,14 +29,14 @@ impl Kind {
 }
 
 impl Method {
-    /// True when the method goes to `Services::open_stream`. So do calls with one answer that takes several steps or waits
-    /// for others.
+    /// Whether the method goes to `Services::open_stream`. This includes the unary lock and election calls, which take
+    /// several steps or wait for other clients.
     pub fn runs_as_stream(self) -> bool {
         self.kind().is_stream() || matches!(self.service(), "v3lockpb.Lock" | "v3electionpb.Election")
     }
 
-    /// True when a call ends only because one side leaves. The client begins another where this one ended, so that a
-    /// server that stops need not wait.
+    /// Whether a call runs until one side cancels it. The client can resume it elsewhere, so a shutdown does not wait
+    /// for it.
     pub fn is_long_lived(self) -> bool {
         matches!(self, Method::Watch | Method::LeaseKeepAlive | Method::Observe | Method::HealthWatch)
     }
@@ -50,7 +50,7 @@ macro_rules! methods {
         pub enum Method { $($($variant,)+)+ }
 
         impl Method {
-            /// All of them, in the order of their numbers.
+            /// All methods, in the order of their numbers.
             pub const ALL: &'static [Method] = &[$($(Method::$variant,)+)+];
 
             /// The service's full name, for example `etcdserverpb.KV`.
@@ -63,7 +63,7 @@ macro_rules! methods {
                 match self { $($(Method::$variant => $name,)+)+ }
             }
 
-            /// How its messages travel.
+            /// The streaming type.
             #[inline]
             pub fn kind(self) -> Kind {
                 match self { $($(Method::$variant => Kind::$kind,)+)+ }
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_finds_its_method_and_nothing_else_does() {
+    fn only_the_exact_path_finds_a_method() {
         for (number, &method) in Method::ALL.iter().enumerate() {
             assert_eq!(method as usize, number);
             let path = format!("/{}/{}", method.service(), method.name());
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_the_proto_files() {
+    fn the_table_matches_the_proto_files() {
         let ours: BTreeMap<String, (bool, bool)> = Method::ALL
             .iter()
             .map(|method| {

@@ -40,19 +40,20 @@ pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;
 pub(crate) use errors::STOPPED;
-pub(crate) use event_loop::{EventLoop, Mailbox, OpenGuard};
-pub(crate) use frame::PREFIX;
+pub(crate) use event_loop::{ConnectionGuard, EventLoop, Mailbox};
+pub(crate) use frame::PREFIX_BYTES;
 pub use frame::{Frame, FrameBuilder};
-pub(crate) use gateway::{Exchange, Piece};
+pub(crate) use gateway::{GatewayCall, ResponsePart};
 pub use gateway_codec::{GatewayCodec, GatewayRpc};
-pub(crate) use http_context::Asking;
+pub(crate) use http_context::HttpContext;
 pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
 pub use inbox::LoopId;
-pub(crate) use inbox::{Completion, Inbox, Parcel};
+pub(crate) use inbox::{Completion, Inbox, InboxItem};
 #[cfg(feature = "testing")]
-pub(crate) use inbox::{Contents, WakeTarget};
+pub(crate) use inbox::{InboxContents, WakeTarget};
 pub(crate) use lifecycle::{
-    Begun, DEADLINE, Dispatch, Expiry, GONE, StreamEvent, StreamHandler, UnaryOutcome, start_span,
+    ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler,
+    UnaryOutcome, start_span,
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
@@ -62,5 +63,5 @@ pub(crate) use service::StreamState;
 pub use service::{Call, CallId, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
 pub use status::{Code, Status};
 pub use timer::CallTimer;
-pub(crate) use unsent::{STEP, Unsent};
+pub(crate) use unsent::{REPORT_STEP, UnsentBytes};
 pub(crate) use wakers::{ConnectionWaker, SlotWaker};

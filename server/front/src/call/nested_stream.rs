@@ -1,4 +1,4 @@
-//! A stream within a stream: its messages go to whoever opened it, and not to a client.
+//! A stream that runs inside another stream, which receives its responses instead of a client.
 
 use std::time::Instant;
 
@@ -6,19 +6,19 @@ use super::frame::Frame;
 use super::service::{Stream, StreamOut, StreamState};
 use super::status::Status;
 
-/// A stream that another one uses. It shares the other's waker, and what its client has not taken counts for both.
+/// A stream used by an outer stream. It shares the outer stream's waker and backpressure.
 pub struct NestedStream {
     stream: Box<dyn Stream>,
     state: StreamState,
 }
 
 impl NestedStream {
-    /// A stream that was just opened.
+    /// Wraps a newly opened stream.
     pub fn new(stream: Box<dyn Stream>) -> NestedStream {
         NestedStream { stream, state: StreamState::default() }
     }
 
-    /// One call into it, within one into the stream that has it.
+    /// Runs `work` on the nested stream, from a handler of the outer stream. Does nothing after it has finished.
     pub fn enter(
         &mut self,
         outer: &mut StreamOut<'_>,
@@ -27,25 +27,25 @@ impl NestedStream {
         if self.state.finish.is_some() {
             return;
         }
-        (self.state.bound, self.state.buffered) = (outer.state.bound, outer.state.buffered);
+        (self.state.buffer_limit, self.state.buffered) = (outer.state.buffer_limit, outer.state.buffered);
         self.state.wake_at = self.state.wake_at.filter(|at| *at > outer.now);
         let mut out = StreamOut { state: &mut self.state, buffer: &mut *outer.buffer, now: outer.now };
         work(&mut *self.stream, &mut out);
-        outer.state.starved |= std::mem::take(&mut self.state.starved);
+        outer.state.backpressured |= std::mem::take(&mut self.state.backpressured);
     }
 
-    /// What it has sent.
+    /// Takes the responses that the stream has sent.
     pub fn take_sent(&mut self) -> Vec<Frame> {
-        self.state.held = 0;
+        self.state.outbox_bytes = 0;
         std::mem::take(&mut self.state.outbox)
     }
 
-    /// How it has ended, if it has.
+    /// The final status, if the stream has finished.
     pub fn ended(&self) -> Option<&Status> {
         self.state.finish.as_ref()
     }
 
-    /// When it wants to be entered again though nothing came.
+    /// The time that the stream set with `StreamOut::wake_at`.
     pub fn wake_at(&self) -> Option<Instant> {
         self.state.wake_at
     }

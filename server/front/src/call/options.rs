@@ -1,42 +1,43 @@
-//! The front end's numbers, with the values etcd runs with.
+//! The configuration of the front end. The defaults match etcd where it has the setting.
 
 use std::time::Duration;
 
-/// Limits and times of the front end.
+/// Limits and timeouts of the front end.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Largest request message in bytes. etcd: `--max-request-bytes` plus 512 KiB.
     pub max_receive_bytes: usize,
     /// `--max-concurrent-streams`, per connection.
     pub max_concurrent_streams: u32,
-    /// What a client may send on one stream before it is read.
+    /// The HTTP/2 flow-control window of a stream.
     pub stream_window: u32,
-    /// The same for a whole connection. Also allows half as much overhead of tiny DATA frames: a client with
-    /// thousands of keep-alive streams on one connection sends nothing but tiny frames.
+    /// The flow-control window of a connection. h2 also allows half of it as overhead for tiny DATA frames, which is
+    /// all that a client with thousands of keep-alive streams sends.
     pub connection_window: u32,
-    /// Decoded size of a request's headers. grpc-go allows 16 MiB; no client of etcd sends more than a token.
+    /// The maximum decoded size of request headers. grpc-go allows 16 MiB, but etcd's clients send little more than a
+    /// token.
     pub max_header_bytes: u32,
-    /// `StreamOut::ready` says no beyond this many unsent bytes of a stream.
+    /// `StreamOut::ready` returns false at this many unsent bytes of a stream.
     pub stream_buffer: usize,
-    /// With more unsent bytes than this a connection's further calls wait until the client has read.
+    /// Above this many unsent bytes, a connection's new calls wait until the client has read.
     pub connection_buffer: usize,
-    /// With more unsent bytes than this on all connections together, large answers are refused.
+    /// At this many unsent bytes over all connections, large responses are rejected.
     pub unsent_bytes: usize,
-    /// A connection must say what it wants (preface or request head) within this time.
+    /// The timeout for the HTTP/2 preface or a request head, and for a client that has stopped reading.
     pub head_timeout: Duration,
-    /// An HTTP/1.1 connection between requests.
+    /// The idle timeout of an HTTP/1.1 connection.
     pub idle_timeout: Duration,
     /// Largest body of an HTTP/1.1 request.
     pub max_http_body: usize,
-    /// `--grpc-keepalive-interval`: ping a client that was silent for so long.
+    /// `--grpc-keepalive-interval`: the idle time after which a client is pinged.
     pub keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`: and close when it stays silent for so long after that.
+    /// `--grpc-keepalive-timeout`: how long to wait after that ping before closing the connection.
     pub keepalive_timeout: Duration,
-    /// `--grpc-keepalive-min-time`: clients that ping more often are sent away.
+    /// `--grpc-keepalive-min-time`: clients that ping more often are disconnected.
     pub keepalive_min_time: Duration,
-    /// Connections at once over all loops; further ones are closed at once.
+    /// The maximum number of connections over all loops. Further ones are closed immediately.
     pub max_connections: usize,
-    /// `--enable-distributed-tracing`: who follows calls.
+    /// Set by `--enable-distributed-tracing`.
     pub tracer: Option<spans::Tracer>,
 }
 

@@ -1,4 +1,4 @@
-//! The boundary between the front end and the services behind it.
+//! The interface between the front end and the services behind it.
 
 use std::any::Any;
 use std::net::IpAddr;
@@ -16,40 +16,40 @@ use super::method::Method;
 use super::status::Status;
 use super::timer::CallTimer;
 
-/// Everything behind the front end. All functions are called on a loop's thread and must not block: a loop that waits
-/// holds up every connection it has.
+/// The handlers behind the front end. All methods run on a loop's thread and must not block, because that would stall
+/// all connections of the loop.
 pub trait Services: Send + Sync + 'static {
-    /// Whether `method` is served to who came through this listener (`loops::Protocols::tag`). One that is not answers
-    /// Unimplemented as if it did not exist.
+    /// Whether `method` is served on the listener with this tag (`loops::Protocols::tag`). If not, the call fails with
+    /// Unimplemented, as if the method did not exist.
     fn serves(&self, method: Method, listener: u16) -> bool {
         let _ = (method, listener);
         true
     }
 
-    /// One unary call with its request message (protobuf bytes, size already checked).
+    /// Handles a unary call. `request` is the protobuf message, whose size is already checked.
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome;
 
-    /// The end of a turn in which `unary` was told that a call is alone (`grpc/lone_client.rs`). What it left for another
-    /// thread may be done now, on the loop's, if that call is still alone (`here`), else that thread has to hear of it.
-    /// Whether it was done: then its answer is in the inbox.
+    /// Called at the end of an iteration in which `Call::alone` was set (see `call/single_client.rs`). If `here` is
+    /// true, the call is still alone and its queued work may run on this thread. Otherwise the service must wake the
+    /// thread that does the work. Returns whether the work ran: its completion is then in the inbox.
     fn work_alone(&self, here: bool) -> bool {
         let _ = here;
         false
     }
 
-    /// A streaming call was opened. Its messages follow through the `Stream`.
+    /// Opens a streaming call. The returned `Stream` receives its messages.
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status>;
 
-    /// The RPC that a plain HTTP request asks for, if it does; only its head is there. What is `None` goes to `http`.
+    /// Maps the head of a plain HTTP request to an RPC of the JSON gateway. With `None` the request goes to `http`.
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
         let _ = head;
         None
     }
 
-    /// One HTTP request.
+    /// Handles a plain HTTP request.
     fn http(&self, request: HttpRequest) -> HttpOutcome;
 
-    /// Called once on each loop's thread before it takes connections.
+    /// Called once on each loop's thread before it accepts connections.
     fn on_loop_start(&self, id: LoopId) {
         let _ = id;
     }
@@ -70,33 +70,33 @@ pub trait Services: Send + Sync + 'static {
 
 /// One RPC as a service sees it.
 pub struct Call<'a> {
-    /// Which RPC.
+    /// The called method.
     pub method: Method,
-    /// Names the call when it is answered later.
+    /// Identifies the call for a later completion.
     pub id: CallId,
-    /// What the client sent along.
+    /// The request headers.
     pub metadata: &'a Metadata,
-    /// The common name of the client's certificate, where certificates say who somebody is (`tls::ClientAuth::tell_name`).
+    /// The common name of the client certificate, if certificates authenticate users (`tls::ClientAuth::tell_name`).
     pub common_name: Option<&'a str>,
-    /// Where the client is; `None` behind a Unix socket.
+    /// The client's IP address. `None` on a Unix socket.
     pub address: Option<IpAddr>,
-    /// The time when this turn of the connection began.
+    /// When the connection's current iteration started.
     pub now: Instant,
-    /// The loop has served nothing but such calls of this connection for a while, one at a time.
+    /// The loop has served only this connection for a while, one call at a time: see `Services::work_alone`.
     pub alone: bool,
-    /// For timing what is done at once.
+    /// The timer for work that completes inline.
     pub laps: &'a CallTimer,
-    /// The loop's arena: build answers at its end and split them off (`Frame::encode`, `Frame::build`).
+    /// The loop's arena, in which `Frame::encode` and `Frame::build` build the response.
     pub buffer: &'a mut BytesMut,
 }
 
-/// Names one call in progress, on any thread. Never names another call later: answers that come too late are dropped.
+/// Identifies a call in flight, on any thread. A later call gets another id, so late completions are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallId {
     pub(crate) loop_id: LoopId,
     pub(crate) connection: u32,
     pub(crate) slot: u32,
-    /// Counts the calls of the loop; two calls of one slot differ in it.
+    /// Distinguishes calls that reuse a slot.
     pub(crate) generation: u32,
 }
 
@@ -107,7 +107,7 @@ impl CallId {
         self.loop_id
     }
 
-    /// An id that names no call, for calls made inside the server and for tests; completing it does nothing.
+    /// An id of no call, for calls made inside the server and for tests. Completing it does nothing.
     pub fn none() -> CallId {
         CallId { loop_id: LoopId(u16::MAX), connection: u32::MAX, slot: u32::MAX, generation: 0 }
     }
@@ -119,21 +119,21 @@ impl Default for CallId {
     }
 }
 
-/// What became of a unary call.
+/// The result of `Services::unary`.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The answer.
+    /// The response or error.
     Ready(Result<Frame, Status>),
-    /// The answer comes through `Completions` under the call's id. One that comes too late is dropped.
+    /// The result follows through `Completions` under the call's id. It is dropped if it arrives after the timeout.
     Pending(Timeout),
 }
 
-/// How long an answer may take.
+/// The timeout of a pending call.
 #[derive(Clone, Debug)]
 pub struct Timeout {
-    /// Counted from `Call::now`.
+    /// The duration, counted from `Call::now`.
     pub limit: Duration,
-    /// What the client is told after that.
+    /// The status that the client receives when the timeout expires.
     pub late: Status,
 }
 
@@ -151,58 +151,58 @@ impl From<Frame> for Outcome {
     }
 }
 
-/// A streaming call. Lives on its loop's thread; dropped when the call ends for any reason (finished, client reset,
-/// deadline, connection gone, server stopping).
+/// The handler of a streaming call. It stays on its loop's thread, and is dropped when the call ends for any reason:
+/// finish, client reset, deadline, lost connection or shutdown.
 pub trait Stream {
-    /// The client sent a message. Called even when `out` is not ready; a bidirectional stream that can not answer now
-    /// must keep what it needs, bounded.
+    /// Handles a request message. Called even when `out` is not ready: a bidirectional stream that cannot respond now
+    /// must buffer what it needs, within a limit.
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>);
 
-    /// The client will send no more. The stream stays open until `out.finish`.
+    /// The client will send no more messages. The stream stays open until `out.finish`.
     fn half_closed(&mut self, out: &mut StreamOut<'_>);
 
-    /// An answer came through `Completions` under the stream's id, for a stream that waits for one.
-    fn answered(&mut self, answer: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        let _ = (answer, out);
+    /// Handles a result that was sent through `Completions` under the stream's id.
+    fn answered(&mut self, result: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        let _ = (result, out);
     }
 
-    /// The waker was called, the time set with `wake_at` came, or `out` became ready again after it was not.
+    /// Called after `StreamWaker::wake`, at the time set with `wake_at`, and when backpressure ends.
     fn wake(&mut self, out: &mut StreamOut<'_>);
 }
 
-/// The sending side of a stream during one call into it.
+/// The sending side of a stream, valid during one call of its handler.
 pub struct StreamOut<'a> {
     pub(crate) state: &'a mut StreamState,
     pub(crate) buffer: &'a mut BytesMut,
     pub(crate) now: Instant,
 }
 
-/// What a stream asked for and what it still holds; kept by the connection between calls.
+/// The output and timer of a stream, which the transport keeps between calls of the handler.
 #[derive(Debug, Default)]
 pub(crate) struct StreamState {
     pub(crate) outbox: Vec<Frame>,
     /// Bytes in `outbox`.
-    pub(crate) held: usize,
-    /// Bytes in `outbox` and below it that the client has not taken.
+    pub(crate) outbox_bytes: usize,
+    /// Bytes that the client has not read, in `outbox` and in the transport.
     pub(crate) buffered: usize,
-    pub(crate) bound: usize,
-    /// `ready` said no: call `wake` when the client has taken enough.
-    pub(crate) starved: bool,
+    pub(crate) buffer_limit: usize,
+    /// `ready` returned false, so `wake` must be called when the client has read enough.
+    pub(crate) backpressured: bool,
     pub(crate) finish: Option<Status>,
     pub(crate) wake_at: Option<Instant>,
 }
 
 impl StreamOut<'_> {
-    /// True while less than the bound (1 MiB unless configured) waits for the client. After it said no, `wake` is
-    /// called once the client has taken enough. Whoever sends without asking is not stopped, but owns the memory.
+    /// Whether the unsent bytes are below the limit (1 MiB by default). After it returns false, `wake` is called when
+    /// the client has read enough. `send` does not enforce the limit.
     #[inline]
     pub fn ready(&mut self) -> bool {
-        let ready = self.state.buffered < self.state.bound;
-        self.state.starved |= !ready;
+        let ready = self.state.buffered < self.state.buffer_limit;
+        self.state.backpressured |= !ready;
         ready
     }
 
-    /// Bytes that were sent and that the client has not taken yet.
+    /// Response bytes that the client has not read yet.
     #[inline]
     pub fn unsent_bytes(&self) -> usize {
         self.state.buffered
@@ -213,17 +213,17 @@ impl StreamOut<'_> {
     pub fn send(&mut self, frame: Frame) {
         debug_assert!(self.state.finish.is_none(), "send after finish");
         self.state.buffered += frame.len();
-        self.state.held += frame.len();
+        self.state.outbox_bytes += frame.len();
         self.state.outbox.push(frame);
     }
 
-    /// Ends the call after what was sent. `Status::OK` is success. The stream is dropped after this turn.
+    /// Ends the call after the queued responses. `Status::OK` is success. The stream is dropped in this iteration.
     #[inline]
     pub fn finish(&mut self, status: Status) {
         self.state.finish.get_or_insert(status);
     }
 
-    /// Calls `wake` at `at`. One timer a stream: a later call replaces an earlier one.
+    /// Schedules a call of `wake`. A stream has one timer, so this replaces an earlier time.
     #[inline]
     pub fn wake_at(&mut self, at: Instant) {
         self.state.wake_at = Some(at);
@@ -235,27 +235,27 @@ impl StreamOut<'_> {
         self.buffer
     }
 
-    /// The time when this turn of the connection began.
+    /// When the connection's current iteration started.
     #[inline]
     pub fn now(&self) -> Instant {
         self.now
     }
 }
 
-/// Wakes a stream from any thread. Cheap; many wakes before the stream runs are one.
+/// Wakes a stream from any thread. Cheap: wakes are coalesced until the stream runs.
 #[derive(Clone)]
 pub struct StreamWaker {
     pub(crate) target: Arc<WakeTarget>,
 }
 
 impl StreamWaker {
-    /// Has `Stream::wake` called soon, on the stream's loop. Does nothing once the stream has ended.
+    /// Schedules `Stream::wake` on the stream's loop. Does nothing after the stream has ended.
     #[inline]
     pub fn wake(&self) {
         self.target.wake();
     }
 
-    /// The loop the stream lives on.
+    /// The loop that owns the stream.
     #[inline]
     pub fn loop_id(&self) -> LoopId {
         self.target.loop_id()

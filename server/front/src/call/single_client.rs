@@ -1,38 +1,38 @@
-//! The short cut of a client that is alone: its loop does the driver's work itself.
+//! The fast path for a single client: its loop does the raft driver's work inline.
 //!
-//! A write goes to the driver's thread and its answer comes back, and for each a thread is woken. Where one client sends
-//! one write after the other and its loop has no other connection, nobody waits with that loop, and it may wait for the
-//! disk itself. That is worth a sixth more puts of a single client. The way of such a call:
+//! A write normally wakes two threads: the driver for the proposal and the loop for the response. If a loop's only
+//! connection sends one write at a time, the loop can wait for the disk itself without delaying another client. This
+//! gives such a client about one sixth more puts per second. The steps:
 //!
-//! 1. [`LoneClient`] says that this connection has been the only one for a while, and `Call::alone` tells the service.
-//! 2. The service leaves the work to the driver without waking it (`replication::Proposer::propose_alone`).
-//! 3. At the end of the turn [`Connection::work_alone`] has it done, here, if nobody else has come meanwhile; else the
-//!    driver is woken after all.
+//! 1. [`SingleClientDetector`] finds that the connection has been the only one for a while, and sets `Call::alone`.
+//! 2. The service queues the proposal without waking the driver (`replication::Proposer::propose_without_wake`).
+//! 3. At the end of the iteration the connection calls `Services::work_alone`, which runs the work inline if no other
+//!    call has arrived, and otherwise wakes the driver.
 //!
-//! Whether the driver gives its work away is its own decision (`replication/src/handover.rs`): never while it is busy, and
-//! never where there are peers.
+//! The driver decides whether work may run inline (`replication/src/queue/handoff.rs`): never while it is busy, and
+//! never if the member has peers.
 
 use std::cell::Cell;
 
-/// Any other call among so many shows that others would have to wait.
-const ALONE_AFTER: u32 = 32;
+/// The fast path starts after this many calls without a concurrent one.
+const MIN_CONSECUTIVE_CALLS: u32 = 32;
 
-/// What a loop knows of the client it served last.
+/// Tracks the connection that a loop served last.
 #[derive(Default)]
-pub(crate) struct LoneClient {
+pub(crate) struct SingleClientDetector {
     connection: Cell<u32>,
-    /// Calls of that connection, in a row, that were the loop's only ones and waited for another thread.
+    /// Consecutive calls of that connection that had no concurrent call and waited for another thread.
     calls: Cell<u32>,
 }
 
-impl LoneClient {
-    pub(crate) fn note_call(&self, connection: u32, only: bool) {
-        let again = only && self.connection.get() == connection;
-        self.calls.set(if again { self.calls.get().saturating_add(1) } else { 0 });
+impl SingleClientDetector {
+    pub(crate) fn record_call(&self, connection: u32, is_only_call: bool) {
+        let consecutive = is_only_call && self.connection.get() == connection;
+        self.calls.set(if consecutive { self.calls.get().saturating_add(1) } else { 0 });
         self.connection.set(connection);
     }
 
-    pub(crate) fn is(&self, connection: u32) -> bool {
-        self.connection.get() == connection && self.calls.get() >= ALONE_AFTER
+    pub(crate) fn is_single_client(&self, connection: u32) -> bool {
+        self.connection.get() == connection && self.calls.get() >= MIN_CONSECUTIVE_CALLS
     }
 }

@@ -1,4 +1,4 @@
-//! gRPC status: the code and the text a client sees.
+//! gRPC status codes and messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 /// The seventeen codes of gRPC, with their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
-#[expect(missing_docs, reason = "gRPC's own names say it")]
+#[expect(missing_docs, reason = "gRPC's names")]
 pub enum Code {
     Ok = 0,
     Canceled = 1,
@@ -49,7 +49,7 @@ impl Code {
         Code::Unauthenticated,
     ];
 
-    /// grpc-go's name, as the label `grpc_code` of the metrics has it.
+    /// grpc-go's name, used in the metric label `grpc_code`.
     pub fn name(self) -> &'static str {
         match self {
             Code::Ok => "OK",
@@ -72,7 +72,7 @@ impl Code {
         }
     }
 
-    /// gRPC's own name, as traces have it.
+    /// The name in the gRPC specification, used in traces.
     pub(crate) fn canonical_name(self) -> &'static str {
         match self {
             Code::Ok => "OK",
@@ -103,7 +103,7 @@ impl Code {
     }
 }
 
-/// How a call ended. `Code::Ok` with an empty message is success.
+/// The final status of a call. `Code::Ok` with an empty message is success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The code.
@@ -126,7 +126,7 @@ impl Status {
         Status { code, message: message.into() }
     }
 
-    /// A request whose protobuf bytes do not decode: grpc-go's code and text, which say nothing about the reason.
+    /// grpc-go's status for a request that is not valid protobuf. It does not include the reason.
     pub fn undecodable(_reason: &prost::DecodeError) -> Status {
         let text = "grpc: error unmarshalling request: proto: cannot parse invalid wire-format data";
         Status::new(Code::Internal, text)

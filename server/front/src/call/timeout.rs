@@ -1,36 +1,36 @@
-//! `grpc-timeout`, a number and a unit: grpc-go and grpc-gateway read it each by rules of their own.
+//! Parses `grpc-timeout`, a number and a unit. grpc-go and grpc-gateway have different rules.
 
 use std::time::Duration;
 
 use text::quote;
 
-/// 99,999,999 hours are more than u64 holds in nanoseconds; a century is as good as that.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// A century. The largest valid timeout, 99,999,999 hours, overflows u64 nanoseconds.
+const MAX_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Up to eight digits and a unit. The error is grpc-go's.
-pub(crate) fn of_grpc(value: &[u8]) -> Result<Duration, String> {
-    let shown = || quote(value);
+pub(crate) fn parse_grpc(value: &[u8]) -> Result<Duration, String> {
+    let quoted = || quote(value);
     let Some((unit, digits)) = value.split_last().filter(|(_, digits)| !digits.is_empty()) else {
-        return Err(format!("transport: timeout string is too short: {}", shown()));
+        return Err(format!("transport: timeout string is too short: {}", quoted()));
     };
     if value.len() > 9 {
-        return Err(format!("transport: timeout string is too long: {}", shown()));
+        return Err(format!("transport: timeout string is too long: {}", quoted()));
     }
     let Some(unit) = nanos(*unit) else {
-        return Err(format!("transport: timeout unit is not recognized: {}", shown()));
+        return Err(format!("transport: timeout unit is not recognized: {}", quoted()));
     };
     if !digits.iter().all(u8::is_ascii_digit) {
         return Err(format!("strconv.ParseUint: parsing {}: invalid syntax", quote(digits)));
     }
-    Ok(times(digits.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0')), unit))
+    Ok(to_duration(digits.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0')), unit))
 }
 
-/// Any number and a unit; zero is no limit. `None` if it is something else.
-pub(super) fn of_gateway(value: &[u8]) -> Option<Option<Duration>> {
+/// Any integer and a unit. Returns `Some(None)` for zero, which means no timeout, and `None` for invalid input.
+pub(super) fn parse_gateway(value: &[u8]) -> Option<Option<Duration>> {
     let (unit, digits) = value.split_last()?;
     let count: i64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
-    // Below zero it was over before it began.
-    let limit = times(u64::try_from(count).unwrap_or(0), nanos(*unit)?);
+    // A negative timeout has already expired.
+    let limit = to_duration(u64::try_from(count).unwrap_or(0), nanos(*unit)?);
     Some((count != 0).then_some(limit))
 }
 
@@ -46,8 +46,8 @@ fn nanos(unit: u8) -> Option<u64> {
     })
 }
 
-fn times(count: u64, nanos: u64) -> Duration {
-    Duration::from_nanos(count.saturating_mul(nanos)).min(CENTURY)
+fn to_duration(count: u64, nanos: u64) -> Duration {
+    Duration::from_nanos(count.saturating_mul(nanos)).min(MAX_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
             ("99999999H", seconds(100 * 365 * 24 * 3600)),
         ];
         for (text, expected) in good {
-            assert_eq!(of_grpc(text.as_bytes()), Ok(expected), "{text}");
+            assert_eq!(parse_grpc(text.as_bytes()), Ok(expected), "{text}");
         }
         let bad = [
             ("", "transport: timeout string is too short: \"\""),
@@ -80,7 +80,7 @@ mod tests {
             ("1.5S", "strconv.ParseUint: parsing \"1.5\": invalid syntax"),
         ];
         for (text, expected) in bad {
-            assert_eq!(of_grpc(text.as_bytes()), Err(expected.to_string()), "{text}");
+            assert_eq!(parse_grpc(text.as_bytes()), Err(expected.to_string()), "{text}");
         }
     }
 }

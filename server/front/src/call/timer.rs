@@ -1,31 +1,30 @@
-//! Timing what a loop does at once, with one look at the clock for each call where two would be needed.
+//! Times calls that complete inline, with one clock read per call instead of two.
 //!
-//! A turn begins with such a look. What is done first began then, and what follows on a timed call began when that one
-//! ended. Only after something that nobody has timed must the clock be looked at once more.
+//! Each iteration of a connection reads the clock. The first call starts at that time, and each later call starts at
+//! the end of the previous one. An extra read is needed only after untimed work.
 
 use std::cell::Cell;
 use std::time::Instant;
 
-/// The clock of one call.
+/// The timer of one call.
 #[derive(Debug, Default)]
 pub struct CallTimer {
-    /// The end of what was done just before, if somebody knows it.
-    before: Cell<Option<Instant>>,
+    previous_end: Cell<Option<Instant>>,
     ended: Cell<Option<Instant>>,
 }
 
 impl CallTimer {
-    pub(crate) fn after(before: Option<Instant>) -> CallTimer {
-        CallTimer { before: Cell::new(before), ended: Cell::new(None) }
+    pub(crate) fn after(previous_end: Option<Instant>) -> CallTimer {
+        CallTimer { previous_end: Cell::new(previous_end), ended: Cell::new(None) }
     }
 
-    /// When the work that follows begins: now, or just before.
+    /// The start time of the work: the end of the previous timed work, or else the current time.
     #[inline]
     pub fn begin(&self) -> Instant {
-        self.before.take().unwrap_or_else(Instant::now)
+        self.previous_end.take().unwrap_or_else(Instant::now)
     }
 
-    /// The work has ended, and the call does nothing more that takes its time.
+    /// Returns the end time. The call must do no significant work after this.
     #[inline]
     pub fn end(&self) -> Instant {
         let now = Instant::now();
@@ -44,17 +43,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timed_call_begins_where_the_one_before_has_ended() {
-        let turn = Instant::now();
-        let first = CallTimer::after(Some(turn));
-        assert_eq!(first.begin(), turn);
+    fn a_timed_call_starts_at_the_end_of_the_previous_one() {
+        let start = Instant::now();
+        let first = CallTimer::after(Some(start));
+        assert_eq!(first.begin(), start);
         let end = first.end();
-        assert!(end >= turn);
+        assert!(end >= start);
         let second = CallTimer::after(first.ended());
         assert_eq!(second.begin(), end);
-        // It has ended without being timed: the next one has to look for itself.
+        // `second` was not timed to its end, so the next timer reads the clock.
         assert_eq!(second.ended(), None);
-        let before = Instant::now();
-        assert!(CallTimer::after(second.ended()).begin() >= before);
+        let previous_end = Instant::now();
+        assert!(CallTimer::after(second.ended()).begin() >= previous_end);
     }
 }

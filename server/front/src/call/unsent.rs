@@ -1,8 +1,9 @@
-//! What answers hold in memory until clients take them: bounded over all connections, whatever each of them may have.
+//! Limits the memory of responses that clients have not read, over all connections.
 //!
-//! A connection counts its own bytes and tells the total in steps, so that small answers cost a comparison. While the total is
-//! above its bound, large answers are refused, streams send one message at a time, and connections that have enough to read
-//! are not listened to. An answer that began below the bound is sent whole: one client may always read all there is.
+//! Each connection counts its own bytes and updates the shared total in steps, so a small response costs only a
+//! comparison. While the total is over the limit, large responses are rejected, streams send one message at a time, and
+//! connections with a backlog accept no new calls. A response admitted below the limit is sent in full, so a single
+//! client can always read any amount.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,37 +14,37 @@ use super::event_loop::EventLoop;
 use super::frame::Frame;
 use super::status::Status;
 
-/// What a connection may have that the total does not know of. Answers of this size are large.
-pub(crate) const STEP: usize = 64 << 10;
+/// A connection updates the total when its count has changed by this much. A response of this size counts as large.
+pub(crate) const REPORT_STEP: usize = 64 << 10;
 
-/// Over all connections of all loops.
+/// Unsent bytes of all connections of all loops.
 #[derive(Debug, Default)]
-pub(crate) struct Total(AtomicUsize);
+pub(crate) struct TotalUnsentBytes(AtomicUsize);
 
-impl Total {
-    /// To the nearest step of each connection.
+impl TotalUnsentBytes {
+    /// Accurate to one `REPORT_STEP` per connection.
     pub(crate) fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// Unsent bytes of one connection.
-pub(crate) struct Unsent {
+pub(crate) struct UnsentBytes {
     bytes: Cell<usize>,
-    /// What the total knows of them.
-    told: Cell<usize>,
-    total: Arc<Total>,
-    /// Of the total.
-    bound: usize,
+    /// The part of `bytes` that the total includes.
+    reported: Cell<usize>,
+    total: Arc<TotalUnsentBytes>,
+    /// The limit for the total.
+    limit: usize,
 }
 
-impl Unsent {
-    pub(crate) fn of(event_loop: &EventLoop) -> Unsent {
-        Unsent::new(event_loop.counters.unsent().clone(), event_loop.options.unsent_bytes)
+impl UnsentBytes {
+    pub(crate) fn for_loop(event_loop: &EventLoop) -> UnsentBytes {
+        UnsentBytes::new(event_loop.counters.unsent().clone(), event_loop.options.unsent_bytes)
     }
 
-    pub(crate) fn new(total: Arc<Total>, bound: usize) -> Unsent {
-        Unsent { bytes: Cell::new(0), told: Cell::new(0), total, bound }
+    pub(crate) fn new(total: Arc<TotalUnsentBytes>, limit: usize) -> UnsentBytes {
+        UnsentBytes { bytes: Cell::new(0), reported: Cell::new(0), total, limit }
     }
 
     pub(crate) fn get(&self) -> usize {
@@ -52,42 +53,42 @@ impl Unsent {
 
     pub(crate) fn set(&self, bytes: usize) {
         self.bytes.set(bytes);
-        let told = self.told.get();
-        // Idle connections have nothing, and are many.
-        if bytes.abs_diff(told) >= STEP || bytes == 0 && told > 0 {
-            self.tell(bytes);
+        let reported = self.reported.get();
+        // Always report zero, because the remainders of many idle connections would add up.
+        if bytes.abs_diff(reported) >= REPORT_STEP || bytes == 0 && reported > 0 {
+            self.report(bytes);
         }
     }
 
-    fn tell(&self, bytes: usize) {
-        // Wraps where there is less than before, and the total comes out right.
-        self.total.0.fetch_add(bytes.wrapping_sub(self.told.replace(bytes)), Ordering::Relaxed);
+    fn report(&self, bytes: usize) {
+        // A decrease wraps around, which subtracts from the total.
+        self.total.0.fetch_add(bytes.wrapping_sub(self.reported.replace(bytes)), Ordering::Relaxed);
     }
 
-    /// Whether all clients together have more to read than there should be.
-    pub(crate) fn is_too_much(&self) -> bool {
-        self.total.bytes() >= self.bound
+    /// Whether the total has reached the limit.
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.total.bytes() >= self.limit
     }
 
-    /// Whether so much is more than there should be now, be it of one answer or of one connection.
-    pub(crate) fn refuses(&self, bytes: usize) -> bool {
-        bytes >= STEP && self.is_too_much()
+    /// Whether a response, or a connection's backlog, of this size is too large right now.
+    pub(crate) fn should_reject(&self, bytes: usize) -> bool {
+        bytes >= REPORT_STEP && self.is_over_limit()
     }
 
-    /// The answer, unless it has to be refused.
-    pub(crate) fn admit(&self, answer: Frame) -> Result<Frame, Status> {
-        if self.refuses(answer.len()) { Err(TOO_MANY_UNSENT_BYTES) } else { Ok(answer) }
+    /// Returns the response unless it must be rejected.
+    pub(crate) fn admit(&self, response: Frame) -> Result<Frame, Status> {
+        if self.should_reject(response.len()) { Err(TOO_MANY_UNSENT_BYTES) } else { Ok(response) }
     }
 
-    /// How much of a stream may wait, of what it may have otherwise.
-    pub(crate) fn stream_bound(&self, usual: usize) -> usize {
-        if self.is_too_much() { 1 } else { usual }
+    /// The buffer limit of a stream: `configured`, or one byte while the total is over the limit.
+    pub(crate) fn stream_limit(&self, configured: usize) -> usize {
+        if self.is_over_limit() { 1 } else { configured }
     }
 }
 
-impl Drop for Unsent {
+impl Drop for UnsentBytes {
     fn drop(&mut self) {
-        self.tell(0);
+        self.report(0);
     }
 }
 
@@ -96,24 +97,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_total_follows_in_steps() {
-        let total = Arc::<Total>::default();
-        let [one, other] = [(); 2].map(|()| Unsent::new(total.clone(), 3 * STEP));
-        one.set(STEP - 1);
-        assert_eq!((one.get(), total.bytes()), (STEP - 1, 0));
-        one.set(2 * STEP);
-        other.set(STEP);
-        assert_eq!(total.bytes(), 3 * STEP);
-        assert!(one.refuses(STEP) && !one.refuses(STEP - 1));
-        assert_eq!((one.stream_bound(100), other.stream_bound(100)), (1, 1));
-        one.set(STEP);
-        assert_eq!(total.bytes(), 2 * STEP);
-        assert!(!one.refuses(STEP));
-        assert_eq!(one.stream_bound(100), 100);
+    fn updates_the_total_in_steps() {
+        let total = Arc::<TotalUnsentBytes>::default();
+        let [one, other] = [(); 2].map(|()| UnsentBytes::new(total.clone(), 3 * REPORT_STEP));
+        one.set(REPORT_STEP - 1);
+        assert_eq!((one.get(), total.bytes()), (REPORT_STEP - 1, 0));
+        one.set(2 * REPORT_STEP);
+        other.set(REPORT_STEP);
+        assert_eq!(total.bytes(), 3 * REPORT_STEP);
+        assert!(one.should_reject(REPORT_STEP) && !one.should_reject(REPORT_STEP - 1));
+        assert_eq!((one.stream_limit(100), other.stream_limit(100)), (1, 1));
+        one.set(REPORT_STEP);
+        assert_eq!(total.bytes(), 2 * REPORT_STEP);
+        assert!(!one.should_reject(REPORT_STEP));
+        assert_eq!(one.stream_limit(100), 100);
         one.set(1);
-        assert_eq!(total.bytes(), 2 * STEP);
+        assert_eq!(total.bytes(), 2 * REPORT_STEP);
         one.set(0);
-        assert_eq!(total.bytes(), STEP);
+        assert_eq!(total.bytes(), REPORT_STEP);
         drop(other);
         assert_eq!(total.bytes(), 0);
     }

@@ -1,8 +1,7 @@
-//! Wakers that know whether the connection is already in its turn.
+//! Wakers that do not reschedule a connection while it is running.
 //!
-//! h2 wakes the connection's task for every frame it is given to send. During the connection's own turn that would
-//! schedule the task once more for nothing, because the turn goes on until there is nothing left to do. These wakers
-//! only take a note then.
+//! h2 wakes the connection's task for every frame that it queues. During an iteration that would schedule the task
+//! again for nothing, because the iteration continues until all work is done. These wakers only set a flag then.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,53 +10,52 @@ use std::task::{Wake, Waker};
 /// Wakes the connection's task.
 #[derive(Default)]
 pub(crate) struct ConnectionWaker {
-    in_turn: AtomicBool,
-    noted: AtomicBool,
+    is_running: AtomicBool,
+    wake_requested: AtomicBool,
     task: Mutex<Option<Waker>>,
-    /// Slots whose stream h2 has news of.
+    /// Slots whose streams h2 has woken.
     ready: Mutex<Vec<u32>>,
 }
 
 impl ConnectionWaker {
-    /// The connection's turn begins. `task` is whom to wake between turns.
-    pub(crate) fn begin_turn(&self, task: &Waker) {
-        self.in_turn.store(true, Ordering::Relaxed);
+    /// Starts an iteration. `task` is the waker to use between iterations.
+    pub(crate) fn begin_iteration(&self, task: &Waker) {
+        self.is_running.store(true, Ordering::Relaxed);
         let mut known = self.task.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.as_ref().is_some_and(|known| known.will_wake(task)) {
             *known = Some(task.clone());
         }
     }
 
-    /// For a connection without turns: it looks again when something has come for it.
+    /// Registers `task`, for a connection that does not run in iterations.
     pub(crate) fn wait(&self, task: &Waker) {
-        self.begin_turn(task);
-        self.end_turn();
+        self.begin_iteration(task);
+        self.end_iteration();
     }
 
-    /// The turn is over.
-    pub(crate) fn end_turn(&self) {
-        self.in_turn.store(false, Ordering::Relaxed);
+    pub(crate) fn end_iteration(&self) {
+        self.is_running.store(false, Ordering::Relaxed);
     }
 
-    /// Forgets wakes of this turn that what comes next will answer.
-    pub(crate) fn forget(&self) {
-        self.noted.store(false, Ordering::Relaxed);
+    /// Clears the wake request, because the poll that follows handles it.
+    pub(crate) fn clear_wake_request(&self) {
+        self.wake_requested.store(false, Ordering::Relaxed);
     }
 
-    /// True when somebody asked for another turn since `forget`.
-    pub(crate) fn noted(&self) -> bool {
-        self.noted.load(Ordering::Relaxed)
+    /// Whether the connection was woken during the iteration, since `clear_wake_request`.
+    pub(crate) fn wake_requested(&self) -> bool {
+        self.wake_requested.load(Ordering::Relaxed)
     }
 
     pub(crate) fn wake_connection(&self) {
-        if self.in_turn.load(Ordering::Relaxed) {
-            self.noted.store(true, Ordering::Relaxed);
+        if self.is_running.load(Ordering::Relaxed) {
+            self.wake_requested.store(true, Ordering::Relaxed);
         } else if let Some(task) = &*self.task.lock().unwrap_or_else(PoisonError::into_inner) {
             task.wake_by_ref();
         }
     }
 
-    /// Exchanges the list of slots with news for an empty one.
+    /// Swaps the list of ready slots with an empty one.
     pub(crate) fn take_ready(&self, into: &mut Vec<u32>) {
         debug_assert!(into.is_empty());
         std::mem::swap(into, &mut self.ready.lock().unwrap_or_else(PoisonError::into_inner));
@@ -82,8 +80,7 @@ impl Wake for ConnectionWaker {
     }
 }
 
-/// Notes that a slot's stream has news, and wakes the connection. Lives as long as the slot's place, so that calls
-/// need not allocate wakers.
+/// Marks a slot as ready and wakes the connection. All calls in the slot reuse it, so a call allocates no waker.
 pub(crate) struct SlotWaker {
     slot: u32,
     queued: AtomicBool,
@@ -95,7 +92,7 @@ impl SlotWaker {
         Arc::new(SlotWaker { slot, queued: AtomicBool::new(false), connection })
     }
 
-    /// Before the slot is looked at: news from now on queue it again.
+    /// Must be called before the slot is polled, so that a later wake queues it again.
     pub(crate) fn rearm(&self) {
         self.queued.store(false, Ordering::Relaxed);
     }

@@ -1,46 +1,45 @@
-//! The body of an HTTP/1.1 request, in pieces as they come.
+//! Incremental decoding of an HTTP/1.1 request body.
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::connection::Refusal;
+use super::connection::Rejection;
 
-/// Longest line that tells a chunk's length, and all lines after the last chunk.
+/// The maximum length of an incomplete chunk-size line or trailer line.
 const MAX_LINES: usize = 8 << 10;
 
-/// What is still to come.
+/// The decoder's state: what it expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// So many bytes.
+    /// The remaining bytes of a body with `Content-Length`.
     Length(usize),
-    /// A line with the length of a chunk.
+    /// A chunk-size line.
     Chunk,
-    /// So many bytes of a chunk.
+    /// The remaining bytes of a chunk.
     InChunk(usize),
-    /// The end of a chunk's last line.
+    /// The CRLF after a chunk.
     AfterChunk,
-    /// Lines until an empty one.
+    /// Trailer lines, up to an empty line.
     Trailer,
-    /// Nothing.
-    Over,
+    Done,
 }
 
 impl Body {
-    /// The next piece in `buffer`, which may hold what follows the body as well; `None` if there is none.
-    pub(super) fn take(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Refusal> {
-        const BAD: Refusal = Refusal(400, "Bad Request");
+    /// Takes the next body bytes from `buffer`, and leaves any bytes after the body. `None` if there are none.
+    pub(super) fn take(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Rejection> {
+        const BAD: Rejection = Rejection(400, "Bad Request");
         loop {
             match *self {
-                Body::Over => return Ok(None),
-                Body::Length(0) => *self = Body::Over,
+                Body::Done => return Ok(None),
+                Body::Length(0) => *self = Body::Done,
                 Body::InChunk(0) => *self = Body::AfterChunk,
                 Body::Length(left) | Body::InChunk(left) => {
-                    let piece = buffer.split_to(left.min(buffer.len())).freeze();
-                    *self = match (&self, left - piece.len()) {
-                        (Body::Length(_), 0) => Body::Over,
+                    let chunk = buffer.split_to(left.min(buffer.len())).freeze();
+                    *self = match (&self, left - chunk.len()) {
+                        (Body::Length(_), 0) => Body::Done,
                         (Body::Length(_), left) => Body::Length(left),
                         (_, left) => Body::InChunk(left),
                     };
-                    return Ok((!piece.is_empty()).then_some(piece));
+                    return Ok((!chunk.is_empty()).then_some(chunk));
                 }
                 Body::AfterChunk => match buffer[..] {
                     [b'\r', b'\n', ..] => {
@@ -64,7 +63,7 @@ impl Body {
                 Body::Trailer => match buffer.windows(2).position(|end| end == b"\r\n") {
                     Some(0) => {
                         buffer.advance(2);
-                        *self = Body::Over;
+                        *self = Body::Done;
                     }
                     Some(line) => buffer.advance(line + 2),
                     None if buffer.len() <= MAX_LINES => return Ok(None),
@@ -79,33 +78,33 @@ impl Body {
 mod tests {
     use super::*;
 
-    /// What comes out of a body that comes in pieces of `size`, and what is left after it.
-    fn taken(mut body: Body, wire: &[u8], size: usize) -> Result<(Vec<u8>, Vec<u8>), Refusal> {
+    /// Decodes `wire` in chunks of `size`. Returns the body and the bytes after it.
+    fn decode(mut body: Body, wire: &[u8], size: usize) -> Result<(Vec<u8>, Vec<u8>), Rejection> {
         let (mut buffer, mut out) = (BytesMut::new(), Vec::new());
-        for piece in wire.chunks(size) {
-            buffer.extend_from_slice(piece);
-            while let Some(piece) = body.take(&mut buffer)? {
-                out.extend_from_slice(&piece);
+        for chunk in wire.chunks(size) {
+            buffer.extend_from_slice(chunk);
+            while let Some(chunk) = body.take(&mut buffer)? {
+                out.extend_from_slice(&chunk);
             }
         }
-        assert_eq!(body, Body::Over);
+        assert_eq!(body, Body::Done);
         Ok((out, buffer.to_vec()))
     }
 
     #[test]
-    fn bodies_however_they_are_cut() {
+    fn decodes_bodies_at_any_chunk_size() {
         let chunked = b"3\r\nabc\r\nA;x=y\r\n0123456789\r\n0\r\nTrailer: x\r\n\r\nnext";
         for size in 1..=chunked.len() {
             let expected = Ok((b"abc0123456789".to_vec(), b"next".to_vec()));
-            assert_eq!(taken(Body::Chunk, chunked, size), expected, "{size}");
-            assert_eq!(taken(Body::Length(3), b"abcnext", size), Ok((b"abc".to_vec(), b"next".to_vec())));
+            assert_eq!(decode(Body::Chunk, chunked, size), expected, "{size}");
+            assert_eq!(decode(Body::Length(3), b"abcnext", size), Ok((b"abc".to_vec(), b"next".to_vec())));
         }
         for bad in [&b"x\r\n"[..], b"1\r\nabc", b"ffffffffffffffffff\r\n"] {
             let mut buffer = BytesMut::from(bad);
             let mut body = Body::Chunk;
-            let refused =
-                std::iter::repeat_with(|| body.take(&mut buffer)).find(|taken| !matches!(taken, Ok(Some(_))));
-            assert_eq!(refused, Some(Err(Refusal(400, "Bad Request"))), "{}", bad.escape_ascii());
+            let rejected =
+                std::iter::repeat_with(|| body.take(&mut buffer)).find(|chunk| !matches!(chunk, Ok(Some(_))));
+            assert_eq!(rejected, Some(Err(Rejection(400, "Bad Request"))), "{}", bad.escape_ascii());
         }
     }
 }

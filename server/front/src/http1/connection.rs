@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection: requests one after the other, pipelined or not.
+//! One HTTP/1.1 connection. Requests are served in order, and may be pipelined.
 
 use std::io;
 use std::rc::Rc;
@@ -8,17 +8,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::body::Body;
-use super::gateway::Duplex;
+use super::gateway::Http1Gateway;
 use super::websocket;
-use super::websocket::Chat;
-use crate::call::{Asking, EventLoop, Exchange, GatewayRpc, HttpRequest, HttpResponse, Unsent, http_date};
+use super::websocket::WebSocketGateway;
+use crate::call::{
+    EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, UnsentBytes, http_date,
+};
 use crate::net::{NetStream, Origin};
 
 /// Largest request head.
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
 
-/// Serves a connection of which `buffer` was read already; the first head must be there by `deadline`.
+/// Serves a connection. `buffer` holds the bytes already read. The first request head must arrive by `deadline`.
 pub(crate) async fn serve(
     event_loop: Rc<EventLoop>,
     stream: NetStream,
@@ -26,9 +28,9 @@ pub(crate) async fn serve(
     deadline: Instant,
     origin: Origin,
 ) {
-    let asking = Asking::new(event_loop.clone(), origin);
-    let unsent = Unsent::of(&event_loop);
-    let mut connection = Connection { event_loop, asking, stream, buffer, unsent };
+    let context = HttpContext::new(event_loop.clone(), origin);
+    let unsent = UnsentBytes::for_loop(&event_loop);
+    let mut connection = Connection { event_loop, context, stream, buffer, unsent };
     if let Err(error) = connection.run(deadline).await {
         tracing::debug!(%error, "HTTP connection ended");
     }
@@ -36,31 +38,30 @@ pub(crate) async fn serve(
 
 struct Connection {
     event_loop: Rc<EventLoop>,
-    asking: Asking,
+    context: HttpContext,
     stream: NetStream,
     buffer: BytesMut,
-    /// Bytes of answers that the client has yet to take.
-    unsent: Unsent,
+    unsent: UnsentBytes,
 }
 
-/// A request's head and what it says about the connection.
+/// A parsed request head.
 struct Head {
     request: HttpRequest,
     body: Body,
     keep_alive: bool,
     wants_continue: bool,
-    /// The client knows HTTP/1.1.
-    chunks: bool,
+    /// False for HTTP/1.0.
+    supports_chunked: bool,
 }
 
-/// Why a head or body is refused; the connection is closed after the answer.
+/// The status and reason for a rejected request. The connection closes after the response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Refusal(pub(super) u16, pub(super) &'static str);
+pub(super) struct Rejection(pub(super) u16, pub(super) &'static str);
 
-const TOO_LARGE: Refusal = Refusal(413, "Request Entity Too Large");
+const TOO_LARGE: Rejection = Rejection(413, "Request Entity Too Large");
 
-/// How a client knows where an answer ends.
-pub(super) enum Ending {
+/// How the end of a response body is marked.
+pub(super) enum BodyFraming {
     Length(usize),
     Chunks,
     Close,
@@ -73,25 +74,25 @@ impl Connection {
             let head = match self.head(deadline).await? {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
-                Some(Err(refusal)) => return self.refuse(refusal).await,
+                Some(Err(rejection)) => return self.reject(rejection).await,
             };
-            let Head { mut request, body, keep_alive, wants_continue, chunks } = head;
-            request.listener = self.asking.origin.serves.tag;
-            request.secure = self.asking.origin.secure;
-            request.common_name.clone_from(&self.asking.origin.common_name);
+            let Head { mut request, body, keep_alive, wants_continue, supports_chunked } = head;
+            request.listener = self.context.origin.serves.tag;
+            request.secure = self.context.origin.secure;
+            request.common_name.clone_from(&self.context.origin.common_name);
             if let Some(rpc) = self.event_loop.services.rpc(&request) {
-                if request.is_websocket_upgrade() && chunks {
-                    return self.chat(&request, rpc).await;
+                if request.is_websocket_upgrade() && supports_chunked {
+                    return self.serve_websocket(&request, rpc).await;
                 }
-                let head = Head { request, body, keep_alive, wants_continue, chunks };
-                if !self.exchange(head, rpc).await? {
+                let head = Head { request, body, keep_alive, wants_continue, supports_chunked };
+                if !self.serve_rpc(head, rpc).await? {
                     return self.stream.shutdown().await;
                 }
                 deadline = Instant::now() + self.event_loop.options.idle_timeout;
                 continue;
             }
             if matches!(body, Body::Length(length) if length > self.event_loop.options.max_http_body) {
-                return self.refuse(TOO_LARGE).await;
+                return self.reject(TOO_LARGE).await;
             }
             if wants_continue && self.buffer.is_empty() {
                 self.write(CONTINUE).await?;
@@ -99,12 +100,12 @@ impl Connection {
             request.body = match self.body(body).await? {
                 None => return Ok(()),
                 Some(Ok(body)) => body,
-                Some(Err(refusal)) => return self.refuse(refusal).await,
+                Some(Err(rejection)) => return self.reject(rejection).await,
             };
             let head_only = request.method == "HEAD";
-            let answer = self.asking.ask(request).await;
+            let response = self.context.handle(request).await;
             let keep_alive = keep_alive && !self.event_loop.is_stopping();
-            self.send(answer, head_only, keep_alive).await?;
+            self.send(response, head_only, keep_alive).await?;
             if !keep_alive {
                 return self.stream.shutdown().await;
             }
@@ -112,44 +113,44 @@ impl Connection {
         }
     }
 
-    /// The next head; `None` when the client (or the server) is done.
-    async fn head(&mut self, deadline: Instant) -> io::Result<Option<Result<Head, Refusal>>> {
+    /// Reads the next request head. Returns `None` on disconnect, timeout or shutdown.
+    async fn head(&mut self, deadline: Instant) -> io::Result<Option<Result<Head, Rejection>>> {
         let event_loop = self.event_loop.clone();
         let mut deadline = deadline;
-        let mut looked_at = 0;
+        let mut scanned = 0;
         loop {
-            // Empty lines before a request are to be skipped.
+            // HTTP allows empty lines before a request.
             while self.buffer.starts_with(b"\r\n") {
                 self.buffer.advance(2);
-                looked_at = 0;
+                scanned = 0;
             }
-            // Looking at all of it for every byte that comes would cost more than sending it.
-            let has_news = looked_at == 0 || self.buffer[looked_at..].contains(&b'\n');
-            looked_at = self.buffer.len();
-            match if has_news { parse(&self.buffer) } else { Ok(None) } {
+            // Parse only after a new line, so that a client cannot cause a full parse per byte.
+            let has_new_line = scanned == 0 || self.buffer[scanned..].contains(&b'\n');
+            scanned = self.buffer.len();
+            match if has_new_line { parse(&self.buffer) } else { Ok(None) } {
                 Ok(Some((length, _))) if length > MAX_HEAD => {
-                    return Ok(Some(Err(Refusal(431, "Request Header Fields Too Large"))));
+                    return Ok(Some(Err(Rejection(431, "Request Header Fields Too Large"))));
                 }
                 Ok(Some((length, head))) => {
                     self.buffer.advance(length);
                     return Ok(Some(Ok(head)));
                 }
                 Ok(None) if self.buffer.len() > MAX_HEAD => {
-                    return Ok(Some(Err(Refusal(431, "Request Header Fields Too Large"))));
+                    return Ok(Some(Err(Rejection(431, "Request Header Fields Too Large"))));
                 }
                 Ok(None) => {}
-                Err(refusal) => return Ok(Some(Err(refusal))),
+                Err(rejection) => return Ok(Some(Err(rejection))),
             }
-            let begun = !self.buffer.is_empty();
+            let has_input = !self.buffer.is_empty();
             let read = tokio::select! {
                 read = timeout_at(deadline, self.stream.read_buf(&mut self.buffer)) => read,
-                () = event_loop.stopping(), if !begun => return Ok(None),
+                () = event_loop.stopping(), if !has_input => return Ok(None),
             };
             match read {
                 Err(_) => return Ok(None),
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(0)) => return Ok(None),
-                Ok(Ok(_)) if !begun => {
+                Ok(Ok(_)) if !has_input => {
                     deadline = deadline.min(Instant::now() + event_loop.options.head_timeout)
                 }
                 Ok(Ok(_)) => {}
@@ -157,18 +158,18 @@ impl Connection {
         }
     }
 
-    async fn body(&mut self, mut body: Body) -> io::Result<Option<Result<Bytes, Refusal>>> {
+    async fn body(&mut self, mut body: Body) -> io::Result<Option<Result<Bytes, Rejection>>> {
         let deadline = Instant::now() + self.event_loop.options.head_timeout;
         let mut whole = BytesMut::new();
         loop {
             match body.take(&mut self.buffer) {
-                Ok(Some(piece)) => whole.extend_from_slice(&piece),
-                Ok(None) if body == Body::Over => return Ok(Some(Ok(whole.freeze()))),
+                Ok(Some(chunk)) => whole.extend_from_slice(&chunk),
+                Ok(None) if body == Body::Done => return Ok(Some(Ok(whole.freeze()))),
                 Ok(None) => match timeout_at(deadline, self.stream.read_buf(&mut self.buffer)).await {
                     Err(_) | Ok(Ok(0)) => return Ok(None),
                     Ok(read) => drop(read?),
                 },
-                Err(refusal) => return Ok(Some(Err(refusal))),
+                Err(rejection) => return Ok(Some(Err(rejection))),
             }
             if whole.len() > self.event_loop.options.max_http_body {
                 return Ok(Some(Err(TOO_LARGE)));
@@ -176,48 +177,48 @@ impl Connection {
         }
     }
 
-    /// Answers an RPC. Whether another request may follow.
-    async fn exchange(&mut self, head: Head, rpc: GatewayRpc) -> io::Result<bool> {
-        let Connection { event_loop, asking, stream, buffer, .. } = self;
-        let exchange = Exchange::open(asking, rpc, &head.request);
+    /// Serves a gateway call. Returns whether the connection can be reused.
+    async fn serve_rpc(&mut self, head: Head, rpc: GatewayRpc) -> io::Result<bool> {
+        let Connection { event_loop, context, stream, buffer, .. } = self;
+        let call = GatewayCall::open(context, rpc, &head.request);
         let mut out = BytesMut::new();
         if head.wants_continue && buffer.is_empty() {
             out.extend_from_slice(CONTINUE);
         }
-        let Head { body, keep_alive, chunks, .. } = head;
-        let duplex = Duplex { exchange, stream, buffer, body, out, chunks, keep_alive };
-        let (rest, keep_alive) = duplex.run().await?;
+        let Head { body, keep_alive, supports_chunked, .. } = head;
+        let gateway = Http1Gateway { call, stream, buffer, body, out, supports_chunked, keep_alive };
+        let (rest, keep_alive) = gateway.run().await?;
         let keep_alive = keep_alive && !event_loop.is_stopping();
         self.write(&rest).await?;
         Ok(keep_alive)
     }
 
-    /// Goes on as a websocket, to the end.
-    async fn chat(&mut self, head: &HttpRequest, rpc: GatewayRpc) -> io::Result<()> {
+    /// Upgrades the connection to WebSocket and serves the call on it.
+    async fn serve_websocket(&mut self, head: &HttpRequest, rpc: GatewayRpc) -> io::Result<()> {
         let accepted = match websocket::upgrade(head) {
             Ok(accepted) => accepted,
-            Err(refusal) => return self.refuse(refusal).await,
+            Err(rejection) => return self.reject(rejection).await,
         };
         self.write(accepted.as_bytes()).await?;
-        let Connection { event_loop, asking, stream, buffer, .. } = self;
-        let exchange = Exchange::open(asking, rpc, head);
+        let Connection { event_loop, context, stream, buffer, .. } = self;
+        let call = GatewayCall::open(context, rpc, head);
         let max = event_loop.options.max_http_body;
-        Chat::open(exchange, stream, std::mem::take(buffer), max).await.run().await?;
+        WebSocketGateway::open(call, stream, std::mem::take(buffer), max).await.run().await?;
         self.stream.shutdown().await
     }
 
-    /// As Go's server does it: a short text, and the connection is closed.
-    async fn refuse(&mut self, Refusal(status, reason): Refusal) -> io::Result<()> {
-        let answer = HttpResponse::text(status, format!("{status} {reason}"));
-        self.send(answer, false, false).await?;
+    /// Sends a short error text and closes the connection, as Go's server does.
+    async fn reject(&mut self, Rejection(status, reason): Rejection) -> io::Result<()> {
+        let response = HttpResponse::text(status, format!("{status} {reason}"));
+        self.send(response, false, false).await?;
         self.stream.shutdown().await
     }
 
-    async fn send(&mut self, answer: HttpResponse, head_only: bool, keep_alive: bool) -> io::Result<()> {
-        let mut out = BytesMut::with_capacity(256 + answer.body.len());
-        append_head(&mut out, &answer, Ending::Length(answer.body.len()), keep_alive);
+    async fn send(&mut self, response: HttpResponse, head_only: bool, keep_alive: bool) -> io::Result<()> {
+        let mut out = BytesMut::with_capacity(256 + response.body.len());
+        append_head(&mut out, &response, BodyFraming::Length(response.body.len()), keep_alive);
         if !head_only {
-            out.extend_from_slice(&answer.body);
+            out.extend_from_slice(&response.body);
         }
         let deadline = Instant::now() + self.event_loop.options.idle_timeout;
         match timeout_at(deadline, self.write(&out)).await {
@@ -226,44 +227,48 @@ impl Connection {
         }
     }
 
-    /// Whoever takes nothing for as long as it may take to ask is not waited for.
+    /// Fails if the client reads nothing for `head_timeout`.
     async fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        let patience = self.event_loop.options.head_timeout;
+        let limit = self.event_loop.options.head_timeout;
         while !bytes.is_empty() {
             self.unsent.set(bytes.len());
-            let taken = timeout(patience, self.stream.write(bytes)).await??;
+            let taken = timeout(limit, self.stream.write(bytes)).await??;
             if taken == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             bytes = &bytes[taken..];
         }
         self.unsent.set(0);
-        timeout(patience, self.stream.flush()).await?
+        timeout(limit, self.stream.flush()).await?
     }
 }
 
-/// Says that the body may come.
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
-pub(super) fn append_head(out: &mut BytesMut, answer: &HttpResponse, ending: Ending, keep_alive: bool) {
-    let line = format!("HTTP/1.1 {} {}\r\n", answer.status, reason(answer.status));
+pub(super) fn append_head(
+    out: &mut BytesMut,
+    response: &HttpResponse,
+    framing: BodyFraming,
+    keep_alive: bool,
+) {
+    let line = format!("HTTP/1.1 {} {}\r\n", response.status, reason(response.status));
     out.extend_from_slice(line.as_bytes());
     let mut header = |name: &str, value: &str| {
         for part in [name.as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
             out.extend_from_slice(part);
         }
     };
-    for (name, value) in &answer.headers {
+    for (name, value) in &response.headers {
         header(name, value);
     }
-    if !answer.content_type.is_empty() {
-        header("Content-Type", &answer.content_type);
+    if !response.content_type.is_empty() {
+        header("Content-Type", &response.content_type);
     }
     header("Date", &http_date(std::time::SystemTime::now()));
-    match ending {
-        Ending::Length(length) => header("Content-Length", &length.to_string()),
-        Ending::Chunks => header("Transfer-Encoding", "chunked"),
-        Ending::Close => {}
+    match framing {
+        BodyFraming::Length(length) => header("Content-Length", &length.to_string()),
+        BodyFraming::Chunks => header("Transfer-Encoding", "chunked"),
+        BodyFraming::Close => {}
     }
     if !keep_alive {
         header("Connection", "close");
@@ -271,22 +276,24 @@ pub(super) fn append_head(out: &mut BytesMut, answer: &HttpResponse, ending: End
     out.extend_from_slice(b"\r\n");
 }
 
-/// Parses a head at the beginning of `bytes`: its length and what it says, or `None` when it is not whole.
-fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Refusal> {
-    const BAD: Refusal = Refusal(400, "Bad Request");
+/// Parses the head at the start of `bytes` and returns it with its length. `None` if it is incomplete.
+fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Rejection> {
+    const BAD: Rejection = Rejection(400, "Bad Request");
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut raw = httparse::Request::new(&mut headers);
     let length = match raw.parse(bytes) {
         Ok(httparse::Status::Complete(length)) => length,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(httparse::Error::TooManyHeaders) => return Err(Refusal(431, "Request Header Fields Too Large")),
-        Err(httparse::Error::Version) => return Err(Refusal(505, "HTTP Version Not Supported")),
+        Err(httparse::Error::TooManyHeaders) => {
+            return Err(Rejection(431, "Request Header Fields Too Large"));
+        }
+        Err(httparse::Error::Version) => return Err(Rejection(505, "HTTP Version Not Supported")),
         Err(_) => return Err(BAD),
     };
     let (Some(method), Some(target), Some(minor)) = (raw.method, raw.path, raw.version) else {
         return Err(BAD);
     };
-    // Absolute form is for proxies; what counts is the path.
+    // Reduce the absolute form, which is meant for proxies, to its path.
     let target = match target.split_once("://") {
         Some((_, rest)) if !target.starts_with('/') => rest.find('/').map_or("/", |at| &rest[at..]),
         _ => target,
@@ -302,14 +309,14 @@ fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Refusal> {
         request.headers.push((header.name.to_ascii_lowercase(), Bytes::copy_from_slice(header.value)));
     }
     if minor == 1 && request.headers.iter().filter(|(name, _)| name == "host").count() != 1 {
-        return Err(Refusal(400, "Bad Request: missing required Host header"));
+        return Err(Rejection(400, "Bad Request: missing required Host header"));
     }
     let encodings = || request.headers.iter().filter(|(name, _)| name == "transfer-encoding");
     let is_chunked = encodings().count() > 0;
     if !encodings().all(|(_, value)| value.eq_ignore_ascii_case(b"chunked")) || encodings().count() > 1 {
-        return Err(Refusal(501, "Not Implemented: unsupported transfer encoding"));
+        return Err(Rejection(501, "Not Implemented: unsupported transfer encoding"));
     }
-    // Two that disagree on where a body ends would take different things for the next request.
+    // Ambiguous framing would allow request smuggling.
     if is_chunked && (minor == 0 || request.header("content-length").is_some()) {
         return Err(BAD);
     }
@@ -323,19 +330,19 @@ fn parse(bytes: &[u8]) -> Result<Option<(usize, Head)>, Refusal> {
         body = length;
     }
     let keep_alive = if minor == 1 {
-        !request.says("connection", "close")
+        !request.has_header_token("connection", "close")
     } else {
-        request.says("connection", "keep-alive")
+        request.has_header_token("connection", "keep-alive")
     };
-    let wants_continue = request.says("expect", "100-continue");
+    let wants_continue = request.has_header_token("expect", "100-continue");
     let body = if is_chunked { Body::Chunk } else { Body::Length(body) };
-    Ok(Some((length, Head { keep_alive, wants_continue, body, request, chunks: minor == 1 })))
+    Ok(Some((length, Head { keep_alive, wants_continue, body, request, supports_chunked: minor == 1 })))
 }
 
-/// How long a whole head is, or with which status it is refused.
+/// The length of a complete head, or the status with which it is rejected.
 #[cfg(feature = "testing")]
 pub(crate) fn length_of_head(bytes: &[u8]) -> Result<Option<usize>, u16> {
-    parse(bytes).map(|head| head.map(|(length, _)| length)).map_err(|Refusal(status, _)| status)
+    parse(bytes).map(|head| head.map(|(length, _)| length)).map_err(|Rejection(status, _)| status)
 }
 
 fn reason(status: u16) -> &'static str {
@@ -347,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads() {
+    fn parses_and_rejects_request_heads() {
         let parsed = |text: &str| parse(text.as_bytes());
         let (length, head) =
             parsed("GET /health?a=b HTTP/1.1\r\nHost: x\r\n\r\nrest").expect("valid").expect("whole");
@@ -374,8 +381,8 @@ mod tests {
             ("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999999999999\r\n\r\n", 400),
         ];
         for (text, status) in bad {
-            let refusal = parsed(text).err().expect(text);
-            assert_eq!(refusal.0, status, "{text}");
+            let rejection = parsed(text).err().expect(text);
+            assert_eq!(rejection.0, status, "{text}");
         }
     }
 

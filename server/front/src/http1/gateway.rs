@@ -1,4 +1,4 @@
-//! An RPC over HTTP/1.1: the request is read while the response is written, and a client that leaves ends both.
+//! The JSON gateway over HTTP/1.1. It reads the request while it writes the response, and a disconnect ends both.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -9,50 +9,49 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::body::Body;
-use super::connection::{Ending, Refusal, append_head};
-use crate::call::{Exchange, Piece};
+use super::connection::{BodyFraming, Rejection, append_head};
+use crate::call::{GatewayCall, ResponsePart};
 use crate::net::NetStream;
 
-/// What a client may send ahead of its answers. Beyond that nobody sees it leave.
-const AHEAD: usize = 64 << 10;
+/// Reading pauses at this many buffered bytes. A disconnect then goes unnoticed.
+const MAX_READ_AHEAD: usize = 64 << 10;
 
-pub(super) struct Duplex<'c> {
-    pub(super) exchange: Exchange<'c>,
+pub(super) struct Http1Gateway<'c> {
+    pub(super) call: GatewayCall<'c>,
     pub(super) stream: &'c mut NetStream,
-    /// Read and not looked at.
+    /// Input that is not yet decoded.
     pub(super) buffer: &'c mut BytesMut,
     pub(super) body: Body,
-    /// To be written; may begin with a `100 Continue`.
+    /// Output that is not yet written. May start with `100 Continue`.
     pub(super) out: BytesMut,
-    /// The client knows chunks.
-    pub(super) chunks: bool,
+    pub(super) supports_chunked: bool,
     pub(super) keep_alive: bool,
 }
 
-impl Duplex<'_> {
-    /// Runs to the end. Returns what is still to be written, and whether the connection can go on with another request.
+impl Http1Gateway<'_> {
+    /// Runs the call. Returns the unwritten output, and whether the connection can be reused.
     pub(super) async fn run(mut self) -> io::Result<(BytesMut, bool)> {
-        let mut is_over = false;
-        let step = |cx: &mut Context<'_>| match self.poll(&mut is_over, cx) {
-            Poll::Pending if self.exchange.is_stuck(cx) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
+        let mut finished = false;
+        let step = |cx: &mut Context<'_>| match self.poll(&mut finished, cx) {
+            Poll::Pending if self.call.is_stalled(cx) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             polled => polled,
         };
         poll_fn(step).await?;
         Ok((self.out, self.keep_alive))
     }
 
-    fn poll(&mut self, is_over: &mut bool, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll(&mut self, finished: &mut bool, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            while !*is_over {
-                match self.exchange.poll_next(self.out.len(), cx) {
-                    Poll::Ready(piece) => *is_over = self.put(piece),
+            while !*finished {
+                match self.call.poll_next(self.out.len(), cx) {
+                    Poll::Ready(part) => *finished = self.put(part),
                     Poll::Pending => break,
                 }
             }
-            if *is_over {
+            if *finished {
                 return Poll::Ready(Ok(()));
             }
-            let mut moves = false;
+            let mut progressed = false;
             if !self.out.is_empty()
                 && let Poll::Ready(written) = Pin::new(&mut *self.stream).poll_write(cx, &self.out)
             {
@@ -60,37 +59,37 @@ impl Duplex<'_> {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                     count => self.out.advance(count),
                 }
-                moves = true;
+                progressed = true;
             }
             if self.out.is_empty() {
                 let _ = Pin::new(&mut *self.stream).poll_flush(cx)?;
             }
-            moves |= self.hear()?;
-            moves |= self.read(cx)?;
-            if !moves {
+            progressed |= self.feed_input()?;
+            progressed |= self.read(cx)?;
+            if !progressed {
                 return Poll::Pending;
             }
         }
     }
 
-    /// Gives the exchange what was read.
-    fn hear(&mut self) -> io::Result<bool> {
-        let mut heard = false;
-        while self.exchange.wants_input() {
+    /// Passes the buffered body to the call. Returns whether there was any progress.
+    fn feed_input(&mut self) -> io::Result<bool> {
+        let mut progressed = false;
+        while self.call.wants_input() {
             let taken = self.body.take(self.buffer);
             match taken {
-                Ok(Some(piece)) => self.exchange.give(&piece),
-                Ok(None) if self.body == Body::Over => self.exchange.give_end(),
+                Ok(Some(part)) => self.call.push_input(&part),
+                Ok(None) if self.body == Body::Done => self.call.end_input(),
                 Ok(None) => break,
-                Err(Refusal(_, why)) => return Err(io::Error::new(io::ErrorKind::InvalidData, why)),
+                Err(Rejection(_, why)) => return Err(io::Error::new(io::ErrorKind::InvalidData, why)),
             }
-            heard = true;
+            progressed = true;
         }
-        Ok(heard)
+        Ok(progressed)
     }
 
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.buffer.len() >= AHEAD {
+        if self.buffer.len() >= MAX_READ_AHEAD {
             return Ok(false);
         }
         match pin!(self.stream.read_buf(self.buffer)).poll(cx)? {
@@ -100,30 +99,30 @@ impl Duplex<'_> {
         }
     }
 
-    /// Whether this was the end.
-    fn put(&mut self, piece: Piece) -> bool {
-        // What is left of the request would be taken for the next one.
-        let keeps = self.keep_alive && self.body == Body::Over;
-        match piece {
-            Piece::Whole(answer) => {
+    /// Encodes a part of the response. Returns whether it was the last.
+    fn put(&mut self, part: ResponsePart) -> bool {
+        // Unread body bytes would be parsed as the next request.
+        let keeps = self.keep_alive && self.body == Body::Done;
+        match part {
+            ResponsePart::Whole(response) => {
                 self.keep_alive = keeps;
-                append_head(&mut self.out, &answer, Ending::Length(answer.body.len()), keeps);
-                self.out.extend_from_slice(&answer.body);
+                append_head(&mut self.out, &response, BodyFraming::Length(response.body.len()), keeps);
+                self.out.extend_from_slice(&response.body);
                 true
             }
-            Piece::First(answer) => {
-                self.keep_alive &= self.chunks;
-                let ending = if self.chunks { Ending::Chunks } else { Ending::Close };
-                append_head(&mut self.out, &answer, ending, self.keep_alive);
-                self.put_chunk(&answer.body);
+            ResponsePart::First(response) => {
+                self.keep_alive &= self.supports_chunked;
+                let framing = if self.supports_chunked { BodyFraming::Chunks } else { BodyFraming::Close };
+                append_head(&mut self.out, &response, framing, self.keep_alive);
+                self.put_chunk(&response.body);
                 false
             }
-            Piece::More(body) => {
+            ResponsePart::More(body) => {
                 self.put_chunk(&body);
                 false
             }
-            Piece::End => {
-                if self.chunks {
+            ResponsePart::End => {
+                if self.supports_chunked {
                     self.out.extend_from_slice(b"0\r\n\r\n");
                 }
                 self.keep_alive = keeps;
@@ -133,11 +132,11 @@ impl Duplex<'_> {
     }
 
     fn put_chunk(&mut self, body: &[u8]) {
-        if !self.chunks {
+        if !self.supports_chunked {
             return self.out.extend_from_slice(body);
         }
         if body.is_empty() {
-            // It would be the end.
+            // An empty chunk would end the body.
             return;
         }
         self.out.extend_from_slice(format!("{:x}\r\n", body.len()).as_bytes());

@@ -1,4 +1,4 @@
-//! An RPC over a websocket: every message of the client's is a request, and every response a message.
+//! The JSON gateway over WebSocket. Each WebSocket message is one request or one response.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,21 +12,21 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::connection::Refusal;
-use crate::call::{Exchange, HttpRequest, Kind, Piece};
+use super::connection::Rejection;
+use crate::call::{GatewayCall, HttpRequest, Kind, ResponsePart};
 use crate::net::NetStream;
 
-/// The head that turns a connection into a websocket.
-pub(super) fn upgrade(head: &HttpRequest) -> Result<String, Refusal> {
+/// Validates the upgrade request and returns the response head.
+pub(super) fn upgrade(head: &HttpRequest) -> Result<String, Rejection> {
     if head.method != "GET" {
-        return Err(Refusal(405, "Method Not Allowed"));
+        return Err(Rejection(405, "Method Not Allowed"));
     }
     let key = head.header("sec-websocket-key").filter(|key| !key.is_empty());
     let (Some(key), Some(b"13")) = (key, head.header("sec-websocket-version")) else {
-        return Err(Refusal(400, "Bad Request"));
+        return Err(Rejection(400, "Bad Request"));
     };
     let accept = derive_accept_key(key);
-    // Whoever brings a token there wants to hear that it was understood.
+    // A client that passes its token as a subprotocol expects the server to select that subprotocol.
     let protocol = match head.header("sec-websocket-protocol") {
         Some(offered) if offered.starts_with(b"Bearer") => "Sec-WebSocket-Protocol: Bearer\r\n",
         _ => "",
@@ -36,64 +36,64 @@ pub(super) fn upgrade(head: &HttpRequest) -> Result<String, Refusal> {
     ))
 }
 
-pub(super) struct Chat<'c> {
-    exchange: Exchange<'c>,
+pub(super) struct WebSocketGateway<'c> {
+    call: GatewayCall<'c>,
     socket: WebSocketStream<&'c mut NetStream>,
-    /// Given to the socket since all of it was sent.
+    /// Bytes passed to the socket since its last complete flush.
     unsent: usize,
 }
 
-impl<'c> Chat<'c> {
+impl<'c> WebSocketGateway<'c> {
     pub(super) async fn open(
-        exchange: Exchange<'c>,
+        call: GatewayCall<'c>,
         stream: &'c mut NetStream,
         buffer: BytesMut,
         max_message: usize,
-    ) -> Chat<'c> {
+    ) -> WebSocketGateway<'c> {
         let config =
             WebSocketConfig::default().max_message_size(Some(max_message)).max_frame_size(Some(max_message));
         let socket =
             WebSocketStream::from_partially_read(stream, buffer.into(), Role::Server, Some(config)).await;
-        Chat { exchange, socket, unsent: 0 }
+        WebSocketGateway { call, socket, unsent: 0 }
     }
 
-    /// Runs until either side has had enough.
+    /// Runs until the call ends or the client disconnects.
     pub(super) async fn run(mut self) -> io::Result<()> {
         let step = |cx: &mut Context<'_>| match self.poll(cx) {
-            Poll::Pending if self.exchange.is_stuck(cx) => {
+            Poll::Pending if self.call.is_stalled(cx) => {
                 Poll::Ready(Err(io::Error::from(io::ErrorKind::TimedOut).into()))
             }
             polled => polled,
         };
         let ended = poll_fn(step).await;
         match ended {
-            Ok(()) => self.socket.close(None).await.or_else(gone),
-            Err(error) => gone(error),
+            Ok(()) => self.socket.close(None).await.or_else(ignore_disconnect),
+            Err(error) => ignore_disconnect(error),
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         loop {
-            let mut is_over = false;
-            while !is_over {
-                match self.exchange.poll_next(self.unsent, cx) {
-                    Poll::Ready(piece) => is_over = self.put(piece)?,
+            let mut finished = false;
+            while !finished {
+                match self.call.poll_next(self.unsent, cx) {
+                    Poll::Ready(part) => finished = self.put(part)?,
                     Poll::Pending => break,
                 }
             }
-            self.exchange.hold(self.unsent);
+            self.call.set_unsent(self.unsent);
             if Pin::new(&mut self.socket).poll_flush(cx)?.is_ready() {
                 let was_full = std::mem::take(&mut self.unsent) > 0;
-                if is_over {
+                if finished {
                     return Poll::Ready(Ok(()));
                 }
                 if was_full {
                     continue;
                 }
-            } else if is_over {
+            } else if finished {
                 return Poll::Pending;
             }
-            if !self.exchange.wants_input() {
+            if !self.call.wants_input() {
                 return Poll::Pending;
             }
             match Pin::new(&mut self.socket).poll_next(cx)? {
@@ -101,28 +101,28 @@ impl<'c> Chat<'c> {
                 Poll::Ready(None | Some(Message::Close(_))) => {
                     return Poll::Ready(Err(Error::ConnectionClosed));
                 }
-                Poll::Ready(Some(Message::Text(text))) => self.hear(text.as_bytes()),
-                Poll::Ready(Some(Message::Binary(bytes))) => self.hear(&bytes),
+                Poll::Ready(Some(Message::Text(text))) => self.feed_input(text.as_bytes()),
+                Poll::Ready(Some(Message::Binary(bytes))) => self.feed_input(&bytes),
                 Poll::Ready(Some(_)) => {}
             }
         }
     }
 
-    fn hear(&mut self, request: &[u8]) {
-        self.exchange.give(request);
-        self.exchange.give(b"\n");
-        if self.exchange.method().kind() != Kind::BidiStream {
-            self.exchange.give_end();
+    fn feed_input(&mut self, request: &[u8]) {
+        self.call.push_input(request);
+        self.call.push_input(b"\n");
+        if self.call.method().kind() != Kind::BidiStream {
+            self.call.end_input();
         }
     }
 
-    /// Whether this was the end.
-    fn put(&mut self, piece: Piece) -> Result<bool, Error> {
-        let (body, ends) = match piece {
-            Piece::End => return Ok(true),
-            Piece::More(body) => (body, false),
-            Piece::First(answer) => (answer.body, false),
-            Piece::Whole(answer) => (answer.body, true),
+    /// Sends a part of the response. Returns whether it was the last.
+    fn put(&mut self, part: ResponsePart) -> Result<bool, Error> {
+        let (body, ends) = match part {
+            ResponsePart::End => return Ok(true),
+            ResponsePart::More(body) => (body, false),
+            ResponsePart::First(response) => (response.body, false),
+            ResponsePart::Whole(response) => (response.body, true),
         };
         let line = body.strip_suffix(b"\n").unwrap_or(&body);
         if !line.is_empty() {
@@ -134,8 +134,8 @@ impl<'c> Chat<'c> {
     }
 }
 
-/// A client that has left is no error.
-fn gone(error: Error) -> io::Result<()> {
+/// A disconnect is not an error.
+fn ignore_disconnect(error: Error) -> io::Result<()> {
     match error {
         Error::ConnectionClosed | Error::AlreadyClosed => Ok(()),
         Error::Io(error) => Err(error),

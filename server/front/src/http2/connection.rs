@@ -1,11 +1,11 @@
-//! One gRPC connection: one task that does everything.
+//! One HTTP/2 connection, served by a single task.
 //!
-//! A turn works until there is nothing left to do, then sends once:
+//! Each iteration works until nothing is left to do, and then flushes once:
 //!
 //! ```text
-//!   answers that came for calls ─► woken streams ─► streams h2 has news of ─► new calls (h2 reads and writes here)
-//!        └──────────────────────────── again, as long as there was something ───────────────────────────┘
-//!   one send of all that h2 wrote
+//!   completions -> woken streams -> streams that h2 woke -> new calls (h2 reads and writes here)
+//!       ^------------------- repeat while there is work --------------------+
+//!   one flush of everything that h2 wrote
 //! ```
 
 use std::cell::RefCell;
@@ -22,40 +22,41 @@ use h2::{Ping, PingPong, RecvStream};
 use http::Request;
 use tokio::time::{Sleep, sleep_until, timeout, timeout_at};
 
-use super::draining::LateEnds;
-use super::payload::{Account, Payload};
+use super::draining::DrainingRequests;
+use super::payload::{Payload, SendAccount};
 use super::policy::{PingPolicy, ResetPolicy, Verdict};
-use super::response::Blocks;
+use super::response::ResponseHeaders;
 use super::slots::{Slots, State};
 use super::socket::{H2Half, Socket};
 use super::{draining, plain_http, request};
 use crate::call::{
-    ClientCounter, ConnectionWaker, DEADLINE, EventLoop, GONE, Mailbox, STEP, STOPPED, Unsent, start_span,
+    CLIENT_CANCELED, ClientCounter, ConnectionWaker, DEADLINE_EXPIRED, EventLoop, Mailbox, REPORT_STEP,
+    STOPPED, UnsentBytes, start_span,
 };
 use crate::net::{NetStream, Origin};
 
-/// New calls in one turn. Their answers leave at the end of the turn, and other connections get theirs.
-const CALLS_A_TURN: usize = 512;
-/// Rounds in one turn, for the same reason.
-const ROUNDS_A_TURN: usize = 8;
-/// Calls that a client may open and reset before we have seen them.
-const EARLY_RESETS: usize = 1000;
-/// Control frames in a row without any request or data.
-const IDLE_FRAMES: u32 = 10_000;
-/// Between two looks at a client that does not read.
-const CHECK: Duration = Duration::from_secs(1);
-/// What clients get to read their last answers after the grace period of a stop.
-const LAST_WORDS: Duration = Duration::from_millis(400);
+/// Limits new calls per iteration, so that responses are flushed and other connections get to run.
+const MAX_CALLS_PER_ITERATION: usize = 512;
+/// Limits the rounds of an iteration, for the same reason.
+const MAX_ROUNDS_PER_ITERATION: usize = 8;
+/// Streams that a client may open and reset before the server has accepted them.
+const MAX_EARLY_RESETS: usize = 1000;
+/// Consecutive control frames that a client may send without a request or data.
+const MAX_IDLE_FRAMES: u32 = 10_000;
+/// How often a client that does not read is checked.
+const SLOW_READER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for a client to read its last responses before the connection closes.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(400);
 
-/// Serves one connection to its end. `first` was read already and begins with the preface.
+/// Serves one connection until it closes. `first` holds the bytes already read, starting with the preface.
 pub(crate) async fn serve(
     event_loop: Rc<EventLoop>,
-    wire: NetStream,
+    stream: NetStream,
     first: BytesMut,
     deadline: tokio::time::Instant,
     origin: Origin,
 ) {
-    let (socket, h2_half) = Socket::open(wire, first);
+    let (socket, h2_half) = Socket::open(stream, first);
     let options = &event_loop.options;
     let mut builder = server::Builder::new();
     builder
@@ -63,16 +64,16 @@ pub(crate) async fn serve(
         .initial_connection_window_size(options.connection_window)
         .max_concurrent_streams(options.max_concurrent_streams)
         .max_header_list_size(options.max_header_bytes)
-        .max_pending_accept_reset_streams(EARLY_RESETS)
-        .max_concurrent_reset_streams(draining::MOST)
-        // It never forgets one: `ResetPolicy` bounds them by the minute.
+        .max_pending_accept_reset_streams(MAX_EARLY_RESETS)
+        .max_concurrent_reset_streams(draining::MAX_REQUESTS)
+        // h2 counts these over the connection's lifetime. `ResetPolicy` limits them per minute instead.
         .max_local_error_reset_streams(None);
     let mut handshake = pin!(builder.handshake::<H2Half, Payload>(h2_half));
     let handshake = poll_fn(|cx| {
-        let shaken = handshake.as_mut().poll(cx);
-        // A socket that does not take our settings does not give us a preface either.
+        let result = handshake.as_mut().poll(cx);
+        // A write error can be ignored: the read of the preface fails too.
         let _ = socket.poll_drain(cx);
-        shaken
+        result
     });
     match timeout_at(deadline, handshake).await {
         Ok(Ok(h2)) => {
@@ -80,12 +81,13 @@ pub(crate) async fn serve(
             poll_fn(|cx| connection.poll(cx)).await;
             let socket = connection.socket.clone();
             drop(connection);
-            // An error means that the client has gone first. One that reads nothing does not hear TLS's goodbye either.
-            let goodbye = poll_fn(|cx| socket.poll_shutdown(cx));
-            let _ = timeout(LAST_WORDS, goodbye).await;
+            // An error means that the client closed first. The timeout covers a client that does not read the TLS
+            // `close_notify`.
+            let shutdown = poll_fn(|cx| socket.poll_shutdown(cx));
+            let _ = timeout(SHUTDOWN_GRACE, shutdown).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "HTTP/2 handshake failed"),
-        Err(_) => tracing::debug!("HTTP/2 handshake took too long"),
+        Err(_) => tracing::debug!("HTTP/2 handshake timed out"),
     }
 }
 
@@ -94,21 +96,21 @@ pub(crate) struct Connection {
     pub(super) mailbox: Rc<Mailbox>,
     pub(super) slots: Slots,
     pub(super) waker: Arc<ConnectionWaker>,
-    pub(super) blocks: Blocks,
-    pub(super) late_ends: LateEnds,
+    pub(super) response_headers: ResponseHeaders,
+    pub(super) draining: DrainingRequests,
     /// Unsent bytes of all calls.
-    pub(super) unsent: Rc<Unsent>,
-    /// Since when the client has taken nothing of them, and all that it had taken by then.
-    stuck: Option<(Instant, u64)>,
+    pub(super) unsent: Rc<UnsentBytes>,
+    /// When the client stopped reading, and how many bytes had been flushed by then.
+    stalled: Option<(Instant, u64)>,
     /// Unsent bytes of unary calls.
-    pub(super) account: Rc<Account>,
-    /// Streams that were full and have room again.
-    pub(super) relieved: Rc<RefCell<Vec<u32>>>,
-    /// Calls of this turn have left work for another thread that may be done here; see `lone_client.rs`.
-    pub(super) has_work: bool,
-    /// When the turn began.
+    pub(super) account: Rc<SendAccount>,
+    /// Slots of streams whose backpressure has ended.
+    pub(super) drained_streams: Rc<RefCell<Vec<u32>>>,
+    /// A call of this iteration left work that may run on this thread. See `call/single_client.rs`.
+    pub(super) has_inline_work: bool,
+    /// When the iteration started.
     pub(super) now: Instant,
-    /// Up to then it is known what the turn's time went to; see `laps.rs`.
+    /// When the last timed work ended, unless untimed work has run since. See `call/timer.rs`.
     pub(super) timed_until: Option<Instant>,
     pub(super) origin: Origin,
     h2: server::Connection<H2Half, Payload>,
@@ -116,30 +118,30 @@ pub(crate) struct Connection {
     socket: Rc<Socket>,
     client: Option<ClientCounter>,
     ready: Vec<u32>,
-    /// Not later than the first time at which something is due.
+    /// No timeout expires before this time.
     next_due: Option<Instant>,
     armed: Option<Instant>,
     timer: Pin<Box<Sleep>>,
     pub(super) policy: PingPolicy,
     resets: ResetPolicy,
     ping: Option<PingPong>,
-    heard: Instant,
-    /// A PING of ours is out; without a sign of life until then the client is gone.
-    pong_by: Option<Instant>,
+    last_received: Instant,
+    /// Set while a keepalive PING is in flight. The connection closes if no bytes arrive by then.
+    pong_deadline: Option<Instant>,
     last_stream: u32,
-    end: End,
+    end: ShutdownState,
 }
 
-/// How far a stop has come.
+/// The phase of a shutdown, with its deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum ShutdownState {
     Open,
-    /// Asked to go away; calls in progress may end until then.
+    /// GOAWAY was sent, and calls in flight may finish.
     Draining(Instant),
-    /// All calls are ended; the client may read until then.
+    /// All calls have ended, and the client may read the responses.
     Closing(Instant),
-    /// Nothing but sending what is collected, until then.
-    Farewell(Instant),
+    /// The client broke a limit. Only the buffered output is still sent.
+    Flushing(Instant),
 }
 
 impl Connection {
@@ -151,17 +153,17 @@ impl Connection {
     ) -> Connection {
         let waker = Arc::new(ConnectionWaker::default());
         let now = Instant::now();
-        let unsent = Rc::new(Unsent::of(&event_loop));
+        let unsent = Rc::new(UnsentBytes::for_loop(&event_loop));
         let mut connection = Connection {
             mailbox: event_loop.register(waker.clone()),
             slots: Slots::default(),
-            blocks: Blocks::default(),
-            late_ends: LateEnds::default(),
-            account: Account::shared(unsent.clone()),
+            response_headers: ResponseHeaders::default(),
+            draining: DrainingRequests::default(),
+            account: SendAccount::shared(unsent.clone()),
             unsent,
-            stuck: None,
-            relieved: Rc::default(),
-            has_work: false,
+            stalled: None,
+            drained_streams: Rc::default(),
+            has_inline_work: false,
             now,
             timed_until: None,
             origin,
@@ -177,85 +179,85 @@ impl Connection {
             timer: Box::pin(sleep_until(now.into())),
             policy: PingPolicy::new(event_loop.options.keepalive_min_time),
             resets: ResetPolicy::new(now),
-            heard: now,
-            pong_by: None,
+            last_received: now,
+            pong_deadline: None,
             last_stream: 0,
-            end: End::Open,
+            end: ShutdownState::Open,
             event_loop,
         };
-        connection.note_due(now + connection.event_loop.options.keepalive_interval);
+        connection.schedule_timer(now + connection.event_loop.options.keepalive_interval);
         connection
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.waker.begin_turn(cx.waker());
-        let outcome = self.turn(cx);
-        self.waker.end_turn();
+        self.waker.begin_iteration(cx.waker());
+        let outcome = self.iterate(cx);
+        self.waker.end_iteration();
         match outcome {
-            Turn::Over => return Poll::Ready(()),
-            Turn::Again => cx.waker().wake_by_ref(),
-            Turn::Sleep if self.waker.noted() || self.has_news() => cx.waker().wake_by_ref(),
-            Turn::Sleep => {}
+            NextStep::Closed => return Poll::Ready(()),
+            NextStep::Again => cx.waker().wake_by_ref(),
+            NextStep::Sleep if self.waker.wake_requested() || self.has_events() => cx.waker().wake_by_ref(),
+            NextStep::Sleep => {}
         }
         Poll::Pending
     }
 
-    fn turn(&mut self, cx: &mut Context<'_>) -> Turn {
+    fn iterate(&mut self, cx: &mut Context<'_>) -> NextStep {
         self.event_loop.deliver();
         self.now = Instant::now();
         self.timed_until = Some(self.now);
-        if let End::Farewell(until) = self.end {
+        if let ShutdownState::Flushing(until) = self.end {
             return match self.socket.poll_drain(cx) {
                 Poll::Pending if self.now < until => self.sleep(cx),
-                _ => Turn::Over,
+                _ => NextStep::Closed,
             };
         }
         self.check_stop();
         if self.next_due.is_some_and(|due| due <= self.now) && self.check_due().is_err() {
-            return Turn::Over;
+            return NextStep::Closed;
         }
         let mut again = true;
-        for _ in 0..ROUNDS_A_TURN {
-            self.take_mail();
-            self.take_news();
+        for _ in 0..MAX_ROUNDS_PER_ITERATION {
+            self.process_mailbox();
+            self.process_ready_slots();
             match self.accept() {
                 Accepted::All => {}
                 Accepted::More => break,
                 Accepted::Closed => {
                     self.work_alone();
                     let _ = self.socket.poll_drain(cx);
-                    return Turn::Over;
+                    return NextStep::Closed;
                 }
             }
-            if !self.has_news() && !self.work_alone() {
+            if !self.has_events() && !self.work_alone() {
                 again = false;
                 break;
             }
         }
         self.work_alone();
         match self.end {
-            End::Open => self.late_ends.sweep(self.now),
-            // They would keep the connection open.
-            _ => self.late_ends.give_up(),
+            ShutdownState::Open => self.draining.sweep(self.now),
+            // Draining requests would keep the connection open.
+            _ => self.draining.reset_all(),
         }
         if let Poll::Ready(Err(_)) = self.socket.poll_drain(cx) {
-            return Turn::Over;
+            return NextStep::Closed;
         }
-        self.look_at_input();
-        if self.check_reader().is_err() {
-            return Turn::Over;
+        self.enforce_frame_limits();
+        if self.check_slow_reader().is_err() {
+            return NextStep::Closed;
         }
-        if again { Turn::Again } else { self.sleep(cx) }
+        if again { NextStep::Again } else { self.sleep(cx) }
     }
 
-    fn take_mail(&mut self) {
+    fn process_mailbox(&mut self) {
         let mailbox = self.mailbox.clone();
         if !mailbox.is_empty() {
             self.timed_until = None;
         }
         let mut completions = mailbox.completions.take();
-        for (id, answer) in completions.drain(..) {
-            self.complete(id, answer);
+        for (id, result) in completions.drain(..) {
+            self.complete(id, result);
         }
         put_back(&mailbox.completions, completions);
         let mut wakes = mailbox.wakes.take();
@@ -265,45 +267,45 @@ impl Connection {
         put_back(&mailbox.wakes, wakes);
     }
 
-    fn take_news(&mut self) {
+    fn process_ready_slots(&mut self) {
         let mut ready = std::mem::take(&mut self.ready);
         self.waker.take_ready(&mut ready);
-        ready.append(&mut self.relieved.borrow_mut());
+        ready.append(&mut self.drained_streams.borrow_mut());
         if !ready.is_empty() {
             self.timed_until = None;
         }
         for index in ready.drain(..) {
             match self.slots.state(index) {
                 State::Vacant => {
-                    // The slot's waker fired after its call was over; arm it for the next call.
-                    self.slots.quiet(index);
+                    // The slot's waker fired after its call had ended. Rearm it for the next call.
+                    self.slots.rearm(index);
                 }
-                State::Reading(_) => self.read_on(index),
+                State::Reading(_) => self.continue_reading(index),
                 State::Pending(_) => self.check_pending(index),
-                State::Stream(_) => self.pump(index),
+                State::Stream(_) => self.poll_stream(index),
             }
         }
         self.ready = ready;
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.waker.has_ready() || !self.relieved.borrow().is_empty() || !self.mailbox.is_empty()
+    pub(super) fn has_events(&self) -> bool {
+        self.waker.has_ready() || !self.drained_streams.borrow().is_empty() || !self.mailbox.is_empty()
     }
 
-    /// Lets h2 read and write, and takes new calls until there is none. The last poll of h2 here comes after
-    /// everything that was sent before, so that all of it is written.
+    /// Drives h2's reads and writes, and accepts all new calls. The last poll of h2 follows all sends, so h2 writes
+    /// them all.
     fn accept(&mut self) -> Accepted {
         let waker = self.h2_waker.clone();
         let cx = &mut Context::from_waker(&waker);
-        self.socket.allow_input();
-        for _ in 0..CALLS_A_TURN {
-            self.waker.forget();
-            if self.has_enough() {
-                // Its further calls wait within h2, unopened.
+        self.socket.reset_read_budget();
+        for _ in 0..MAX_CALLS_PER_ITERATION {
+            self.waker.clear_wake_request();
+            if self.is_backpressured() {
+                // New calls wait inside h2 until backpressure ends.
                 match self.h2.poll_closed(cx) {
                     Poll::Ready(_) => return Accepted::Closed,
-                    // It has not taken any of that. When it does, there is another turn.
-                    Poll::Pending if self.has_enough() => return Accepted::All,
+                    // The client has not read enough. When it does, the connection is woken.
+                    Poll::Pending if self.is_backpressured() => return Accepted::All,
                     Poll::Pending => continue,
                 }
             }
@@ -323,22 +325,23 @@ impl Connection {
         }
     }
 
-    /// Does what calls of this turn have left for another thread, or has that thread hear of it. Whether there is mail now.
+    /// Runs the work that this iteration's calls queued, or wakes the driver for it. Returns whether there are new
+    /// events.
     fn work_alone(&mut self) -> bool {
-        if std::mem::take(&mut self.has_work) {
+        if std::mem::take(&mut self.has_inline_work) {
             let here = self.slots.occupied() == 1 && self.event_loop.has_one_connection();
             self.timed_until = None;
             if self.event_loop.services.work_alone(here) {
                 self.event_loop.deliver();
             }
         }
-        self.has_news()
+        self.has_events()
     }
 
-    /// Whether this client has enough to read.
-    fn has_enough(&self) -> bool {
+    /// Whether the client must read responses before new calls are accepted.
+    fn is_backpressured(&self) -> bool {
         let unsent = self.unsent.get();
-        unsent > self.event_loop.options.connection_buffer || self.unsent.refuses(unsent)
+        unsent > self.event_loop.options.connection_buffer || self.unsent.should_reject(unsent)
     }
 
     fn open(&mut self, request: Request<RecvStream>, mut respond: SendResponse<Payload>) {
@@ -347,23 +350,29 @@ impl Connection {
         let mut head =
             match request::parse(&parts, &*self.event_loop.services, self.origin.serves.tag, self.now) {
                 Ok(head) => head,
-                Err(_) if self.origin.serves.http && plain_http::is_page(&parts) => {
+                Err(_) if self.origin.serves.http && plain_http::is_plain_http(&parts) => {
                     self.timed_until = None;
-                    return self.open_page(parts, body, respond);
+                    return self.open_plain_http(parts, body, respond);
                 }
-                Err(refusal) => {
-                    return self.turn_away(body, &mut respond, None, refusal.http, &refusal.status);
+                Err(rejection) => {
+                    return self.reject_and_drain(
+                        body,
+                        &mut respond,
+                        None,
+                        rejection.http,
+                        &rejection.status,
+                    );
                 }
             };
         if let Some(tracer) = &self.event_loop.options.tracer {
-            let place = self.origin.place.as_ref();
-            head.metadata.span = start_span(tracer, head.method, &parts.headers, place, self.now);
+            let local_address = self.origin.local_address.as_ref();
+            head.metadata.span = start_span(tracer, head.method, &parts.headers, local_address, self.now);
         }
         let streaming = head.method.kind().is_stream();
-        match ClientCounter::of(&mut self.client, &head.metadata, &self.event_loop.counters) {
+        match ClientCounter::for_version(&mut self.client, &head.metadata, &self.event_loop.counters) {
             Ok(counter) => counter.count(streaming),
             Err(status) => {
-                return self.turn_away(body, &mut respond, head.content_type.as_ref(), 200, &status);
+                return self.reject_and_drain(body, &mut respond, head.content_type.as_ref(), 200, &status);
             }
         }
         if head.method.runs_as_stream() {
@@ -374,151 +383,151 @@ impl Connection {
         }
     }
 
-    pub(super) fn note_due(&mut self, at: Instant) {
+    pub(super) fn schedule_timer(&mut self, at: Instant) {
         if self.next_due.is_none_or(|due| at < due) {
             self.next_due = Some(at);
         }
     }
 
-    fn sleep(&mut self, cx: &mut Context<'_>) -> Turn {
-        let Some(due) = self.next_due else { return Turn::Sleep };
+    fn sleep(&mut self, cx: &mut Context<'_>) -> NextStep {
+        let Some(due) = self.next_due else { return NextStep::Sleep };
         if self.armed.is_none_or(|armed| due < armed || armed <= self.now) {
             self.timer.as_mut().reset(due.into());
             self.armed = Some(due);
             if self.timer.as_mut().poll(cx).is_ready() {
-                return Turn::Again;
+                return NextStep::Again;
             }
         }
-        Turn::Sleep
+        NextStep::Sleep
     }
 
-    /// Something may be due: finds out what, and when the next is. An error ends the connection.
+    /// Handles expired timeouts and schedules the next one. An error closes the connection.
     fn check_due(&mut self) -> Result<(), ()> {
         self.next_due = None;
         for index in self.slots.indices() {
             let Some(due) = self.slots.state(index).due() else { continue };
             if due > self.now {
-                self.note_due(due);
+                self.schedule_timer(due);
                 continue;
             }
             match self.slots.state(index) {
-                State::Reading(_) => self.end_unary(index, &DEADLINE),
+                State::Reading(_) => self.end_unary(index, &DEADLINE_EXPIRED),
                 State::Pending(_) => self.pending_due(index),
                 State::Stream(_) => self.stream_due(index),
                 State::Vacant => {}
             }
         }
-        self.check_life()?;
+        self.check_keepalive()?;
         match self.end {
-            End::Draining(until) if until <= self.now => {
+            ShutdownState::Draining(until) if until <= self.now => {
                 for index in self.slots.indices() {
                     self.end_unary(index, &STOPPED);
                     self.end_stream(index, &STOPPED);
                 }
-                self.end = End::Closing(self.now + LAST_WORDS);
-                self.note_due(self.now + LAST_WORDS);
+                self.end = ShutdownState::Closing(self.now + SHUTDOWN_GRACE);
+                self.schedule_timer(self.now + SHUTDOWN_GRACE);
             }
-            End::Closing(until) if until <= self.now => return Err(()),
-            End::Draining(until) | End::Closing(until) => self.note_due(until),
-            End::Open | End::Farewell(_) => {}
+            ShutdownState::Closing(until) if until <= self.now => return Err(()),
+            ShutdownState::Draining(until) | ShutdownState::Closing(until) => self.schedule_timer(until),
+            ShutdownState::Open | ShutdownState::Flushing(_) => {}
         }
         Ok(())
     }
 
     fn check_stop(&mut self) {
-        if let (End::Open, Some(until)) = (self.end, self.event_loop.stop_by()) {
+        if let (ShutdownState::Open, Some(until)) = (self.end, self.event_loop.stop_deadline()) {
             self.h2.graceful_shutdown();
-            self.end = End::Draining(until);
+            self.end = ShutdownState::Draining(until);
             self.next_due = Some(self.now);
-            self.end_endless_streams();
+            self.end_long_lived_streams();
         }
     }
 
-    /// Keepalive: PING after long silence, end after no answer.
-    fn check_life(&mut self) -> Result<(), ()> {
+    /// Sends a PING after a long idle time, and fails if the client does not respond.
+    fn check_keepalive(&mut self) -> Result<(), ()> {
         let options = self.event_loop.options.clone();
-        if let Some(by) = self.pong_by {
+        if let Some(by) = self.pong_deadline {
             if by <= self.now {
-                tracing::debug!("client did not answer a ping");
+                tracing::debug!("keepalive ping timed out");
                 return Err(());
             }
-            self.note_due(by);
+            self.schedule_timer(by);
             return Ok(());
         }
-        let mut next = self.heard + options.keepalive_interval;
+        let mut next = self.last_received + options.keepalive_interval;
         if next <= self.now
             && let Some(ping) = &mut self.ping
         {
-            // The pong of an earlier ping must be taken before h2 sends another.
+            // h2 sends a new ping only after the previous pong was consumed.
             let _ = ping.poll_pong(&mut Context::from_waker(Waker::noop()));
             if ping.send_ping(Ping::opaque()).is_ok() {
                 next = self.now + options.keepalive_timeout;
-                self.pong_by = Some(next);
+                self.pong_deadline = Some(next);
             } else {
                 next = self.now + options.keepalive_interval;
             }
         }
-        self.note_due(next);
+        self.schedule_timer(next);
         Ok(())
     }
 
-    /// While there is no memory for answers, nobody keeps any by not reading: that would be all that it takes to have those
-    /// of others refused.
-    fn check_reader(&mut self) -> Result<(), ()> {
+    /// Disconnects a client that does not read while the total of unsent bytes is over its limit. Otherwise one such
+    /// client could cause all large responses to be rejected.
+    fn check_slow_reader(&mut self) -> Result<(), ()> {
         let unsent = self.unsent.get();
-        if unsent < STEP {
-            self.stuck = None;
+        if unsent < REPORT_STEP {
+            self.stalled = None;
             return Ok(());
         }
-        let taken = self.socket.taken();
-        // What is taken for pongs and small answers beside a large one is no reading.
-        let (since, before) = match self.stuck {
-            Some((since, before)) if taken - before < STEP as u64 => (since, before),
-            _ => (self.now, taken),
+        let flushed = self.socket.flushed();
+        // Pongs and small responses do not count as progress.
+        let (since, before) = match self.stalled {
+            Some((since, before)) if flushed - before < REPORT_STEP as u64 => (since, before),
+            _ => (self.now, flushed),
         };
-        self.stuck = Some((since, before));
+        self.stalled = Some((since, before));
         let by = since + self.event_loop.options.head_timeout;
-        if by <= self.now && self.unsent.is_too_much() {
+        if by <= self.now && self.unsent.is_over_limit() {
             tracing::warn!(unsent, "closing the connection of a client that does not read its answers");
             return Err(());
         }
-        // Later the total may be another; until then new calls may wait.
-        let next = if self.unsent.is_too_much() { self.now } else { by.max(self.now) };
-        self.note_due(next + CHECK);
+        // The total may change without waking this connection, and new calls may be waiting for that.
+        let next = if self.unsent.is_over_limit() { self.now } else { by.max(self.now) };
+        self.schedule_timer(next + SLOW_READER_CHECK_INTERVAL);
         Ok(())
     }
 
-    /// What the input looked like apart from calls.
-    fn look_at_input(&mut self) {
+    /// Records client activity, and enforces the limits on pings, resets and control frames.
+    fn enforce_frame_limits(&mut self) {
         let (received, pings, idle) = self.socket.inspect(|inspector| {
             (inspector.take_received(), inspector.take_pings(), inspector.idle_frames())
         });
         if received > 0 {
-            self.heard = self.now;
-            self.pong_by = None;
+            self.last_received = self.now;
+            self.pong_deadline = None;
         }
         let active = self.slots.occupied() > 0;
         self.policy.wrote(self.socket.written());
         for _ in 0..pings {
             if self.policy.ping(self.now, active) == Verdict::TooMany {
-                return self.send_away(b"too_many_pings");
+                return self.send_goaway(b"too_many_pings");
             }
         }
         let resets = self.socket.take_resets();
         if resets > 0 && self.resets.reset(resets, self.now) == Verdict::TooMany {
-            return self.send_away(b"too_many_resets");
+            return self.send_goaway(b"too_many_resets");
         }
-        if idle > IDLE_FRAMES {
-            self.send_away(b"too_many_control_frames");
+        if idle > MAX_IDLE_FRAMES {
+            self.send_goaway(b"too_many_control_frames");
         }
     }
 
-    /// GOAWAY with ENHANCE_YOUR_CALM and a text, which h2 does not offer, then the end. h2's frames are whole in
-    /// the socket's buffer at the end of a turn, so that ours may follow.
-    fn send_away(&mut self, text: &[u8]) {
+    /// Sends GOAWAY with ENHANCE_YOUR_CALM and debug data, which h2 has no API for, and starts closing. Appending the
+    /// frame is safe because the buffer ends at a frame boundary after each iteration.
+    fn send_goaway(&mut self, text: &[u8]) {
         const GOAWAY: u8 = 7;
         const ENHANCE_YOUR_CALM: u32 = 11;
-        tracing::debug!(reason = %text.escape_ascii(), "client is sent away");
+        tracing::debug!(reason = %text.escape_ascii(), "closing the connection with GOAWAY");
         let length = (8 + text.len()) as u32;
         let mut frame = Vec::with_capacity(17 + text.len());
         frame.extend_from_slice(&length.to_be_bytes()[1..]);
@@ -527,8 +536,8 @@ impl Connection {
         frame.extend_from_slice(&ENHANCE_YOUR_CALM.to_be_bytes());
         frame.extend_from_slice(text);
         self.socket.append(&frame);
-        self.end = End::Farewell(self.now + LAST_WORDS);
-        self.next_due = Some(self.now + LAST_WORDS);
+        self.end = ShutdownState::Flushing(self.now + SHUTDOWN_GRACE);
+        self.next_due = Some(self.now + SHUTDOWN_GRACE);
         self.waker.wake_connection();
     }
 }
@@ -537,8 +546,8 @@ impl Drop for Connection {
     fn drop(&mut self) {
         for index in self.slots.indices() {
             match self.slots.take(index).1 {
-                State::Pending(pending) => pending.begun.end(&self.event_loop, &GONE),
-                State::Stream(call) => call.begun().end(&self.event_loop, &GONE),
+                State::Pending(pending) => pending.active.end(&self.event_loop, &CLIENT_CANCELED),
+                State::Stream(call) => call.active().end(&self.event_loop, &CLIENT_CANCELED),
                 State::Vacant | State::Reading(_) => {}
             }
         }
@@ -546,10 +555,10 @@ impl Drop for Connection {
     }
 }
 
-enum Turn {
+enum NextStep {
     Sleep,
     Again,
-    Over,
+    Closed,
 }
 
 enum Accepted {
@@ -558,10 +567,10 @@ enum Accepted {
     Closed,
 }
 
-/// Keeps the memory of an emptied list, unless something new came meanwhile.
-fn put_back<T>(place: &RefCell<Vec<T>>, emptied: Vec<T>) {
-    let mut place = place.borrow_mut();
-    if place.is_empty() {
-        *place = emptied;
+/// Reuses the allocation of a drained list, unless new items have arrived.
+fn put_back<T>(list: &RefCell<Vec<T>>, emptied: Vec<T>) {
+    let mut list = list.borrow_mut();
+    if list.is_empty() {
+        *list = emptied;
     }
 }

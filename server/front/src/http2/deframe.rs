@@ -1,25 +1,25 @@
-//! Messages out of DATA frames: split or joined as the client liked.
+//! Extracts gRPC messages from DATA frames, whose boundaries are arbitrary.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::gzip;
 use super::gzip::Encoding;
-use crate::call::{Code, PREFIX, Status};
+use crate::call::{Code, PREFIX_BYTES, Status};
 
 /// The flag of a compressed message.
-const PACKED: u8 = 1;
+const COMPRESSED: u8 = 1;
 
-const UNNAMED_ENCODING: Status =
+const MISSING_ENCODING: Status =
     Status::fixed(Code::Internal, "grpc: compressed flag set with identity or empty encoding");
 
-/// Collects the bytes of one stream and gives out whole messages.
+/// Buffers the bytes of one stream and returns complete messages.
 #[derive(Default)]
 pub(crate) struct Deframer {
     encoding: Encoding,
     chunk: Bytes,
-    /// What came behind `chunk` while nobody took messages.
+    /// Bytes that arrived while `chunk` was not yet consumed.
     waiting: BytesMut,
-    /// A message of which only a part was in the chunks so far, prefix included.
+    /// An incomplete message, with its prefix.
     partial: BytesMut,
 }
 
@@ -28,7 +28,7 @@ impl Deframer {
         Deframer { encoding, ..Deframer::default() }
     }
 
-    /// Adds received bytes. They are copied only while earlier ones wait to be taken.
+    /// Adds received bytes. Copies them only if earlier bytes are not yet consumed.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         if self.chunk.is_empty() && self.waiting.is_empty() {
             self.chunk = chunk;
@@ -37,21 +37,21 @@ impl Deframer {
         }
     }
 
-    /// True when a message has begun and not ended.
+    /// Whether any bytes are left that were not returned as a message.
     pub(crate) fn is_partial(&self) -> bool {
         !self.partial.is_empty() || !self.chunk.is_empty() || !self.waiting.is_empty()
     }
 
-    /// The next whole message of at most `max` bytes, unpacked. The size is checked as soon as the prefix is there,
-    /// before anything is kept. A message that came in one piece is not copied.
+    /// Returns the next complete message of at most `max` bytes, decompressed. Checks the size as soon as the prefix
+    /// has arrived. A message that lies within one chunk is not copied.
     pub(crate) fn next(&mut self, max: usize) -> Result<Option<Bytes>, Status> {
         let Some(mut framed) = self.framed(max)? else { return Ok(None) };
-        let packed = framed[0] == PACKED;
-        framed.advance(PREFIX);
-        if packed { gzip::unpack(&framed, max).map(Some) } else { Ok(Some(framed)) }
+        let compressed = framed[0] == COMPRESSED;
+        framed.advance(PREFIX_BYTES);
+        if compressed { gzip::decompress(&framed, max).map(Some) } else { Ok(Some(framed)) }
     }
 
-    /// The next whole message with its prefix.
+    /// The next complete message, with its prefix.
     fn framed(&mut self, max: usize) -> Result<Option<Bytes>, Status> {
         loop {
             let framed = self.framed_in_chunk(max)?;
@@ -64,24 +64,24 @@ impl Deframer {
 
     fn framed_in_chunk(&mut self, max: usize) -> Result<Option<Bytes>, Status> {
         if self.partial.is_empty() {
-            if self.chunk.len() >= PREFIX {
+            if self.chunk.len() >= PREFIX_BYTES {
                 let length = self.check_prefix(&self.chunk, max)?;
-                if self.chunk.len() >= PREFIX + length {
-                    return Ok(Some(self.chunk.split_to(PREFIX + length)));
+                if self.chunk.len() >= PREFIX_BYTES + length {
+                    return Ok(Some(self.chunk.split_to(PREFIX_BYTES + length)));
                 }
             }
             self.keep(self.chunk.len());
             return Ok(None);
         }
-        if self.partial.len() < PREFIX {
-            self.keep(PREFIX - self.partial.len());
-            if self.partial.len() < PREFIX {
+        if self.partial.len() < PREFIX_BYTES {
+            self.keep(PREFIX_BYTES - self.partial.len());
+            if self.partial.len() < PREFIX_BYTES {
                 return Ok(None);
             }
         }
         let length = self.check_prefix(&self.partial, max)?;
-        self.keep(PREFIX + length - self.partial.len());
-        if self.partial.len() < PREFIX + length {
+        self.keep(PREFIX_BYTES + length - self.partial.len());
+        if self.partial.len() < PREFIX_BYTES + length {
             return Ok(None);
         }
         Ok(Some(self.partial.split().freeze()))
@@ -94,7 +94,7 @@ impl Deframer {
         self.chunk.advance(count);
     }
 
-    /// The length that a prefix announces; grpc-go's refusals otherwise.
+    /// Returns the message length from a prefix, or grpc-go's error for an invalid one.
     fn check_prefix(&self, bytes: &[u8], max: usize) -> Result<usize, Status> {
         let [flag, a, b, c, d, ..] = *bytes else { return Ok(0) };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -102,8 +102,8 @@ impl Deframer {
             return Err(Status::message_too_large(length, max));
         }
         match (flag, self.encoding) {
-            (0, _) | (PACKED, Encoding::Gzip) => Ok(length),
-            (PACKED, Encoding::Identity) => Err(UNNAMED_ENCODING),
+            (0, _) | (COMPRESSED, Encoding::Gzip) => Ok(length),
+            (COMPRESSED, Encoding::Identity) => Err(MISSING_ENCODING),
             _ => Err(Status::new(Code::Internal, format!("grpc: received unexpected payload format {flag}"))),
         }
     }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_whole_however_the_bytes_are_cut() {
+    fn reassembles_messages_at_any_chunk_size() {
         let messages: [&[u8]; 5] = [b"a", b"", b"some more bytes", b"", b"the end"];
         let wire: Vec<u8> = messages.iter().flat_map(|message| frame(message)).collect();
         for size in 1..=wire.len() {
@@ -130,13 +130,13 @@ mod tests {
                     seen.push(message);
                 }
             }
-            assert_eq!(seen, messages, "cut every {size} bytes");
+            assert_eq!(seen, messages, "chunks of {size} bytes");
             assert!(!deframer.is_partial());
         }
     }
 
     #[test]
-    fn messages_may_be_taken_long_after_they_came() {
+    fn buffers_messages_until_they_are_taken() {
         let wire: Vec<u8> = (0..100_u8).flat_map(|number| frame(&[number; 9])).collect();
         for size in [1, 2, 13, 14, 15, 500] {
             let mut deframer = Deframer::default();
@@ -153,31 +153,31 @@ mod tests {
             assert_eq!(
                 seen,
                 (0..100_u8).map(|number| vec![number; 9]).collect::<Vec<_>>(),
-                "cut every {size}"
+                "chunks of {size} bytes"
             );
             assert!(!deframer.is_partial());
         }
     }
 
     #[test]
-    fn the_size_is_refused_from_the_prefix_alone() {
+    fn rejects_an_oversized_message_from_its_prefix() {
         for split in [0, 1, 4, 5] {
             let wire = [0, 0, 0, 0, 11];
             let mut deframer = Deframer::default();
             deframer.push(Bytes::copy_from_slice(&wire[..split]));
             let first = deframer.next(10);
-            let refusal = first.and_then(|_| {
+            let rejection = first.and_then(|_| {
                 deframer.push(Bytes::copy_from_slice(&wire[split..]));
                 deframer.next(10)
             });
-            let status = refusal.expect_err("too large");
+            let status = rejection.expect_err("too large");
             assert_eq!(status.code, Code::ResourceExhausted);
             assert_eq!(status.message, "grpc: received message larger than max (11 vs. 10)");
         }
     }
 
     #[test]
-    fn flags_are_refused() {
+    fn rejects_invalid_flags() {
         let cases = [
             (1, "grpc: compressed flag set with identity or empty encoding"),
             (2, "grpc: received unexpected payload format 2"),

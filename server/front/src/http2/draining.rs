@@ -1,5 +1,5 @@
-//! Requests that are answered and have not ended: many clients end their side in a frame of its own, and whoever is
-//! refused may be in the middle of a large message. The answer overtakes the rest.
+//! Requests whose response was sent before the client ended its side of the stream. Many clients send END_STREAM in a
+//! separate frame, and a rejected client may still be sending a large message.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -7,40 +7,40 @@ use std::time::{Duration, Instant};
 
 use h2::RecvStream;
 
-/// Requests waited for at once; the oldest are given up for more, and reset.
-pub(super) const MOST: usize = 1024;
+/// Beyond this number the oldest stream is reset.
+pub(super) const MAX_REQUESTS: usize = 1024;
 
-/// Whoever has not noticed its answer by then is told with a reset, in the connection's next turn.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A stream that is still open after this time is reset in the connection's next iteration.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps the receiving side of calls until their end has come. Without it h2 would forget a stream with its answer,
-/// take the end for a frame on a closed stream, and after a thousand of those take the client for an attacker.
+/// Keeps request bodies open until END_STREAM. Otherwise h2 would forget the stream, count the late frames as errors,
+/// and close the connection after about a thousand of them.
 #[derive(Default)]
-pub(super) struct LateEnds {
-    /// With the time of the answer.
+pub(super) struct DrainingRequests {
+    /// Each with the time of its response.
     bodies: VecDeque<(Instant, RecvStream)>,
 }
 
-impl LateEnds {
-    /// Nothing more is wanted of `body`.
-    pub(super) fn wait_for(&mut self, body: RecvStream, now: Instant) {
+impl DrainingRequests {
+    /// Discards the rest of `body` as it arrives.
+    pub(super) fn add(&mut self, body: RecvStream, now: Instant) {
         if body.is_end_stream() {
             return;
         }
-        if self.bodies.len() == MOST {
+        if self.bodies.len() == MAX_REQUESTS {
             self.bodies.pop_front();
         }
         self.bodies.push_back((now, body));
     }
 
-    /// Gives all of them up, and has the clients told.
-    pub(super) fn give_up(&mut self) {
+    /// Drops all bodies, which resets their streams.
+    pub(super) fn reset_all(&mut self) {
         self.bodies.clear();
     }
 
-    /// Lets go of those that have ended. What comes besides is not looked at.
+    /// Discards received data, and drops the bodies that have ended or timed out.
     pub(super) fn sweep(&mut self, now: Instant) {
-        while self.bodies.front().is_some_and(|(since, _)| *since + PATIENCE <= now) {
+        while self.bodies.front().is_some_and(|(since, _)| *since + DRAIN_TIMEOUT <= now) {
             self.bodies.pop_front();
         }
         let cx = &mut Context::from_waker(Waker::noop());
@@ -49,7 +49,7 @@ impl LateEnds {
                 match body.poll_data(cx) {
                     Poll::Pending => return true,
                     Poll::Ready(Some(Ok(chunk))) => {
-                        // An error means that the stream is gone, which the next poll says.
+                        // An error means that the stream is closed, which the next poll reports.
                         let _ = body.flow_control().release_capacity(chunk.len());
                     }
                     Poll::Ready(Some(Err(_)) | None) => return false,

@@ -1,4 +1,4 @@
-//! RPCs in another form than gRPC's over HTTP/2, as browsers and `curl` ask for them through TLS.
+//! The JSON gateway over HTTP/2, which browsers and `curl` negotiate over TLS.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -9,136 +9,142 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 
-use super::payload::{Account, Payload};
-use super::plain_http::head;
-use crate::call::{Exchange, HttpResponse, Piece};
+use super::payload::{Payload, SendAccount};
+use super::plain_http::response_head;
+use crate::call::{GatewayCall, HttpResponse, ResponsePart};
 
-/// One RPC and the HTTP/2 stream that it came on.
-pub(super) struct Foreign<'a> {
-    exchange: Exchange<'a>,
+/// One gateway call and its HTTP/2 stream.
+pub(super) struct Http2Gateway<'a> {
+    call: GatewayCall<'a>,
     body: RecvStream,
-    answer: Answer,
-    /// To be sent as the client gives room for it.
+    response_state: ResponseState,
+    /// Response chunks that wait for flow-control capacity.
     queue: VecDeque<Bytes>,
-    account: Rc<Account>,
+    account: Rc<SendAccount>,
 }
 
-enum Answer {
+enum ResponseState {
     Unopened(SendResponse<Payload>),
     Open(SendStream<Payload>),
 }
 
-impl<'a> Foreign<'a> {
+impl<'a> Http2Gateway<'a> {
     pub(super) fn new(
-        exchange: Exchange<'a>,
+        call: GatewayCall<'a>,
         body: RecvStream,
         respond: SendResponse<Payload>,
-        account: Rc<Account>,
-    ) -> Foreign<'a> {
-        Foreign { exchange, body, answer: Answer::Unopened(respond), queue: VecDeque::new(), account }
+        account: Rc<SendAccount>,
+    ) -> Http2Gateway<'a> {
+        Http2Gateway {
+            call,
+            body,
+            response_state: ResponseState::Unopened(respond),
+            queue: VecDeque::new(),
+            account,
+        }
     }
 
-    /// Runs to the end, which may be the client's.
+    /// Runs until the response is complete or the client resets the stream.
     pub(super) async fn run(mut self) -> Result<(), h2::Error> {
-        let mut is_over = false;
-        let step = |cx: &mut Context<'_>| match self.poll(&mut is_over, cx) {
-            Poll::Pending if self.exchange.is_stuck(cx) => Poll::Ready(Err(Reason::CANCEL.into())),
+        let mut finished = false;
+        let step = |cx: &mut Context<'_>| match self.poll(&mut finished, cx) {
+            Poll::Pending if self.call.is_stalled(cx) => Poll::Ready(Err(Reason::CANCEL.into())),
             polled => polled,
         };
         poll_fn(step).await
     }
 
-    fn poll(&mut self, is_over: &mut bool, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+    fn poll(&mut self, finished: &mut bool, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
-            while !*is_over {
+            while !*finished {
                 let unsent = self.queue.iter().map(Bytes::len).sum();
-                match self.exchange.poll_next(unsent, cx) {
-                    Poll::Ready(piece) => *is_over = self.put(piece)?,
+                match self.call.poll_next(unsent, cx) {
+                    Poll::Ready(part) => *finished = self.put(part)?,
                     Poll::Pending => break,
                 }
             }
             let sends = self.send(cx)?;
-            self.exchange.hold(self.queue.iter().map(Bytes::len).sum());
-            if *is_over && self.queue.is_empty() {
-                if let Answer::Open(stream) = &mut self.answer {
+            self.call.set_unsent(self.queue.iter().map(Bytes::len).sum());
+            if *finished && self.queue.is_empty() {
+                if let ResponseState::Open(stream) = &mut self.response_state {
                     stream.send_data(Payload::plain(Bytes::new(), &self.account), true)?;
                 }
                 return Poll::Ready(Ok(()));
             }
-            let has_left = match &mut self.answer {
-                Answer::Unopened(respond) => respond.poll_reset(cx),
-                Answer::Open(stream) => stream.poll_reset(cx),
+            let is_reset = match &mut self.response_state {
+                ResponseState::Unopened(respond) => respond.poll_reset(cx),
+                ResponseState::Open(stream) => stream.poll_reset(cx),
             };
-            if has_left.is_ready() {
+            if is_reset.is_ready() {
                 return Poll::Ready(Ok(()));
             }
-            if !sends && !self.hear(cx)? {
+            if !sends && !self.feed_input(cx)? {
                 return Poll::Pending;
             }
         }
     }
 
-    fn hear(&mut self, cx: &mut Context<'_>) -> Result<bool, h2::Error> {
-        let mut heard = false;
-        while self.exchange.wants_input() {
+    fn feed_input(&mut self, cx: &mut Context<'_>) -> Result<bool, h2::Error> {
+        let mut progressed = false;
+        while self.call.wants_input() {
             match self.body.poll_data(cx) {
                 Poll::Pending => break,
-                Poll::Ready(None) => self.exchange.give_end(),
-                Poll::Ready(Some(piece)) => {
-                    let piece = piece?;
-                    self.exchange.give(&piece);
-                    self.body.flow_control().release_capacity(piece.len())?;
+                Poll::Ready(None) => self.call.end_input(),
+                Poll::Ready(Some(part)) => {
+                    let part = part?;
+                    self.call.push_input(&part);
+                    self.body.flow_control().release_capacity(part.len())?;
                 }
             }
-            heard = true;
+            progressed = true;
         }
-        Ok(heard)
+        Ok(progressed)
     }
 
-    /// Whether this was the end.
-    fn put(&mut self, piece: Piece) -> Result<bool, h2::Error> {
-        let (answer, ends) = match piece {
-            Piece::End => return Ok(true),
-            Piece::More(body) => {
+    /// Queues a part of the response. Returns whether it was the last.
+    fn put(&mut self, part: ResponsePart) -> Result<bool, h2::Error> {
+        let (response, ends) = match part {
+            ResponsePart::End => return Ok(true),
+            ResponsePart::More(body) => {
                 self.queue.push_back(body);
                 return Ok(false);
             }
-            Piece::First(answer) => (answer, false),
-            Piece::Whole(answer) => (answer, true),
+            ResponsePart::First(response) => (response, false),
+            ResponsePart::Whole(response) => (response, true),
         };
-        self.open(answer, ends)?;
+        self.open(response, ends)?;
         Ok(ends)
     }
 
-    fn open(&mut self, answer: HttpResponse, ends: bool) -> Result<(), h2::Error> {
-        let Answer::Unopened(respond) = &mut self.answer else { return Ok(()) };
-        let length = ends.then_some(answer.body.len());
-        let stream = respond.send_response(head(&answer, length), false)?;
-        self.answer = Answer::Open(stream);
-        self.queue.push_back(answer.body);
+    fn open(&mut self, response: HttpResponse, ends: bool) -> Result<(), h2::Error> {
+        let ResponseState::Unopened(respond) = &mut self.response_state else { return Ok(()) };
+        let length = ends.then_some(response.body.len());
+        let stream = respond.send_response(response_head(&response, length), false)?;
+        self.response_state = ResponseState::Open(stream);
+        self.queue.push_back(response.body);
         Ok(())
     }
 
-    /// Sends what there is room for. Whether anything was sent.
+    /// Sends as much as flow control allows. Returns whether anything was sent.
     fn send(&mut self, cx: &mut Context<'_>) -> Result<bool, h2::Error> {
-        let Answer::Open(stream) = &mut self.answer else { return Ok(false) };
+        let ResponseState::Open(stream) = &mut self.response_state else { return Ok(false) };
         let mut sent = false;
-        while let Some(piece) = self.queue.front_mut() {
-            if piece.is_empty() {
+        while let Some(part) = self.queue.front_mut() {
+            if part.is_empty() {
                 self.queue.pop_front();
                 continue;
             }
-            stream.reserve_capacity(piece.len());
-            let room = stream.capacity().min(piece.len());
-            if room == 0 {
+            stream.reserve_capacity(part.len());
+            let capacity = stream.capacity().min(part.len());
+            if capacity == 0 {
                 match stream.poll_capacity(cx) {
                     Poll::Pending => break,
-                    Poll::Ready(Some(room)) => drop(room?),
+                    Poll::Ready(Some(capacity)) => drop(capacity?),
                     Poll::Ready(None) => return Err(Reason::CANCEL.into()),
                 }
                 continue;
             }
-            stream.send_data(Payload::plain(piece.split_to(room), &self.account), false)?;
+            stream.send_data(Payload::plain(part.split_to(capacity), &self.account), false)?;
             sent = true;
         }
         Ok(sent)

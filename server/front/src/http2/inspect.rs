@@ -1,6 +1,6 @@
-//! Counts what h2 does not tell: PING and other control frames as they come in, and the streams that it resets.
+//! Counts frames that h2 does not report: received PING and other control frames, and sent stream resets.
 
-/// What a client sends first; its length is all that matters here.
+/// The length of the client preface.
 const PREFACE: usize = 24;
 const HEADER: usize = 9;
 
@@ -11,17 +11,17 @@ const PING: u8 = 6;
 const WINDOW_UPDATE: u8 = 8;
 const ACK: u8 = 1;
 
-/// Follows frame headers, however the bytes are cut.
+/// Finds frame headers in a byte stream with arbitrary chunk boundaries.
 #[derive(Debug, Default)]
-struct Frames {
+struct FrameScanner {
     header: [u8; HEADER],
-    have: usize,
+    header_bytes: usize,
     payload: usize,
 }
 
-impl Frames {
-    /// Hands out kind, flags and length of each frame that begins.
-    fn follow(&mut self, mut bytes: &[u8], mut begins: impl FnMut(u8, u8, usize)) {
+impl FrameScanner {
+    /// Calls `on_frame` with the type, flags and length of each frame.
+    fn scan(&mut self, mut bytes: &[u8], mut on_frame: impl FnMut(u8, u8, usize)) {
         while !bytes.is_empty() {
             if self.payload > 0 {
                 let skip = bytes.len().min(self.payload);
@@ -29,49 +29,48 @@ impl Frames {
                 bytes = &bytes[skip..];
                 continue;
             }
-            let take = bytes.len().min(HEADER - self.have);
-            self.header[self.have..self.have + take].copy_from_slice(&bytes[..take]);
-            self.have += take;
+            let take = bytes.len().min(HEADER - self.header_bytes);
+            self.header[self.header_bytes..self.header_bytes + take].copy_from_slice(&bytes[..take]);
+            self.header_bytes += take;
             bytes = &bytes[take..];
-            if self.have == HEADER {
-                self.have = 0;
+            if self.header_bytes == HEADER {
+                self.header_bytes = 0;
                 let [a, b, c, kind, flags, ..] = self.header;
                 self.payload = u32::from_be_bytes([0, a, b, c]) as usize;
-                begins(kind, flags, self.payload);
+                on_frame(kind, flags, self.payload);
             }
         }
     }
 }
 
-/// Counts the streams that are reset in what h2 writes.
+/// Counts the RST_STREAM frames that h2 writes.
 #[derive(Debug, Default)]
 pub(crate) struct Resets {
-    frames: Frames,
+    frames: FrameScanner,
     count: u32,
 }
 
 impl Resets {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         let count = &mut self.count;
-        self.frames.follow(bytes, |kind, _, _| *count += u32::from(kind == RESET));
+        self.frames.scan(bytes, |kind, _, _| *count += u32::from(kind == RESET));
     }
 
-    /// Those since the last call.
+    /// Returns the count and clears it.
     pub(crate) fn take(&mut self) -> u32 {
         std::mem::take(&mut self.count)
     }
 }
 
-/// Looks at the received bytes.
+/// Counts received bytes and control frames.
 #[derive(Debug, Default)]
 pub(crate) struct Inspector {
-    /// Bytes since the last look.
     received: usize,
     pings: u32,
     /// Control frames since the last request or data.
     idle_frames: u32,
     preface: usize,
-    frames: Frames,
+    frames: FrameScanner,
 }
 
 impl Inspector {
@@ -83,10 +82,10 @@ impl Inspector {
             bytes = &bytes[skip..];
         }
         let (pings, idle_frames) = (&mut self.pings, &mut self.idle_frames);
-        self.frames.follow(bytes, |kind, flags, length| match kind {
+        self.frames.scan(bytes, |kind, flags, length| match kind {
             HEADERS | WINDOW_UPDATE => *idle_frames = 0,
             DATA if length > 0 => *idle_frames = 0,
-            // A client may end thousands of streams at once; h2 bounds resets itself.
+            // A client may cancel thousands of streams at once, and h2 limits resets itself.
             RESET => {}
             PING if flags & ACK == 0 => {
                 *pings += 1;
@@ -101,12 +100,12 @@ impl Inspector {
         std::mem::take(&mut self.received)
     }
 
-    /// PINGs (not acknowledgements) since the last call.
+    /// PINGs since the last call, without acknowledgments.
     pub(crate) fn take_pings(&mut self) -> u32 {
         std::mem::take(&mut self.pings)
     }
 
-    /// Frames in a row that asked for nothing: settings, pings, priorities, empty data.
+    /// Consecutive frames that carry no request: SETTINGS, PING, PRIORITY and empty DATA.
     pub(crate) fn idle_frames(&self) -> u32 {
         self.idle_frames
     }
@@ -117,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_counted_however_the_bytes_are_cut() {
+    fn counts_frames_at_any_chunk_size() {
         let frame = |kind: u8, flags: u8, length: u8| {
             [&[0, 0, length, kind, flags, 0, 0, 0, 0][..], &vec![0xff; usize::from(length)]].concat()
         };
@@ -129,13 +128,13 @@ mod tests {
         }
         for size in 1..wire.len() {
             let mut resets = Resets::default();
-            let answers = [frame(1, 4, 30), frame(3, 0, 4), frame(0, 1, 3), frame(3, 0, 4)].concat();
-            answers.chunks(size).for_each(|chunk| resets.push(chunk));
-            assert_eq!((resets.take(), resets.take()), (2, 0), "cut every {size} bytes");
+            let responses = [frame(1, 4, 30), frame(3, 0, 4), frame(0, 1, 3), frame(3, 0, 4)].concat();
+            responses.chunks(size).for_each(|chunk| resets.push(chunk));
+            assert_eq!((resets.take(), resets.take()), (2, 0), "chunks of {size} bytes");
             let mut inspector = Inspector::default();
             wire.chunks(size).for_each(|chunk| inspector.push(chunk));
-            assert_eq!(inspector.take_pings(), 2, "cut every {size} bytes");
-            assert_eq!(inspector.idle_frames(), 5, "cut every {size} bytes");
+            assert_eq!(inspector.take_pings(), 2, "chunks of {size} bytes");
+            assert_eq!(inspector.idle_frames(), 5, "chunks of {size} bytes");
             assert_eq!(inspector.take_received(), wire.len());
             inspector.push(&frame(0, 1, 5));
             assert_eq!(inspector.idle_frames(), 0);

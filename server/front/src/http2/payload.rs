@@ -1,56 +1,60 @@
-//! Response bytes on their way through h2, counted until they are on the wire or dropped.
+//! Response bytes inside h2, counted until they are written or dropped.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
 
-use crate::call::{Frame, Unsent};
+use crate::call::{Frame, UnsentBytes};
 
 /// Unsent bytes of one stream, or of all unary calls of a connection.
-pub(crate) struct Account {
+pub(crate) struct SendAccount {
     unsent: Cell<usize>,
     /// Unsent bytes of the whole connection.
-    total: Rc<Unsent>,
-    relief: Option<Relief>,
+    total: Rc<UnsentBytes>,
+    notice: Option<DrainNotice>,
 }
 
-/// Tells a stream that was full that it has room again.
-struct Relief {
+/// Reports the end of a stream's backpressure.
+struct DrainNotice {
     slot: u32,
-    /// Room means: not more than this.
-    low: Cell<usize>,
+    /// Backpressure ends at this many unsent bytes.
+    low_watermark: Cell<usize>,
     wanted: Cell<bool>,
     list: Rc<RefCell<Vec<u32>>>,
 }
 
-impl Account {
+impl SendAccount {
     /// For the unary calls of a connection.
-    pub(crate) fn shared(total: Rc<Unsent>) -> Rc<Account> {
-        Rc::new(Account { unsent: Cell::new(0), total, relief: None })
+    pub(crate) fn shared(total: Rc<UnsentBytes>) -> Rc<SendAccount> {
+        Rc::new(SendAccount { unsent: Cell::new(0), total, notice: None })
     }
 
-    /// For one stream: once `want_relief` was called and there is room again (`set_low`), `slot` is put on `list`.
-    pub(crate) fn of_stream(total: Rc<Unsent>, slot: u32, list: Rc<RefCell<Vec<u32>>>) -> Rc<Account> {
-        let relief = Relief { slot, low: Cell::new(0), wanted: Cell::new(false), list };
-        Rc::new(Account { unsent: Cell::new(0), total, relief: Some(relief) })
+    /// For one stream. After `notify_when_drained`, adds `slot` to `list` when the unsent bytes fall to the low
+    /// watermark.
+    pub(crate) fn for_stream(
+        total: Rc<UnsentBytes>,
+        slot: u32,
+        list: Rc<RefCell<Vec<u32>>>,
+    ) -> Rc<SendAccount> {
+        let notice = DrainNotice { slot, low_watermark: Cell::new(0), wanted: Cell::new(false), list };
+        Rc::new(SendAccount { unsent: Cell::new(0), total, notice: Some(notice) })
     }
 
     pub(crate) fn unsent(&self) -> usize {
         self.unsent.get()
     }
 
-    /// There is room when not more than so many bytes are unsent.
-    pub(crate) fn set_low(&self, low: usize) {
-        if let Some(relief) = &self.relief {
-            relief.low.set(low);
+    pub(crate) fn set_low_watermark(&self, low_watermark: usize) {
+        if let Some(notice) = &self.notice {
+            notice.low_watermark.set(low_watermark);
         }
     }
 
-    pub(crate) fn want_relief(&self) {
-        if let Some(relief) = &self.relief {
-            relief.wanted.set(true);
-            self.relieve();
+    pub(crate) fn notify_when_drained(&self) {
+        if let Some(notice) = &self.notice {
+            notice.wanted.set(true);
+            self.notify_if_drained();
         }
     }
 
@@ -62,39 +66,39 @@ impl Account {
     fn take(&self, bytes: usize) {
         self.unsent.set(self.unsent.get() - bytes);
         self.total.set(self.total.get() - bytes);
-        self.relieve();
+        self.notify_if_drained();
     }
 
-    fn relieve(&self) {
-        if let Some(relief) = &self.relief
-            && relief.wanted.get()
-            && self.unsent.get() <= relief.low.get()
+    fn notify_if_drained(&self) {
+        if let Some(notice) = &self.notice
+            && notice.wanted.get()
+            && self.unsent.get() <= notice.low_watermark.get()
         {
-            relief.wanted.set(false);
-            relief.list.borrow_mut().push(relief.slot);
+            notice.wanted.set(false);
+            notice.list.borrow_mut().push(notice.slot);
         }
     }
 }
 
-/// One frame as h2 sends it. Bytes count as unsent until h2 has copied or written them, or dropped the frame.
+/// The payload of a DATA frame. Its bytes count as unsent until h2 has copied, written or dropped them.
 pub(crate) struct Payload {
     head: Bytes,
     tail: Bytes,
-    account: Rc<Account>,
+    account: Rc<SendAccount>,
 }
 
 impl Payload {
-    pub(crate) fn new(frame: Frame, account: &Rc<Account>) -> Payload {
+    pub(crate) fn new(frame: Frame, account: &Rc<SendAccount>) -> Payload {
         let (head, tail) = frame.into_parts();
         Payload::of(head, tail, account)
     }
 
-    /// Bytes that are no gRPC message.
-    pub(crate) fn plain(bytes: Bytes, account: &Rc<Account>) -> Payload {
+    /// A payload of raw bytes.
+    pub(crate) fn plain(bytes: Bytes, account: &Rc<SendAccount>) -> Payload {
         Payload::of(bytes, Bytes::new(), account)
     }
 
-    fn of(head: Bytes, tail: Bytes, account: &Rc<Account>) -> Payload {
+    fn of(head: Bytes, tail: Bytes, account: &Rc<SendAccount>) -> Payload {
         account.add(head.len() + tail.len());
         Payload { head, tail, account: account.clone() }
     }
@@ -110,9 +114,9 @@ impl Buf for Payload {
     }
 
     fn advance(&mut self, count: usize) {
-        let of_head = count.min(self.head.len());
-        self.head.advance(of_head);
-        self.tail.advance(count - of_head);
+        let from_head = count.min(self.head.len());
+        self.head.advance(from_head);
+        self.tail.advance(count - from_head);
         self.account.take(count);
     }
 }
@@ -136,16 +140,16 @@ mod tests {
 
     #[test]
     fn accounts_follow_sending_and_dropping() {
-        let total = Rc::new(Unsent::new(Arc::default(), 0));
+        let total = Rc::new(UnsentBytes::new(Arc::default(), 0));
         let list = Rc::new(RefCell::new(Vec::new()));
-        let account = Account::of_stream(total.clone(), 7, list.clone());
-        account.set_low(4);
+        let account = SendAccount::for_stream(total.clone(), 7, list.clone());
+        account.set_low_watermark(4);
         let mut arena = BytesMut::new();
         let frame = |arena: &mut BytesMut| Frame::build(arena).finish_with(Bytes::from_static(b"12345"));
         let mut first = Payload::new(frame(&mut arena), &account);
         let second = Payload::new(frame(&mut arena), &account);
         assert_eq!((account.unsent(), total.get()), (20, 20));
-        account.want_relief();
+        account.notify_when_drained();
         let mut sent = Vec::new();
         while first.has_remaining() {
             let chunk = first.chunk().len().min(2);

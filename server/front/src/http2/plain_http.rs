@@ -1,4 +1,4 @@
-//! Plain pages over HTTP/2: whoever speaks it to the client port gets `/metrics` and `/health` as over HTTP/1.1.
+//! Plain HTTP requests over HTTP/2: the client port serves the same endpoints as over HTTP/1.1.
 
 use std::rc::Rc;
 use std::time::{Instant, SystemTime};
@@ -12,51 +12,50 @@ use http::{HeaderValue, Response, StatusCode};
 use tokio::time::timeout_at;
 
 use super::connection::Connection;
-use super::gateway::Foreign;
-use super::payload::{Account, Payload};
+use super::gateway::Http2Gateway;
+use super::payload::{Payload, SendAccount};
 use super::request::is_grpc;
-use crate::call::{Asking, EventLoop, Exchange, HttpRequest, HttpResponse, Method, http_date};
+use crate::call::{EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, http_date};
 use crate::net::Origin;
 
-/// Whether a request is for a page and not for an RPC.
-pub(super) fn is_page(parts: &Parts) -> bool {
+/// Whether a request is plain HTTP and not a gRPC call.
+pub(super) fn is_plain_http(parts: &Parts) -> bool {
     let claims_grpc = parts.headers.get(CONTENT_TYPE).is_some_and(|value| is_grpc(value.as_bytes()));
     !claims_grpc && Method::find(parts.uri.path().as_bytes()).is_none()
 }
 
 impl Connection {
-    /// Answers in a task of its own: pages are rare, and nothing else waits for them.
-    pub(super) fn open_page(&mut self, parts: Parts, body: RecvStream, respond: SendResponse<Payload>) {
+    /// Serves the request in a separate task. Such requests are rare, so the cost does not matter.
+    pub(super) fn open_plain_http(&mut self, parts: Parts, body: RecvStream, respond: SendResponse<Payload>) {
         let (event_loop, origin) = (self.event_loop.clone(), self.origin.clone());
-        let page = Page { event_loop, account: self.account.clone(), respond };
+        let plain = PlainRequest { event_loop, account: self.account.clone(), respond };
         let request = request(&parts, &self.origin);
-        self.policy.answered();
+        self.policy.response_sent();
         tokio::task::spawn_local(async move {
-            if let Err(error) = page.serve(origin, request, body).await {
+            if let Err(error) = plain.serve(origin, request, body).await {
                 tracing::debug!(%error, "HTTP/2 request ended");
             }
         });
     }
 }
 
-struct Page {
+struct PlainRequest {
     event_loop: Rc<EventLoop>,
-
-    account: Rc<Account>,
+    account: Rc<SendAccount>,
     respond: SendResponse<Payload>,
 }
 
-impl Page {
+impl PlainRequest {
     async fn serve(
         mut self,
         origin: Origin,
         mut request: HttpRequest,
         mut body: RecvStream,
     ) -> Result<(), h2::Error> {
-        let asking = Asking::new(self.event_loop.clone(), origin);
+        let context = HttpContext::new(self.event_loop.clone(), origin);
         if let Some(rpc) = self.event_loop.services.rpc(&request) {
-            let exchange = Exchange::open(&asking, rpc, &request);
-            return Foreign::new(exchange, body, self.respond, self.account).run().await;
+            let call = GatewayCall::open(&context, rpc, &request);
+            return Http2Gateway::new(call, body, self.respond, self.account).run().await;
         }
         let options = self.event_loop.options.clone();
         let deadline = Instant::now() + options.head_timeout;
@@ -74,32 +73,34 @@ impl Page {
         }
         request.body = collected.freeze();
         let head_only = request.method == "HEAD";
-        let answer = asking.ask(request).await;
-        self.send(answer, head_only)
+        let response = context.handle(request).await;
+        self.send(response, head_only)
     }
 
-    fn send(&mut self, answer: HttpResponse, head_only: bool) -> Result<(), h2::Error> {
-        let empty = head_only || answer.body.is_empty();
-        let mut stream = self.respond.send_response(head(&answer, Some(answer.body.len())), empty)?;
+    fn send(&mut self, response: HttpResponse, head_only: bool) -> Result<(), h2::Error> {
+        let empty = head_only || response.body.is_empty();
+        let mut stream =
+            self.respond.send_response(response_head(&response, Some(response.body.len())), empty)?;
         if !empty {
-            stream.send_data(Payload::plain(answer.body, &self.account), true)?;
+            stream.send_data(Payload::plain(response.body, &self.account), true)?;
         }
         Ok(())
     }
 }
 
-/// The head of an answer, of which it may not be known how long it gets.
-pub(super) fn head(answer: &HttpResponse, length: Option<usize>) -> Response<()> {
-    let mut response = Response::new(());
-    *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = response.headers_mut();
-    for (name, value) in &answer.headers {
+/// Builds the response head. `length` is `None` for a streamed body.
+pub(super) fn response_head(response: &HttpResponse, length: Option<usize>) -> Response<()> {
+    let mut response_head = Response::new(());
+    *response_head.status_mut() =
+        StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = response_head.headers_mut();
+    for (name, value) in &response.headers {
         if let (Ok(name), Ok(value)) = (name.parse::<http::HeaderName>(), HeaderValue::from_str(value)) {
             headers.insert(name, value);
         }
     }
-    if !answer.content_type.is_empty()
-        && let Ok(value) = HeaderValue::from_str(&answer.content_type)
+    if !response.content_type.is_empty()
+        && let Ok(value) = HeaderValue::from_str(&response.content_type)
     {
         headers.insert(CONTENT_TYPE, value);
     }
@@ -108,10 +109,10 @@ pub(super) fn head(answer: &HttpResponse, length: Option<usize>) -> Response<()>
     }
     let date = http_date(SystemTime::now());
     headers.insert(DATE, HeaderValue::try_from(date).expect("a date is printable ASCII"));
-    response
+    response_head
 }
 
-/// The request as services know it from HTTP/1.1.
+/// Converts the request head to the form that the services also get from HTTP/1.1.
 fn request(parts: &Parts, origin: &Origin) -> HttpRequest {
     let header = |(name, value): (&http::HeaderName, &HeaderValue)| {
         (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))

@@ -1,79 +1,78 @@
-//! How often clients may do what costs us more than them. Pings: grpc-go's enforcement policy with etcd's numbers.
+//! Rate limits for pings and stream resets. The ping policy is grpc-go's keepalive enforcement with etcd's settings.
 
 use std::time::{Duration, Instant};
 
-/// Tolerated before the client is sent away.
-const STRIKES: u32 = 2;
-/// Without calls in progress a client has no reason to ping more often than this.
-const WITHOUT_CALLS: Duration = Duration::from_secs(2 * 3600);
+/// More early pings than this close the connection.
+const MAX_STRIKES: u32 = 2;
+/// The minimum ping interval while no call is in flight.
+const MIN_IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 3600);
 
 #[derive(Debug)]
 pub(crate) struct PingPolicy {
     min_time: Duration,
     strikes: u32,
     last: Option<Instant>,
-    /// Something was answered since the last ping, which makes the next one free.
-    forgiven: bool,
-    /// Pings so far; each was acknowledged with a frame of its own.
+    /// A response was sent since the last ping, so the next ping clears the strikes.
+    reset_strikes: bool,
+    /// Pings received. Each caused one acknowledgment frame.
     pings: u64,
-    /// Bytes written besides acknowledgements when they last forgave.
-    answered_bytes: u64,
+    /// Bytes written, without ping acknowledgments, when they last counted as a response.
+    response_bytes: u64,
 }
 
-/// A PING frame.
+/// The size of a PING frame.
 const PING_BYTES: u64 = 17;
-/// Written bytes that can only be headers and data: settings and window updates are far smaller.
-const ANSWER_BYTES: u64 = 1024;
+/// This many written bytes must include headers or data, because settings and window updates are far smaller.
+const MIN_RESPONSE_BYTES: u64 = 1024;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Fine,
+    Allowed,
     TooMany,
 }
 
 impl PingPolicy {
     pub(crate) fn new(min_time: Duration) -> PingPolicy {
-        PingPolicy { min_time, strikes: 0, last: None, forgiven: false, pings: 0, answered_bytes: 0 }
+        PingPolicy { min_time, strikes: 0, last: None, reset_strikes: false, pings: 0, response_bytes: 0 }
     }
 
     /// Headers or data were sent.
-    pub(crate) fn answered(&mut self) {
-        self.forgiven = true;
+    pub(crate) fn response_sent(&mut self) {
+        self.reset_strikes = true;
     }
 
-    /// The connection has written so many bytes in all. A large answer is on its way long after it was handed to h2, and
-    /// a client that measures the bandwidth meanwhile pings with every window of it.
+    /// Records the total bytes written. A large response is still being sent long after it was passed to h2, and a
+    /// client that estimates bandwidth pings once per window meanwhile.
     pub(crate) fn wrote(&mut self, total: u64) {
-        let answered = total.saturating_sub(self.pings * PING_BYTES);
-        if answered >= self.answered_bytes + ANSWER_BYTES {
-            self.answered_bytes = answered;
-            self.answered();
+        let response_sent = total.saturating_sub(self.pings * PING_BYTES);
+        if response_sent >= self.response_bytes + MIN_RESPONSE_BYTES {
+            self.response_bytes = response_sent;
+            self.response_sent();
         }
     }
 
-    /// A ping came; `active` tells whether calls are in progress.
+    /// Records a ping. `active` is whether calls are in flight.
     pub(crate) fn ping(&mut self, now: Instant, active: bool) -> Verdict {
         self.pings += 1;
         let last = self.last.replace(now);
-        if std::mem::take(&mut self.forgiven) {
+        if std::mem::take(&mut self.reset_strikes) {
             self.strikes = 0;
-            return Verdict::Fine;
+            return Verdict::Allowed;
         }
-        let apart = if active { self.min_time } else { WITHOUT_CALLS };
-        if last.is_some_and(|last| now < last + apart) {
+        let interval = if active { self.min_time } else { MIN_IDLE_PING_INTERVAL };
+        if last.is_some_and(|last| now < last + interval) {
             self.strikes += 1;
         }
-        if self.strikes > STRIKES { Verdict::TooMany } else { Verdict::Fine }
+        if self.strikes > MAX_STRIKES { Verdict::TooMany } else { Verdict::Allowed }
     }
 }
 
-/// Streams that h2 may reset in a minute: those whose head it does not take, frames on streams that are long over, and whatever
-/// else is wrong with a stream but not with the connection.
-const RESETS_A_MINUTE: u32 = 1 << 16;
+/// h2 resets a stream for malformed headers, for frames on a long-closed stream, and for any other stream error.
+const MAX_RESETS_PER_MINUTE: u32 = 1 << 16;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Bounds the streams that a client has us reset. h2 has a bound of its own, over the whole life of a connection, which may
-/// be months.
+/// Limits the rate of stream resets that a client causes. h2's own limit covers the connection's lifetime, which may be
+/// months.
 #[derive(Debug)]
 pub(crate) struct ResetPolicy {
     since: Instant,
@@ -85,13 +84,13 @@ impl ResetPolicy {
         ResetPolicy { since: now, resets: 0 }
     }
 
-    /// So many streams were reset.
+    /// Records `count` resets.
     pub(crate) fn reset(&mut self, count: u32, now: Instant) -> Verdict {
         if now >= self.since + MINUTE {
             *self = ResetPolicy::new(now);
         }
         self.resets = self.resets.saturating_add(count);
-        if self.resets > RESETS_A_MINUTE { Verdict::TooMany } else { Verdict::Fine }
+        if self.resets > MAX_RESETS_PER_MINUTE { Verdict::TooMany } else { Verdict::Allowed }
     }
 }
 
@@ -100,13 +99,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_answer_forgives_while_it_is_on_its_way_and_acknowledgements_do_not() {
+    fn response_bytes_reset_strikes_but_ping_acks_do_not() {
         let (mut policy, now) = (PingPolicy::new(Duration::from_secs(5)), Instant::now());
         let mut written = 0;
         for _ in 0..100 {
             written += 16 * 1024 + PING_BYTES;
             policy.wrote(written);
-            assert_eq!(policy.ping(now, true), Verdict::Fine);
+            assert_eq!(policy.ping(now, true), Verdict::Allowed);
         }
         let mut verdicts = (0..300).map(|_| {
             written += PING_BYTES;
@@ -117,23 +116,23 @@ mod tests {
     }
 
     #[test]
-    fn resets_are_bounded_by_the_minute_and_not_in_all() {
+    fn resets_are_limited_per_minute() {
         let mut now = Instant::now();
         let mut policy = ResetPolicy::new(now);
         for _ in 0..100 {
-            assert_eq!(policy.reset(RESETS_A_MINUTE, now), Verdict::Fine);
+            assert_eq!(policy.reset(MAX_RESETS_PER_MINUTE, now), Verdict::Allowed);
             now += MINUTE;
         }
-        assert_eq!(policy.reset(RESETS_A_MINUTE, now), Verdict::Fine);
+        assert_eq!(policy.reset(MAX_RESETS_PER_MINUTE, now), Verdict::Allowed);
         assert_eq!(policy.reset(1, now + MINUTE / 2), Verdict::TooMany);
     }
 
     #[test]
     fn strikes_as_in_grpc_go() {
         let second = Duration::from_secs(1);
-        // (seconds since the ping before, calls in progress, answered in between) -> still welcome
+        // (seconds since the previous ping, calls in flight, response in between, ping allowed)
         let cases: [&[(u64, bool, bool, bool)]; 4] = [
-            // With calls in progress every 5 s is fine.
+            // With calls in flight, a ping every 5 s is allowed.
             &[(0, true, false, true), (5, true, false, true), (5, true, false, true), (5, true, false, true)],
             // More often: the fourth ping is the third strike.
             &[
@@ -142,9 +141,9 @@ mod tests {
                 (4, true, false, true),
                 (4, true, false, false),
             ],
-            // An answer in between forgives all.
+            // A response in between clears the strikes.
             &[(0, true, false, true), (1, true, false, true), (1, true, false, true), (1, true, true, true)],
-            // Without calls 5 s is too often.
+            // Without calls, a ping every 9 s is too frequent.
             &[
                 (0, false, false, true),
                 (9, false, false, true),
@@ -155,12 +154,12 @@ mod tests {
         for (number, pings) in cases.iter().enumerate() {
             let mut policy = PingPolicy::new(5 * second);
             let mut now = Instant::now();
-            for &(apart, active, answered, welcome) in *pings {
-                now += u32::try_from(apart).expect("small") * second;
-                if answered {
-                    policy.answered();
+            for &(interval, active, response_sent, allowed) in *pings {
+                now += u32::try_from(interval).expect("small") * second;
+                if response_sent {
+                    policy.response_sent();
                 }
-                assert_eq!(policy.ping(now, active) == Verdict::Fine, welcome, "case {number}");
+                assert_eq!(policy.ping(now, active) == Verdict::Allowed, allowed, "case {number}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The head of a call: what grpc-go's server checks before a handler runs, in its order and with its texts.
+//! Validates request headers as grpc-go's server does, in the same order and with the same messages.
 
 use std::time::Instant;
 
@@ -7,48 +7,47 @@ use http::{HeaderName, HeaderValue, Method as HttpMethod};
 use text::quote;
 
 use super::gzip::Encoding;
-use crate::call::{Code, DEADLINE, Metadata, Method, Services, Status, timeout};
+use crate::call::{Code, DEADLINE_EXPIRED, Metadata, Method, Services, Status, timeout};
 
-/// A call that may go on.
+/// The validated headers of a call.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) method: Method,
     pub(crate) metadata: Metadata,
-    /// Of the request's messages. Answers are not compressed.
+    /// The encoding of request messages. Responses are not compressed.
     pub(crate) encoding: Encoding,
     /// For the response; `None` is plain `application/grpc`.
     pub(crate) content_type: Option<HeaderValue>,
 }
 
-/// A call that ends before it began: trailers only, with this HTTP status.
+/// A call that is rejected before dispatch, with a trailers-only response and this HTTP status.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct Rejection {
     pub(crate) http: u16,
     pub(crate) status: Status,
 }
 
-impl Refusal {
-    fn new(http: u16, code: Code, message: String) -> Refusal {
-        Refusal { http, status: Status::new(code, message) }
+impl Rejection {
+    fn new(http: u16, code: Code, message: String) -> Rejection {
+        Rejection { http, status: Status::new(code, message) }
     }
 }
 
-impl From<Status> for Refusal {
-    fn from(status: Status) -> Refusal {
-        Refusal { http: 200, status }
+impl From<Status> for Rejection {
+    fn from(status: Status) -> Rejection {
+        Rejection { http: 200, status }
     }
 }
 
-/// Checks the head of a request.
 pub(crate) fn parse(
     parts: &Parts,
     services: &dyn Services,
     listener: u16,
     now: Instant,
-) -> Result<Head, Refusal> {
+) -> Result<Head, Rejection> {
     let mut metadata = Metadata::default();
     let mut grpc = None;
-    let mut foreign: Option<&HeaderValue> = None;
+    let mut other_type: Option<&HeaderValue> = None;
     let mut malformed = None;
     let mut encoding: &[u8] = b"";
     let mut hosts = 0;
@@ -57,9 +56,9 @@ pub(crate) fn parse(
         match name.as_str() {
             "content-type" => match subtype(bytes) {
                 Some(subtype) => grpc = Some(subtype),
-                None => foreign = Some(value),
+                None => other_type = Some(value),
             },
-            "grpc-timeout" => match timeout::of_grpc(bytes) {
+            "grpc-timeout" => match timeout::parse_grpc(bytes) {
                 Ok(limit) => metadata.deadline = Some(now + limit),
                 Err(why) => malformed = Some(format!("malformed grpc-timeout: {why}")),
             },
@@ -87,25 +86,25 @@ pub(crate) fn parse(
             "num values of :authority: {}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec",
             usize::from(parts.uri.authority().is_some()),
         );
-        return Err(Refusal::new(400, Code::Internal, text));
+        return Err(Rejection::new(400, Code::Internal, text));
     }
     let Some(subtype) = grpc else {
-        let shown = quote(foreign.map_or(&[], |value| value.as_bytes()));
-        let text = format!("invalid gRPC request content-type {shown}");
-        return Err(Refusal::new(415, Code::InvalidArgument, text));
+        let quoted = quote(other_type.map_or(&[], |value| value.as_bytes()));
+        let text = format!("invalid gRPC request content-type {quoted}");
+        return Err(Rejection::new(415, Code::InvalidArgument, text));
     };
     if let Some(text) = malformed {
-        return Err(Refusal::new(400, Code::Internal, text));
+        return Err(Rejection::new(400, Code::Internal, text));
     }
     if parts.method != HttpMethod::POST {
-        let shown = quote(parts.method.as_str().as_bytes());
-        let text = format!("Received a HEADERS frame with :method {shown} which should be POST");
-        return Err(Refusal::new(405, Code::Internal, text));
+        let quoted = quote(parts.method.as_str().as_bytes());
+        let text = format!("Received a HEADERS frame with :method {quoted} which should be POST");
+        return Err(Rejection::new(405, Code::Internal, text));
     }
     if metadata.deadline.is_some_and(|deadline| deadline <= now) {
-        return Err(DEADLINE.into());
+        return Err(DEADLINE_EXPIRED.into());
     }
-    // With the query, if any: grpc-go knows no queries, so that they are part of the name.
+    // grpc-go treats a query as part of the method name.
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
     let method = find(path, services, listener)?;
     let Some(encoding) = Encoding::find(encoding) else {
@@ -115,8 +114,8 @@ pub(crate) fn parse(
     Ok(Head { method, metadata, encoding, content_type: response_type(subtype) })
 }
 
-/// The method of a path, or how grpc-go says that there is none. Only the exact path is looked up, so that whoever
-/// compares paths elsewhere sees what is served.
+/// Returns the method of a path, or grpc-go's error. Only the exact path matches, so that a path filter in front of the
+/// server cannot be bypassed.
 fn find(path: &str, services: &dyn Services, listener: u16) -> Result<Method, Status> {
     if let Some(method) = Method::find(path.as_bytes())
         && services.serves(method, listener)
@@ -133,9 +132,9 @@ fn find(path: &str, services: &dyn Services, listener: u16) -> Result<Method, St
     })
 }
 
-fn keep_first(place: &mut Option<HeaderValue>, value: &HeaderValue) {
-    if place.is_none() {
-        *place = Some(value.clone());
+fn keep_first(field: &mut Option<HeaderValue>, value: &HeaderValue) {
+    if field.is_none() {
+        *field = Some(value.clone());
     }
 }
 
@@ -148,7 +147,7 @@ pub(super) fn is_grpc(content_type: &[u8]) -> bool {
     subtype(content_type).is_some()
 }
 
-/// What follows `application/grpc`, without its `+` or `;`.
+/// The text after `application/grpc`, without its `+` or `;`.
 fn subtype(content_type: &[u8]) -> Option<&[u8]> {
     match content_type.strip_prefix(b"application/grpc")? {
         [] => Some(&[]),
@@ -164,7 +163,7 @@ fn response_type(subtype: &[u8]) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&[b"application/grpc+", subtype].concat()).ok()
 }
 
-/// The first byte at which Go's decoder gives up: padded base64 when the length allows it, else unpadded.
+/// The offset at which Go's base64 decoder fails. It expects padding only if the length is a multiple of four.
 fn bad_base64(value: &[u8]) -> Option<usize> {
     let padding = match value {
         _ if !value.len().is_multiple_of(4) => 0,

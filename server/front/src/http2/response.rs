@@ -7,7 +7,7 @@ use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 
-use super::payload::{Account, Payload};
+use super::payload::{Payload, SendAccount};
 use crate::call::{Code, Frame, Status};
 use std::rc::Rc;
 
@@ -15,24 +15,24 @@ const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// Header blocks that most answers share, made once per connection and copied.
-pub(crate) struct Blocks {
+/// The header blocks of successful responses, built once per connection and cloned.
+pub(crate) struct ResponseHeaders {
     headers: HeaderMap,
     ok_trailers: HeaderMap,
 }
 
-impl Default for Blocks {
-    fn default() -> Blocks {
+impl Default for ResponseHeaders {
+    fn default() -> ResponseHeaders {
         let mut headers = HeaderMap::with_capacity(1);
         headers.insert(CONTENT_TYPE, GRPC);
         let mut ok_trailers = HeaderMap::with_capacity(1);
         ok_trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-        Blocks { headers, ok_trailers }
+        ResponseHeaders { headers, ok_trailers }
     }
 }
 
-impl Blocks {
-    /// Opens a response that goes on with messages.
+impl ResponseHeaders {
+    /// Sends the headers of a response that has messages.
     pub(crate) fn begin(
         &self,
         respond: &mut SendResponse<Payload>,
@@ -46,20 +46,20 @@ impl Blocks {
         respond.send_response(response, false)
     }
 
-    /// A whole unary answer.
-    pub(crate) fn answer(
+    /// Sends a complete unary response.
+    pub(crate) fn send_unary(
         &self,
         respond: &mut SendResponse<Payload>,
         content_type: Option<&HeaderValue>,
         frame: Frame,
-        account: &Rc<Account>,
+        account: &Rc<SendAccount>,
     ) -> Result<(), h2::Error> {
         let mut stream = self.begin(respond, content_type)?;
         stream.send_data(Payload::new(frame, account), false)?;
         stream.send_trailers(self.ok_trailers.clone())
     }
 
-    /// The end of a response that had messages.
+    /// Sends the trailers of a response that had messages.
     pub(crate) fn end(&self, stream: &mut SendStream<Payload>, status: &Status) -> Result<(), h2::Error> {
         if *status == Status::OK {
             return stream.send_trailers(self.ok_trailers.clone());
@@ -69,8 +69,8 @@ impl Blocks {
         stream.send_trailers(trailers)
     }
 
-    /// A response without messages: headers and trailers in one frame.
-    pub(crate) fn refuse(
+    /// Sends a trailers-only response.
+    pub(crate) fn reject(
         &self,
         respond: &mut SendResponse<Payload>,
         content_type: Option<&HeaderValue>,
@@ -94,7 +94,7 @@ fn put_status(headers: &mut HeaderMap, status: &Status) {
     }
 }
 
-/// Percent-encodes what is not printable ASCII, and `%`.
+/// Percent-encodes `%` and all bytes that are not printable ASCII.
 fn message_value(message: &str) -> HeaderValue {
     let plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'%';
     if message.bytes().all(plain) {

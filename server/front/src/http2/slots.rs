@@ -1,4 +1,4 @@
-//! The calls of one connection that are not answered in the turn they came in.
+//! The table of a connection's calls that do not complete inline.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -12,16 +12,14 @@ use super::deframe::Deframer;
 use super::payload::Payload;
 use super::request::Head;
 use super::streaming::StreamCall;
-use crate::call::{Begun, ConnectionWaker, Expiry, SlotWaker};
+use crate::call::{ActiveCall, ConnectionWaker, Expiry, SlotWaker};
 
-/// What occupies a slot.
 pub(crate) enum State {
     Vacant,
-    /// A unary call whose request is not there yet.
+    /// A unary call that waits for its request message.
     Reading(Box<Reading>),
-    /// A unary call whose answer is not there yet.
+    /// A unary call that waits for its completion.
     Pending(Pending),
-    /// A streaming call.
     Stream(Box<StreamCall>),
 }
 
@@ -33,14 +31,14 @@ pub(crate) struct Reading {
 }
 
 pub(crate) struct Pending {
-    pub(crate) begun: Begun,
+    pub(crate) active: ActiveCall,
     pub(crate) content_type: Option<HeaderValue>,
     pub(crate) respond: SendResponse<Payload>,
     pub(crate) expiry: Expiry,
 }
 
 impl State {
-    /// When the slot wants to be looked at though nothing happened.
+    /// The call's next timeout.
     pub(crate) fn due(&self) -> Option<Instant> {
         match self {
             State::Vacant => None,
@@ -54,7 +52,7 @@ impl State {
 pub(crate) struct Slot {
     generation: u32,
     state: State,
-    news: Arc<SlotWaker>,
+    slot_waker: Arc<SlotWaker>,
     waker: Waker,
 }
 
@@ -65,7 +63,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// The slot that the next `place` without one will take.
+    /// The index that the next `occupy` returns.
     pub(crate) fn next(&self) -> u32 {
         self.vacant.last().copied().unwrap_or(self.slots.len() as u32)
     }
@@ -81,15 +79,15 @@ impl Slots {
             }
             None => {
                 let index = self.slots.len() as u32;
-                let news = SlotWaker::new(index, connection.clone());
-                let waker = Waker::from(news.clone());
-                self.slots.push(Slot { generation, state, news, waker });
+                let slot_waker = SlotWaker::new(index, connection.clone());
+                let waker = Waker::from(slot_waker.clone());
+                self.slots.push(Slot { generation, state, slot_waker, waker });
                 index
             }
         }
     }
 
-    /// Puts back, possibly in another state and under a new generation, what `take` took.
+    /// Puts a state back after `take`. State and generation may have changed.
     pub(crate) fn restore(&mut self, index: u32, generation: u32, state: State) {
         let slot = &mut self.slots[index as usize];
         debug_assert!(matches!(slot.state, State::Vacant));
@@ -102,7 +100,7 @@ impl Slots {
         (slot.generation, std::mem::replace(&mut slot.state, State::Vacant))
     }
 
-    /// The slot is free for another call.
+    /// Frees the slot for another call.
     pub(crate) fn release(&mut self, index: u32) {
         debug_assert!(matches!(self.slots[index as usize].state, State::Vacant));
         self.vacant.push(index);
@@ -118,21 +116,21 @@ impl Slots {
         self.slots.get(index as usize).map_or(&State::Vacant, |slot| &slot.state)
     }
 
-    /// The waker for h2; notices from now on count as news.
+    /// Rearms the slot's waker and returns it for h2.
     pub(crate) fn waker(&self, index: u32) -> Waker {
         let slot = &self.slots[index as usize];
-        slot.news.rearm();
+        slot.slot_waker.rearm();
         slot.waker.clone()
     }
 
-    /// Nobody asked for this news.
-    pub(crate) fn quiet(&self, index: u32) {
+    /// Rearms the slot's waker, so that its next wake queues the slot again.
+    pub(crate) fn rearm(&self, index: u32) {
         if let Some(slot) = self.slots.get(index as usize) {
-            slot.news.rearm();
+            slot.slot_waker.rearm();
         }
     }
 
-    /// Calls in progress.
+    /// The number of calls in flight.
     pub(crate) fn occupied(&self) -> usize {
         self.slots.len() - self.vacant.len()
     }

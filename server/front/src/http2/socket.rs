@@ -1,8 +1,7 @@
-//! The bytes of a connection: h2 reads and writes through these.
+//! The socket as h2 sees it.
 //!
-//! What h2 writes is only collected. The connection sends it once at the end of its turn, so that all answers of a
-//! turn leave in one system call. `is_write_vectored` is false, which makes h2 copy small payloads next to their
-//! frame headers instead of handing over a list of pieces.
+//! h2's writes are only buffered. The connection flushes at the end of each iteration, so that all its responses leave
+//! in one system call. `is_write_vectored` is false, which makes h2 copy small payloads next to their frame headers.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -16,102 +15,98 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::inspect::{Inspector, Resets};
 use crate::net::NetStream;
 
-/// With more than this collected, h2 has to wait until the socket takes some.
-const COLLECT: usize = 256 << 10;
-/// An idle connection keeps no larger buffer than this.
-const KEEP: usize = 32 << 10;
+/// With this much buffered, h2's writes wait for the socket.
+const MAX_BUFFERED_BYTES: usize = 256 << 10;
+/// A larger buffer is freed after a flush.
+const MAX_IDLE_BUFFER_BYTES: usize = 32 << 10;
 
-/// What h2 may read before the streams are looked at. It holds the frames it reads one by one and ends the connection over
-/// too many small ones, so that it must not be given everything that a busy client has sent: of the smallest frames, ten
-/// bytes on the wire, this is less than half of what it forgives.
-const INPUT: usize = 128 << 10;
+/// Bytes that h2 may read before the streams consume them. h2 queues each frame separately and closes the connection if
+/// too many small ones pile up. With the smallest frames (ten bytes) this budget is less than half of h2's limit.
+const READ_BUDGET: usize = 128 << 10;
 
 /// Shared by h2's half and the connection.
 pub(crate) struct Socket {
-    wire: RefCell<NetStream>,
-    sending: RefCell<Sending>,
+    stream: RefCell<NetStream>,
+    send_buffer: RefCell<SendBuffer>,
     inspector: RefCell<Inspector>,
-    /// What h2 may still read.
-    input: Cell<usize>,
+    /// Bytes that h2 may still read.
+    read_budget: Cell<usize>,
 }
 
 #[derive(Default)]
-struct Sending {
+struct SendBuffer {
     out: BytesMut,
-    /// Bytes h2 has written since the beginning.
+    /// Total bytes that h2 has written.
     written: u64,
-    /// Bytes the client's side has taken of them.
-    taken: u64,
+    /// Total bytes that the socket has accepted.
+    flushed: u64,
     resets: Resets,
 }
 
 impl Socket {
-    /// Both halves. `first` was read from the wire already.
-    pub(crate) fn open(wire: NetStream, first: BytesMut) -> (Rc<Socket>, H2Half) {
+    /// Returns the connection's handle and h2's. `first` holds the bytes already read from `stream`.
+    pub(crate) fn open(stream: NetStream, first: BytesMut) -> (Rc<Socket>, H2Half) {
         let socket = Rc::new(Socket {
-            wire: RefCell::new(wire),
-            sending: RefCell::default(),
+            stream: RefCell::new(stream),
+            send_buffer: RefCell::default(),
             inspector: RefCell::default(),
-            input: Cell::new(INPUT),
+            read_budget: Cell::new(READ_BUDGET),
         });
         (socket.clone(), H2Half { first, socket })
     }
 
-    /// Sends what was collected. `Pending` when the socket takes no more now.
+    /// Flushes the buffer. `Pending` while the socket is full.
     pub(crate) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.sending.borrow_mut().poll_drain(&mut self.wire.borrow_mut(), cx)
+        self.send_buffer.borrow_mut().poll_drain(&mut self.stream.borrow_mut(), cx)
     }
 
-    /// Tells the client that nothing more comes.
+    /// Closes the sending side.
     pub(crate) fn poll_shutdown(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.wire.borrow_mut()).poll_shutdown(cx)
+        Pin::new(&mut *self.stream.borrow_mut()).poll_shutdown(cx)
     }
 
-    /// What was read has been taken from h2: it may go on reading.
-    pub(crate) fn allow_input(&self) {
-        self.input.set(INPUT);
+    /// Lets h2 read again, after the streams have consumed its frames.
+    pub(crate) fn reset_read_budget(&self) {
+        self.read_budget.set(READ_BUDGET);
     }
 
-    /// Puts a finished frame behind what h2 has written. Only between h2's frames.
+    /// Appends an encoded frame. The buffer must end at a frame boundary.
     pub(crate) fn append(&self, frame: &[u8]) {
-        self.sending.borrow_mut().out.extend_from_slice(frame);
+        self.send_buffer.borrow_mut().out.extend_from_slice(frame);
     }
 
-    /// Bytes h2 has written since the beginning.
     pub(crate) fn written(&self) -> u64 {
-        self.sending.borrow().written
+        self.send_buffer.borrow().written
     }
 
-    /// Bytes that the socket has taken since the beginning.
-    pub(crate) fn taken(&self) -> u64 {
-        self.sending.borrow().taken
+    pub(crate) fn flushed(&self) -> u64 {
+        self.send_buffer.borrow().flushed
     }
 
     /// Streams that h2 has reset since the last call.
     pub(crate) fn take_resets(&self) -> u32 {
-        self.sending.borrow_mut().resets.take()
+        self.send_buffer.borrow_mut().resets.take()
     }
 
-    /// What came in since the last look.
-    pub(crate) fn inspect<R>(&self, look: impl FnOnce(&mut Inspector) -> R) -> R {
-        look(&mut self.inspector.borrow_mut())
+    pub(crate) fn inspect<R>(&self, inspect: impl FnOnce(&mut Inspector) -> R) -> R {
+        inspect(&mut self.inspector.borrow_mut())
     }
 }
 
-impl Sending {
-    fn poll_drain(&mut self, wire: &mut NetStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+impl SendBuffer {
+    fn poll_drain(&mut self, stream: &mut NetStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
-            let sent = ready!(Pin::new(&mut *wire).poll_write(cx, &self.out))?;
+            let sent = ready!(Pin::new(&mut *stream).poll_write(cx, &self.out))?;
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.out.advance(sent);
-            self.taken += sent as u64;
+            self.flushed += sent as u64;
         }
-        if self.out.capacity() > KEEP {
+        if self.out.capacity() > MAX_IDLE_BUFFER_BYTES {
             self.out = BytesMut::new();
         }
-        Pin::new(wire).poll_flush(cx)
+        Pin::new(stream).poll_flush(cx)
     }
 }
 
@@ -125,13 +120,13 @@ impl AsyncRead for H2Half {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = into.filled().len();
-        if this.socket.input.get() == 0 {
-            // There may be more: the connection has another turn.
+        if this.socket.read_budget.get() == 0 {
+            // More input may be available, so request another iteration.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         if this.first.is_empty() {
-            ready!(Pin::new(&mut *this.socket.wire.borrow_mut()).poll_read(cx, into))?;
+            ready!(Pin::new(&mut *this.socket.stream.borrow_mut()).poll_read(cx, into))?;
         } else {
             let count = into.remaining().min(this.first.len());
             into.put_slice(&this.first[..count]);
@@ -141,7 +136,7 @@ impl AsyncRead for H2Half {
             }
         }
         let read = &into.filled()[before..];
-        this.socket.input.set(this.socket.input.get().saturating_sub(read.len()));
+        this.socket.read_budget.set(this.socket.read_budget.get().saturating_sub(read.len()));
         this.socket.inspector.borrow_mut().push(read);
         Poll::Ready(Ok(()))
     }
@@ -149,13 +144,13 @@ impl AsyncRead for H2Half {
 
 impl AsyncWrite for H2Half {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut sending = self.socket.sending.borrow_mut();
-        if sending.out.len() >= COLLECT {
-            ready!(sending.poll_drain(&mut self.socket.wire.borrow_mut(), cx))?;
+        let mut send_buffer = self.socket.send_buffer.borrow_mut();
+        if send_buffer.out.len() >= MAX_BUFFERED_BYTES {
+            ready!(send_buffer.poll_drain(&mut self.socket.stream.borrow_mut(), cx))?;
         }
-        sending.out.extend_from_slice(bytes);
-        sending.written += bytes.len() as u64;
-        sending.resets.push(bytes);
+        send_buffer.out.extend_from_slice(bytes);
+        send_buffer.written += bytes.len() as u64;
+        send_buffer.resets.push(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 

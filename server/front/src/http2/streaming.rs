@@ -1,4 +1,4 @@
-//! Streaming calls: messages in as the client sends them, messages out as it takes them.
+//! Streaming calls over HTTP/2, with flow control in both directions.
 
 use std::rc::Rc;
 
@@ -12,12 +12,13 @@ use http::HeaderValue;
 
 use super::connection::Connection;
 use super::deframe::Deframer;
-use super::payload::{Account, Payload};
+use super::payload::{Payload, SendAccount};
 use super::request::Head;
 use super::slots::State;
 use super::unary::NO_MESSAGE;
 use crate::call::{
-    Begun, CallId, Code, Dispatch, GONE, Kind, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
+    ActiveCall, CLIENT_CANCELED, CallId, Code, Dispatch, Kind, STOPPED, Status, StreamEvent, StreamHandler,
+    StreamState,
 };
 
 const NO_REQUEST: Status = Status::fixed(
@@ -28,44 +29,42 @@ const MANY_REQUESTS: Status = Status::fixed(
     Code::Internal,
     "cardinality violation: received multiple request messages for non-client-streaming RPC",
 );
-const CUT_SHORT: Status = Status::fixed(Code::Internal, "unexpected EOF");
+const UNEXPECTED_EOF: Status = Status::fixed(Code::Internal, "unexpected EOF");
 
-/// Messages up to this size share a DATA frame with those that go out at the same time.
-const SMALL: usize = 1 << 10;
-/// Size of such a frame.
-const JOINED: usize = 16 << 10;
+/// Messages up to this size that are sent together share a DATA frame.
+const MAX_COALESCED_MESSAGE_BYTES: usize = 1 << 10;
+/// The target size of a shared DATA frame.
+const COALESCED_FRAME_BYTES: usize = 16 << 10;
 
 pub(crate) struct StreamCall {
-    begun: Begun,
+    active: ActiveCall,
     content_type: Option<HeaderValue>,
-    answer: Answer,
-    /// Gone once the client has said that no more follows.
+    response_state: ResponseState,
+    /// `None` after END_STREAM.
     body: Option<RecvStream>,
-    /// The client has said so, and the handler has not heard it yet.
+    /// END_STREAM has arrived, and the handler has not been notified yet.
     half_closed: bool,
     deframer: Deframer,
-    /// Bytes for which the client gets no credit before their messages are taken.
-    owed: usize,
-    /// A method with one request has had it.
-    satisfied: bool,
+    /// Received bytes whose flow-control window is released only after their messages are handled.
+    unreleased_bytes: usize,
+    /// The single request of a method without client streaming has arrived.
+    has_request: bool,
     handler: StreamHandler,
     state: StreamState,
-    account: Rc<Account>,
-
+    account: Rc<SendAccount>,
     deadline: Option<Instant>,
 }
 
 /// The response headers go out with the first message.
-enum Answer {
+enum ResponseState {
     Unopened(SendResponse<Payload>),
     Open(SendStream<Payload>),
 }
 
-/// Whether the call goes on.
 #[derive(PartialEq, Eq)]
-enum Going {
-    On,
-    Over,
+enum StreamStatus {
+    Open,
+    Closed,
 }
 
 impl StreamCall {
@@ -76,21 +75,21 @@ impl StreamCall {
         }
     }
 
-    pub(crate) fn begun(&self) -> &Begun {
-        &self.begun
+    pub(crate) fn active(&self) -> &ActiveCall {
+        &self.active
     }
 
     fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let reset = match &mut self.answer {
-            Answer::Unopened(respond) => respond.poll_reset(cx),
-            Answer::Open(send) => send.poll_reset(cx),
+        let reset = match &mut self.response_state {
+            ResponseState::Unopened(respond) => respond.poll_reset(cx),
+            ResponseState::Open(send) => send.poll_reset(cx),
         };
         reset.map(drop)
     }
 
-    /// Between calls into the handler what it sent is on the account, but for less than `JOINED` bytes.
+    /// Ignores the outbox, which holds less than `COALESCED_FRAME_BYTES` between calls of the handler.
     fn is_full(&self) -> bool {
-        self.account.unsent() >= self.state.bound
+        self.account.unsent() >= self.state.buffer_limit
     }
 }
 
@@ -98,9 +97,9 @@ impl Connection {
     pub(crate) fn open_stream(&mut self, head: Head, body: RecvStream, mut respond: SendResponse<Payload>) {
         let event_loop = self.event_loop.clone();
         if event_loop.is_stopping_for(head.method) {
-            return self.turn_away(body, &mut respond, head.content_type.as_ref(), 200, &STOPPED);
+            return self.reject_and_drain(body, &mut respond, head.content_type.as_ref(), 200, &STOPPED);
         }
-        let begun = Begun::start(&event_loop, head.method, self.now, head.metadata.span.clone());
+        let active = ActiveCall::start(&event_loop, head.method, self.now, head.metadata.span.clone());
         let index = self.slots.next();
         let generation = event_loop.next_generation();
         let id = CallId { loop_id: event_loop.id, connection: self.mailbox.index, slot: index, generation };
@@ -109,49 +108,49 @@ impl Connection {
         let handler = match dispatch.open_stream() {
             Ok(handler) => handler,
             Err(status) => {
-                begun.end(&event_loop, &status);
-                return self.turn_away(body, &mut respond, head.content_type.as_ref(), 200, &status);
+                active.end(&event_loop, &status);
+                return self.reject_and_drain(body, &mut respond, head.content_type.as_ref(), 200, &status);
             }
         };
         let call = StreamCall {
-            begun,
+            active,
             content_type: head.content_type,
-            answer: Answer::Unopened(respond),
+            response_state: ResponseState::Unopened(respond),
             body: Some(body),
             half_closed: false,
             deframer: Deframer::new(head.encoding),
-            owed: 0,
-            satisfied: false,
+            unreleased_bytes: 0,
+            has_request: false,
             handler,
-            state: StreamState { bound: event_loop.options.stream_buffer, ..StreamState::default() },
-            account: Account::of_stream(self.unsent.clone(), index, self.relieved.clone()),
+            state: StreamState { buffer_limit: event_loop.options.stream_buffer, ..StreamState::default() },
+            account: SendAccount::for_stream(self.unsent.clone(), index, self.drained_streams.clone()),
             deadline: head.metadata.deadline,
         };
         let taken = self.slots.occupy(generation, State::Stream(Box::new(call)), &self.waker);
         debug_assert_eq!(taken, index);
-        self.pump(index);
+        self.poll_stream(index);
     }
 
-    /// The client sent or took something, or left.
-    pub(crate) fn pump(&mut self, index: u32) {
+    /// Handles activity of the client: new data, a window update or a reset.
+    pub(crate) fn poll_stream(&mut self, index: u32) {
         self.with_stream(index, |connection, call, cx| {
             if call.poll_reset(cx).is_ready() {
-                return connection.leave(call);
+                return connection.cancel(call);
             }
             if call.state.is_drained(call.account.unsent()) {
-                connection.enter(call, StreamEvent::Drained);
-                if connection.emit(call) == Going::Over {
-                    return Going::Over;
+                connection.run_handler(call, StreamEvent::Drained);
+                if connection.emit(call) == StreamStatus::Closed {
+                    return StreamStatus::Closed;
                 }
             }
             match connection.receive(call, cx) {
-                Going::On => connection.emit(call),
-                Going::Over => Going::Over,
+                StreamStatus::Open => connection.emit(call),
+                StreamStatus::Closed => StreamStatus::Closed,
             }
         });
     }
 
-    /// Somebody called the stream's waker.
+    /// Handles a call of the stream's `StreamWaker`.
     pub(crate) fn wake_stream(&mut self, id: CallId) {
         if self.slots.find(id.slot, id.generation).is_some() {
             self.notify_stream(id.slot, StreamEvent::Woken);
@@ -161,34 +160,34 @@ impl Connection {
     /// Runs the stream's handler for an event that does not come from the client.
     pub(crate) fn notify_stream(&mut self, index: u32, event: StreamEvent) {
         self.with_stream(index, |connection, call, _| {
-            connection.enter(call, event);
+            connection.run_handler(call, event);
             connection.emit(call)
         });
     }
 
-    /// A time that the stream or its client set has come.
+    /// Handles the stream's timer or the client's deadline.
     pub(crate) fn stream_due(&mut self, index: u32) {
         let now = self.now;
         self.with_stream(index, |connection, call, _| {
             if call.deadline.is_some_and(|deadline| deadline <= now) {
                 call.state.expire();
             } else if call.state.wake_at.is_some_and(|at| at <= now) {
-                connection.enter(call, StreamEvent::TimerExpired);
+                connection.run_handler(call, StreamEvent::TimerExpired);
             }
             connection.emit(call)
         });
     }
 
-    /// The server stops: nobody waits for calls that would go on for ever.
-    pub(crate) fn end_endless_streams(&mut self) {
+    /// Ends the calls that a shutdown does not wait for.
+    pub(crate) fn end_long_lived_streams(&mut self) {
         for index in self.slots.indices() {
-            if matches!(self.slots.state(index), State::Stream(call) if call.begun.method.is_long_lived()) {
+            if matches!(self.slots.state(index), State::Stream(call) if call.active.method.is_long_lived()) {
                 self.end_stream(index, &STOPPED);
             }
         }
     }
 
-    /// Ends the stream from this side.
+    /// Ends the stream with `status`, unless the handler has already set one.
     pub(crate) fn end_stream(&mut self, index: u32, status: &Status) {
         self.with_stream(index, |connection, call, _| {
             call.state.finish.get_or_insert_with(|| status.clone());
@@ -199,44 +198,44 @@ impl Connection {
     fn with_stream(
         &mut self,
         index: u32,
-        work: impl FnOnce(&mut Connection, &mut StreamCall, &mut Context<'_>) -> Going,
+        work: impl FnOnce(&mut Connection, &mut StreamCall, &mut Context<'_>) -> StreamStatus,
     ) {
         if !matches!(self.slots.state(index), State::Stream(_)) {
             return;
         }
         let waker = self.slots.waker(index);
         let (generation, State::Stream(mut call)) = self.slots.take(index) else {
-            unreachable!("the slot was looked at just now")
+            unreachable!("the slot's state was checked above")
         };
         match work(self, &mut call, &mut Context::from_waker(&waker)) {
-            Going::On => {
+            StreamStatus::Open => {
                 if let Some(due) = call.due() {
-                    self.note_due(due);
+                    self.schedule_timer(due);
                 }
                 self.slots.restore(index, generation, State::Stream(call));
             }
-            Going::Over => {
+            StreamStatus::Closed => {
                 self.slots.release(index);
                 if let Some(mut body) = call.body {
-                    // What was kept unread is room that the connection's other calls need. An error means that the stream is
-                    // gone.
-                    let _ = body.flow_control().release_capacity(call.owed);
-                    self.late_ends.wait_for(body, self.now);
+                    // Return the unread bytes to the connection's window, which other calls need. An error means that
+                    // the stream is closed.
+                    let _ = body.flow_control().release_capacity(call.unreleased_bytes);
+                    self.draining.add(body, self.now);
                 }
             }
         }
     }
 
-    /// Passes on what the client has sent, as long as it takes what it gets. A client that does not read its answers is
-    /// not listened to either: what it sends is kept, one stream window of it at most. It is taken from h2 all the same,
-    /// which holds every frame by itself and ends the connection over a few ten thousand small ones.
-    fn receive(&mut self, call: &mut StreamCall, cx: &mut Context<'_>) -> Going {
+    /// Passes request messages to the handler while the client reads its responses. Under backpressure they are
+    /// buffered, up to one stream window. They are still taken from h2, which queues each frame separately and closes
+    /// the connection after some tens of thousands of small ones.
+    fn receive(&mut self, call: &mut StreamCall, cx: &mut Context<'_>) -> StreamStatus {
         loop {
             while !call.is_full() {
                 match call.deframer.next(self.event_loop.options.max_receive_bytes) {
                     Ok(Some(message)) => {
-                        if self.message(call, message) == Going::Over {
-                            return Going::Over;
+                        if self.message(call, message) == StreamStatus::Closed {
+                            return StreamStatus::Closed;
                         }
                     }
                     Ok(None) => break,
@@ -245,22 +244,22 @@ impl Connection {
             }
             let full = call.is_full();
             if full {
-                call.account.want_relief();
+                call.account.notify_when_drained();
             } else if std::mem::take(&mut call.half_closed) {
                 return self.half_close(call);
             }
-            let Some(body) = &mut call.body else { return Going::On };
-            if !full && call.owed > 0 {
-                // An error means that the stream is gone, which the next poll says.
-                let _ = body.flow_control().release_capacity(std::mem::take(&mut call.owed));
+            let Some(body) = &mut call.body else { return StreamStatus::Open };
+            if !full && call.unreleased_bytes > 0 {
+                // An error means that the stream is closed, which the next poll reports.
+                let _ = body.flow_control().release_capacity(std::mem::take(&mut call.unreleased_bytes));
             }
             match body.poll_data(cx) {
-                Poll::Pending => return Going::On,
+                Poll::Pending => return StreamStatus::Open,
                 Poll::Ready(Some(Ok(chunk))) => {
-                    call.owed += chunk.len();
+                    call.unreleased_bytes += chunk.len();
                     call.deframer.push(chunk);
                 }
-                Poll::Ready(Some(Err(_))) => return self.leave(call),
+                Poll::Ready(Some(Err(_))) => return self.cancel(call),
                 Poll::Ready(None) => {
                     call.body = None;
                     call.half_closed = true;
@@ -269,107 +268,112 @@ impl Connection {
         }
     }
 
-    /// All that the client had to say has been passed on.
-    fn half_close(&mut self, call: &mut StreamCall) -> Going {
+    /// Handles END_STREAM, after all messages were passed to the handler.
+    fn half_close(&mut self, call: &mut StreamCall) -> StreamStatus {
         if call.deframer.is_partial() {
-            return self.fail(call, CUT_SHORT);
+            return self.fail(call, UNEXPECTED_EOF);
         }
-        match call.begun.method.kind() {
-            Kind::ServerStream if !call.satisfied => return self.fail(call, NO_REQUEST),
-            Kind::Unary if !call.satisfied => return self.fail(call, NO_MESSAGE),
+        match call.active.method.kind() {
+            Kind::ServerStream if !call.has_request => return self.fail(call, NO_REQUEST),
+            Kind::Unary if !call.has_request => return self.fail(call, NO_MESSAGE),
             _ => {}
         }
-        self.enter(call, StreamEvent::HalfClosed);
+        self.run_handler(call, StreamEvent::HalfClosed);
         self.emit(call)
     }
 
-    fn message(&mut self, call: &mut StreamCall, message: bytes::Bytes) -> Going {
-        let asks_once = call.begun.method.kind() != Kind::BidiStream;
-        if asks_once && std::mem::replace(&mut call.satisfied, true) {
+    fn message(&mut self, call: &mut StreamCall, message: bytes::Bytes) -> StreamStatus {
+        let single_request = call.active.method.kind() != Kind::BidiStream;
+        if single_request && std::mem::replace(&mut call.has_request, true) {
             return self.fail(call, MANY_REQUESTS);
         }
-        call.begun.count_request(&self.event_loop, &message);
-        self.enter(call, StreamEvent::Message(message));
-        // Many requests at once have many answers, which go out together.
-        if call.state.finish.is_some() || call.state.held >= JOINED { self.emit(call) } else { Going::On }
+        call.active.count_request(&self.event_loop, &message);
+        self.run_handler(call, StreamEvent::Message(message));
+        // Batch the responses to pipelined requests.
+        if call.state.finish.is_some() || call.state.outbox_bytes >= COALESCED_FRAME_BYTES {
+            self.emit(call)
+        } else {
+            StreamStatus::Open
+        }
     }
 
-    fn enter(&self, call: &mut StreamCall, event: StreamEvent) {
-        call.state.buffered = call.account.unsent() + call.state.held;
-        call.state.bound = self.unsent.stream_bound(self.event_loop.options.stream_buffer);
-        call.account.set_low(call.state.bound / 2);
+    fn run_handler(&self, call: &mut StreamCall, event: StreamEvent) {
+        call.state.buffered = call.account.unsent() + call.state.outbox_bytes;
+        call.state.buffer_limit = self.unsent.stream_limit(self.event_loop.options.stream_buffer);
+        call.account.set_low_watermark(call.state.buffer_limit / 2);
         call.handler.handle(event, &mut call.state, &self.event_loop, self.now);
     }
 
-    /// Gives h2 what the handler sent.
-    fn emit(&mut self, call: &mut StreamCall) -> Going {
+    /// Passes the handler's output to h2.
+    fn emit(&mut self, call: &mut StreamCall) -> StreamStatus {
         match self.try_emit(call) {
-            Ok(going) => going,
-            Err(_) => self.leave(call),
+            Ok(status) => status,
+            Err(_) => self.cancel(call),
         }
     }
 
-    fn try_emit(&mut self, call: &mut StreamCall) -> Result<Going, h2::Error> {
+    fn try_emit(&mut self, call: &mut StreamCall) -> Result<StreamStatus, h2::Error> {
         if !call.state.outbox.is_empty() {
             self.send(call)?;
         }
         if let Some(status) = call.state.finish.take() {
-            match &mut call.answer {
-                Answer::Open(send) => self.blocks.end(send, &status)?,
-                Answer::Unopened(respond) => {
-                    self.blocks.refuse(respond, call.content_type.as_ref(), 200, &status)?;
+            match &mut call.response_state {
+                ResponseState::Open(send) => self.response_headers.end(send, &status)?,
+                ResponseState::Unopened(respond) => {
+                    self.response_headers.reject(respond, call.content_type.as_ref(), 200, &status)?;
                 }
             }
-            call.begun.end(&self.event_loop, &status);
-            return Ok(Going::Over);
+            call.active.end(&self.event_loop, &status);
+            return Ok(StreamStatus::Closed);
         }
-        if call.state.starved {
-            call.account.want_relief();
+        if call.state.backpressured {
+            call.account.notify_when_drained();
         }
-        Ok(Going::On)
+        Ok(StreamStatus::Open)
     }
 
-    /// Small messages share frames. Clients built on h2 give up a connection that has brought them some ten thousand small
-    /// frames before they came to read them.
+    /// Coalesces small messages. Clients built on h2 close a connection on which about ten thousand small frames are
+    /// unread.
     fn send(&mut self, call: &mut StreamCall) -> Result<(), h2::Error> {
-        if let Answer::Unopened(respond) = &mut call.answer {
-            call.answer = Answer::Open(self.blocks.begin(respond, call.content_type.as_ref())?);
+        if let ResponseState::Unopened(respond) = &mut call.response_state {
+            call.response_state =
+                ResponseState::Open(self.response_headers.begin(respond, call.content_type.as_ref())?);
         }
-        let Answer::Open(send) = &mut call.answer else { unreachable!("opened just now") };
-        self.policy.answered();
-        let held = std::mem::take(&mut call.state.held);
+        let ResponseState::Open(send) = &mut call.response_state else { unreachable!("opened above") };
+        self.policy.response_sent();
+        let outbox_bytes = std::mem::take(&mut call.state.outbox_bytes);
         let several = call.state.outbox.len() > 1;
-        let mut joined = BytesMut::new();
+        let mut coalesced = BytesMut::new();
         for frame in call.state.outbox.drain(..) {
-            call.begun.count_response(&self.event_loop, &frame);
-            let joins = several && frame.len() <= SMALL;
-            if joins {
-                if joined.is_empty() {
-                    joined.reserve(held.min(JOINED + SMALL));
+            call.active.count_response(&self.event_loop, &frame);
+            let coalesce = several && frame.len() <= MAX_COALESCED_MESSAGE_BYTES;
+            if coalesce {
+                if coalesced.is_empty() {
+                    coalesced.reserve(outbox_bytes.min(COALESCED_FRAME_BYTES + MAX_COALESCED_MESSAGE_BYTES));
                 }
-                frame.append_to(&mut joined);
+                frame.append_to(&mut coalesced);
             }
-            if !joined.is_empty() && (!joins || joined.len() >= JOINED) {
-                send.send_data(Payload::plain(joined.split().freeze(), &call.account), false)?;
+            if !coalesced.is_empty() && (!coalesce || coalesced.len() >= COALESCED_FRAME_BYTES) {
+                send.send_data(Payload::plain(coalesced.split().freeze(), &call.account), false)?;
             }
-            if !joins {
+            if !coalesce {
                 send.send_data(Payload::new(frame, &call.account), false)?;
             }
         }
-        if !joined.is_empty() {
-            send.send_data(Payload::plain(joined.freeze(), &call.account), false)?;
+        if !coalesced.is_empty() {
+            send.send_data(Payload::plain(coalesced.freeze(), &call.account), false)?;
         }
         Ok(())
     }
 
-    fn fail(&mut self, call: &mut StreamCall, status: Status) -> Going {
+    fn fail(&mut self, call: &mut StreamCall, status: Status) -> StreamStatus {
         call.state.finish = Some(status);
         self.emit(call)
     }
 
-    /// The client is gone.
-    fn leave(&self, call: &StreamCall) -> Going {
-        call.begun.end(&self.event_loop, &GONE);
-        Going::Over
+    /// Ends a call that the client has reset.
+    fn cancel(&self, call: &StreamCall) -> StreamStatus {
+        call.active.end(&self.event_loop, &CLIENT_CANCELED);
+        StreamStatus::Closed
     }
 }

@@ -1,9 +1,9 @@
-//! The threads that own the connections, and how other threads hand them work.
+//! The threads that own the connections, and the handles through which other threads reach them.
 //!
-//! One OS thread per core, each with a current-thread runtime and its own connections; nothing of a connection is
-//! ever touched by two threads. Loop 0 also accepts, and deals connections out in turn. Other threads reach a loop
-//! only through its `inbox`: answers of pending calls ([`Completions`]), items for the service ([`LoopInbox`]),
-//! stream wake-ups ([`crate::grpc::StreamWaker`]).
+//! Each loop is one OS thread with a current-thread runtime, by default one per core. A connection stays on one loop.
+//! Loop 0 also accepts connections and assigns them round-robin. Other threads reach a loop only with results of
+//! pending calls ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes
+//! ([`crate::grpc::StreamWaker`]).
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use crate::call::{CallId, Completion, Counters, Frame, Inbox, Parcel, Services, Status};
+use crate::call::{CallId, Completion, Counters, Frame, Inbox, InboxItem, Services, Status};
 
 mod post;
 mod sniff;
@@ -25,23 +25,23 @@ pub use crate::deprecated::loops::*;
 pub use crate::listener::{Acceptor, BoundSocket, Listener, Security};
 pub use crate::net::Protocols;
 
-/// The loops before they run: what services need of them can be had before the services exist.
+/// Loops that are not started yet. They provide the handles from which the services are built.
 pub struct PreparedLoops {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
 }
 
 impl PreparedLoops {
-    /// How answers of pending calls get back.
+    /// The handle for completing pending calls.
     pub fn completions(&self) -> Completions {
         Completions { inboxes: self.inboxes.clone() }
     }
 
-    /// How items get to `Services::on_post`.
+    /// The handle for creating a [`PostQueue`].
     pub fn inbox(&self) -> LoopInbox {
         LoopInbox { inboxes: self.inboxes.clone() }
     }
 
-    /// Starts the threads and begins to accept.
+    /// Starts the threads and accepts connections.
     pub fn start(
         self,
         options: Options,
@@ -55,7 +55,7 @@ impl PreparedLoops {
         loops.listen(listeners);
         let mut listeners = Some(receiver);
         for index in 0..self.inboxes.len() {
-            let plan = worker::Plan {
+            let config = worker::WorkerConfig {
                 id: LoopId(index as u16),
                 inboxes: self.inboxes.clone(),
                 options: options.clone(),
@@ -63,13 +63,13 @@ impl PreparedLoops {
                 services: services.clone(),
                 counters: counters.clone(),
             };
-            loops.threads.push(worker::start(plan)?);
+            loops.threads.push(worker::start(config)?);
         }
         Ok(loops)
     }
 }
 
-/// The running loops. Dropping stops them without grace.
+/// The running loops. Dropping this stops them without a grace period.
 pub struct Loops {
     inboxes: Arc<[Arc<Inbox>]>,
     threads: Vec<JoinHandle<()>>,
@@ -83,32 +83,32 @@ impl Loops {
         PreparedLoops { inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect() }
     }
 
-    /// One loop per core this process may use.
+    /// The number of cores that this process may use.
     pub fn cores() -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
     }
 
-    /// Accepts on these too. Until now their connections have waited in the kernel.
+    /// Starts accepting on more listeners. Until now their connections waited in the kernel's backlog.
     pub fn listen(&self, listeners: Vec<Listener>) {
         for listener in listeners {
-            // A loop that has ended accepts nothing.
+            // Fails only if the accepting loop has exited.
             let _ = self.listeners.send(listener);
         }
     }
 
-    /// Accepts no more, tells clients to go away, lets calls in progress end, and after `grace` ends those that did
-    /// not with Unavailable. Returns when the threads are gone.
+    /// Shuts down: stops accepting, sends GOAWAY, and lets calls in flight finish. After `grace` the remaining calls
+    /// fail with Unavailable. Returns when the threads have exited.
     pub fn stop(mut self, grace: Duration) {
         self.stop_by(Instant::now() + grace);
     }
 
     fn stop_by(&mut self, deadline: Instant) {
         for inbox in self.inboxes.iter() {
-            inbox.send(Parcel::Stop(deadline));
+            inbox.send(InboxItem::Stop(deadline));
         }
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a network loop ended by a panic");
+                tracing::error!("a network loop panicked");
             }
         }
     }
@@ -120,14 +120,14 @@ impl Drop for Loops {
     }
 }
 
-/// Hands answers of pending calls back to their loops, from any thread.
+/// Sends the results of pending calls to their loops, from any thread.
 #[derive(Clone)]
 pub struct Completions {
     inboxes: Arc<[Arc<Inbox>]>,
 }
 
 impl Completions {
-    /// A batch to fill. Keep it and use it again: its memory is reused.
+    /// Creates an empty batch. Reuse it to avoid allocations.
     pub fn batch(&self) -> CompletionBatch {
         CompletionBatch {
             inboxes: self.inboxes.clone(),
@@ -135,30 +135,30 @@ impl Completions {
         }
     }
 
-    /// One answer by itself.
-    pub fn complete(&self, id: CallId, answer: Result<Frame, Status>) {
+    /// Sends a single result.
+    pub fn complete(&self, id: CallId, result: Result<Frame, Status>) {
         if let Some(inbox) = self.inboxes.get(id.loop_id.index()) {
-            inbox.complete(&mut vec![(id, answer)]);
+            inbox.complete(&mut vec![(id, result)]);
         }
     }
 }
 
-/// Answers of one batch of work. Nothing reaches a client before `flush`.
+/// A batch of results. None reaches a client before `flush`.
 pub struct CompletionBatch {
     inboxes: Arc<[Arc<Inbox>]>,
     pending: Vec<Vec<Completion>>,
 }
 
 impl CompletionBatch {
-    /// Adds an answer.
+    /// Adds a result.
     #[inline]
-    pub fn push(&mut self, id: CallId, answer: Result<Frame, Status>) {
+    pub fn push(&mut self, id: CallId, result: Result<Frame, Status>) {
         if let Some(list) = self.pending.get_mut(id.loop_id.index()) {
-            list.push((id, answer));
+            list.push((id, result));
         }
     }
 
-    /// Hands everything over: one lock and at most one wake per loop.
+    /// Sends all results, with one lock and at most one wake per loop.
     pub fn flush(&mut self) {
         for (inbox, list) in self.inboxes.iter().zip(&mut self.pending) {
             if !list.is_empty() {

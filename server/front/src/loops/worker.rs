@@ -12,57 +12,62 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
 use super::sniff;
-use crate::call::{Counters, EventLoop, Inbox, LoopId, Options, Parcel, Services};
+use crate::call::{Counters, EventLoop, Inbox, InboxItem, LoopId, Options, Services};
 use crate::listener::{Acceptor, Listener};
 
-/// What connections get to flush their last words after the grace period.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// Time for connections to flush after the grace period.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
-pub(crate) struct Plan {
+pub(crate) struct WorkerConfig {
     pub(crate) id: LoopId,
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) options: Arc<Options>,
-    /// For the loop that accepts.
+    /// Set for the loop that accepts.
     pub(crate) listeners: Option<UnboundedReceiver<Listener>>,
     pub(crate) services: Arc<dyn Services>,
     pub(crate) counters: Arc<Counters>,
 }
 
-pub(crate) fn start(plan: Plan) -> io::Result<JoinHandle<()>> {
-    let inbox = plan.inboxes[plan.id.index()].clone();
+pub(crate) fn start(config: WorkerConfig) -> io::Result<JoinHandle<()>> {
+    let inbox = config.inboxes[config.id.index()].clone();
     let (parking, unparked) = (inbox.clone(), inbox.clone());
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time();
-    builder.on_thread_park(move || parking.before_sleep()).on_thread_unpark(move || unparked.after_sleep());
-    let name = format!("loop-{}", plan.id.0);
-    let (tell, started) = std::sync::mpsc::sync_channel(1);
+    builder.on_thread_park(move || parking.before_park()).on_thread_unpark(move || unparked.after_unpark());
+    let name = format!("loop-{}", config.id.0);
+    let (started_sender, started) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        // The runtime is made here because it may not move between threads.
+        // The runtime is built here because it is not `Send`.
         match builder.build_local(LocalOptions::default()) {
             Ok(runtime) => {
-                let _ = tell.send(Ok(()));
-                runtime.block_on(run(plan, inbox));
+                let _ = started_sender.send(Ok(()));
+                runtime.block_on(run(config, inbox));
             }
             Err(error) => {
-                let _ = tell.send(Err(error));
+                let _ = started_sender.send(Err(error));
             }
         }
     })?;
     match started.recv() {
         Ok(Ok(())) => Ok(thread),
         Ok(Err(error)) => Err(error),
-        Err(_) => Err(io::Error::other("a network loop ended while starting")),
+        Err(_) => Err(io::Error::other("a network loop exited during startup")),
     }
 }
 
-async fn run(plan: Plan, inbox: Arc<Inbox>) {
-    let event_loop =
-        Rc::new(EventLoop::new(plan.id, inbox.clone(), plan.services.clone(), plan.options, plan.counters));
-    plan.services.on_loop_start(plan.id);
-    let accepting = plan.listeners.map(|mut listeners| {
-        let (event_loop, inboxes) = (event_loop.clone(), plan.inboxes.clone());
+async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
+    let event_loop = Rc::new(EventLoop::new(
+        config.id,
+        inbox.clone(),
+        config.services.clone(),
+        config.options,
+        config.counters,
+    ));
+    config.services.on_loop_start(config.id);
+    let accepting = config.listeners.map(|mut listeners| {
+        let (event_loop, inboxes) = (event_loop.clone(), config.inboxes.clone());
         spawn_local(async move {
-            // They end with this task.
+            // Aborting this task drops the set, which aborts the accept tasks.
             let mut tasks = JoinSet::new();
             while let Some(listener) = listeners.recv().await {
                 tasks.spawn_local(accept(event_loop.clone(), inboxes.clone(), listener));
@@ -71,35 +76,35 @@ async fn run(plan: Plan, inbox: Arc<Inbox>) {
     });
     loop {
         event_loop.deliver();
-        for arrival in event_loop.take_arrivals() {
+        for incoming in event_loop.take_new_connections() {
             if event_loop.is_stopping()
                 || event_loop.counters.connections() >= event_loop.options.max_connections
             {
                 continue;
             }
-            let guard = event_loop.enter();
-            spawn_local(sniff::serve(event_loop.clone(), arrival, guard));
+            let guard = event_loop.track_connection();
+            spawn_local(sniff::serve(event_loop.clone(), incoming, guard));
         }
-        match event_loop.stop_by() {
-            None => inbox.rung().await,
+        match event_loop.stop_deadline() {
+            None => inbox.notified().await,
             Some(deadline) => {
                 accepting.iter().for_each(|task| task.abort());
-                let hard = deadline + LAST_WORDS;
-                if event_loop.open_connections() == 0 || Instant::now() >= hard {
+                let hard_deadline = deadline + SHUTDOWN_GRACE;
+                if event_loop.open_connections() == 0 || Instant::now() >= hard_deadline {
                     return;
                 }
-                // Either a connection ended or the time is up; both are looked at above.
-                let _ = timeout_at(hard.into(), inbox.rung()).await;
+                // Wakes when a connection closes or at the deadline. The next round checks both.
+                let _ = timeout_at(hard_deadline.into(), inbox.notified()).await;
             }
         }
     }
 }
 
-/// Accepts until the loop stops.
+/// Accepts connections until shutdown, and assigns them to the loops round-robin.
 async fn accept(event_loop: Rc<EventLoop>, inboxes: Arc<[Arc<Inbox>]>, listener: Listener) {
-    let Some(door) = Acceptor::open(listener) else { return };
+    let Some(acceptor) = Acceptor::open(listener) else { return };
     while !event_loop.is_stopping() {
-        let arrival = door.next().await;
-        inboxes[event_loop.next_turn(inboxes.len())].send(Parcel::Connection(arrival));
+        let incoming = acceptor.next().await;
+        inboxes[event_loop.next_round_robin(inboxes.len())].send(InboxItem::Connection(incoming));
     }
 }

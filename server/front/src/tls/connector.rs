@@ -1,4 +1,4 @@
-//! The other end: TLS of the connections that a member makes to its peers.
+//! The client side of TLS, for connections to peers.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,8 +8,8 @@ use tokio_rustls::TlsConnector;
 use super::{AllowedNames, Suite, TlsError, Version, rejections, suites};
 use crate::net::NetStream;
 
-/// Whom to trust and what to show. The files are read for each connection, which is rare between members; while they are
-/// broken, as in the middle of a rotation, the last good ones count.
+/// Makes TLS connections. The files are read again for each one, because members rarely connect. While they are
+/// invalid, for example during a rotation, the last valid configuration is used.
 #[derive(Debug)]
 pub struct Connector {
     files: ::tls::Settings,
@@ -19,26 +19,28 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Reads nothing yet.
+    /// Creates a connector without reading the files.
     pub fn new(files: ::tls::Settings, suites: Vec<Suite>, versions: (Version, Version)) -> Connector {
         Connector { files, suites, versions, last_good: Mutex::default() }
     }
 
-    /// Shakes hands with a server that has to be `host`, and to have a name that is allowed. HTTP/1.1 is offered.
+    /// Performs the handshake and offers HTTP/1.1. The server's certificate must be valid for `host` and have an
+    /// allowed name.
     pub async fn connect(
         self: Arc<Self>,
-        wire: NetStream,
+        socket: NetStream,
         host: &str,
         allowed: &AllowedNames,
     ) -> Result<NetStream, TlsError> {
-        // The files may lie on a disk that stalls.
+        // The disk may stall, so do not read on the runtime's thread.
         let read = tokio::task::spawn_blocking(move || self.config()).await;
         let config = read.map_err(|error| TlsError(error.to_string()))??;
-        let shaken = TlsConnector::from(config).connect(::tls::server_name(host), wire).await;
-        let stream = shaken.map_err(|error| TlsError(rejections::reason(&error)))?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        allowed
-            .check(shown.ok_or_else(|| TlsError("tls: the server has shown no certificate".to_owned()))?)?;
+        let result = TlsConnector::from(config).connect(::tls::server_name(host), socket).await;
+        let stream = result.map_err(|error| TlsError(rejections::reason(&error)))?;
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        allowed.check(
+            presented.ok_or_else(|| TlsError("tls: the server presented no certificate".to_owned()))?,
+        )?;
         Ok(NetStream::Tls(Box::new(stream.into())))
     }
 

@@ -1,4 +1,4 @@
-//! Certificates that don't count any more, known by their serial numbers, as etcd knows them.
+//! Certificate revocation. As in etcd, only the serial number is compared.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -10,23 +10,23 @@ use rustls::pki_types::pem::PemObject;
 
 use super::TlsError;
 
-/// The serial numbers of a revocation list. Neither its signature nor its dates are looked at.
+/// The serial numbers of a CRL. Its signature and dates are not checked.
 #[derive(Debug)]
-pub(super) struct Revoked(HashSet<Vec<u8>>);
+pub(super) struct RevocationList(HashSet<Vec<u8>>);
 
-impl Revoked {
-    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<Revoked>, TlsError> {
+impl RevocationList {
+    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<RevocationList>, TlsError> {
         let bytes = ::tls::read(&files[0])?;
         let from_text = CertificateRevocationListDer::from_pem_slice(&bytes);
         let list = from_text.as_ref().map_or(&bytes[..], |list| list.as_ref());
-        match ::tls::revoked(list) {
-            Some(serials) => Ok(Arc::new(Revoked(serials.into_iter().map(<[u8]>::to_vec).collect()))),
+        match ::tls::revoked_serials(list) {
+            Some(serials) => Ok(Arc::new(RevocationList(serials.into_iter().map(<[u8]>::to_vec).collect()))),
             None => Err(TlsError("x509: malformed crl".to_owned())),
         }
     }
 
-    /// The reason to refuse it, if there is one.
-    pub(super) fn refusal(&self, certificate: &Certificate<'_>) -> Option<String> {
+    /// The reason to reject the certificate, if it is revoked.
+    pub(super) fn rejection(&self, certificate: &Certificate<'_>) -> Option<String> {
         self.0.contains(certificate.serial).then(|| {
             let digits: String = certificate.serial.iter().map(|byte| format!("{byte:02x}")).collect();
             format!("transport: certificate serial {digits} revoked")

@@ -1,4 +1,4 @@
-//! The handshake of one connection.
+//! The server side of a TLS handshake.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,47 +14,48 @@ use crate::net::NetStream;
 use crate::net::Protocols;
 
 /// As in etcd.
-const LIMIT: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who may go on.
-pub(crate) struct Admitted {
-    pub(crate) wire: NetStream,
-    /// The caller's common name, if it is to be passed on.
+/// A connection that has passed its listener's checks.
+pub(crate) struct Established {
+    pub(crate) stream: NetStream,
+    /// The client's common name, if it is passed to the services.
     pub(crate) common_name: Option<Arc<str>>,
 }
 
 impl Tls {
-    /// `None` if it came to nothing; the log knows why.
-    pub(crate) async fn admit(&self, wire: NetStream, serves: Protocols) -> Option<Admitted> {
-        let caller = wire.peer_addr();
+    /// Performs the handshake. Logs the reason and returns `None` if it fails.
+    pub(crate) async fn accept(&self, socket: NetStream, serves: Protocols) -> Option<Established> {
+        let peer = socket.peer_addr();
         let mut server_name = String::new();
-        let shaken = match timeout(LIMIT, self.shake(wire, serves, caller, &mut server_name)).await {
-            Ok(shaken) => shaken,
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
-        };
-        shaken.inspect_err(|error| self.rejections.tell(caller, &server_name, error)).ok()
+        let result =
+            match timeout(HANDSHAKE_TIMEOUT, self.handshake(socket, serves, peer, &mut server_name)).await {
+                Ok(result) => result,
+                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")),
+            };
+        result.inspect_err(|error| self.rejections.log(peer, &server_name, error)).ok()
     }
 
-    async fn shake(
+    async fn handshake(
         &self,
-        wire: NetStream,
+        socket: NetStream,
         serves: Protocols,
-        caller: Option<SocketAddr>,
+        peer: Option<SocketAddr>,
         server_name: &mut String,
-    ) -> io::Result<Admitted> {
-        let hello = LazyConfigAcceptor::new(Acceptor::default(), wire).await?;
+    ) -> io::Result<Established> {
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
         server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
         let stream = hello.into_stream(self.config(serves)).await?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let mut common_name = None;
-        if let (Some(rules), Some(certificate)) = (&self.settings.callers, shown) {
+        if let (Some(rules), Some(certificate)) = (&self.settings.callers, presented) {
             let parsed = verifier::parse(certificate).map_err(io::Error::other)?;
-            if let (true, Some(caller)) = (rules.check_address, caller) {
-                address::check(&parsed, caller.ip()).await.map_err(io::Error::other)?;
+            if let (true, Some(peer)) = (rules.check_address, peer) {
+                address::check(&parsed, peer.ip()).await.map_err(io::Error::other)?;
             }
             common_name =
                 (rules.tell_name && !parsed.common_name.is_empty()).then(|| parsed.common_name.into());
         }
-        Ok(Admitted { wire: NetStream::Tls(Box::new(stream.into())), common_name })
+        Ok(Established { stream: NetStream::Tls(Box::new(stream.into())), common_name })
     }
 }

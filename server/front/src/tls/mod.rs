@@ -1,19 +1,19 @@
-//! TLS as etcd serves it.
+//! TLS for listeners and peer connections, compatible with etcd.
 //!
-//! A listener that speaks TLS has a [`Tls`]: its certificate, and what callers must show. All of it lies in files, and
-//! a file that changes counts from the next connection on, without a restart:
+//! A TLS listener has a [`Tls`]: its certificate and its requirements for client certificates. All of it is loaded from
+//! files, and a changed file takes effect for the next connection, without a restart:
 //!
 //! ```text
-//!   certificate + key ─┐
-//!   authorities ───────┼─► files.rs: read when they are others than before ─► one `ServerConfig` for new connections
-//!   revocation list ───┘                   └─ broken: what was stays, and the log says so
+//!   certificate + key --+
+//!   trusted CAs --------+--> reload.rs: reloaded on change --> `ServerConfig` for new connections
+//!   revocation list ----+      (if invalid: keep the last valid value, and log a warning)
 //! ```
 //!
-//! A handshake (`handshake.rs`) holds a socket and nothing else. Whoever fails one loses a connection; the log hears of
-//! it in etcd's words, but not more than a few times a second (`rejections.rs`).
+//! A handshake (`handshake.rs`) holds only its socket, so a failure affects only that connection. Failures are logged
+//! with etcd's messages, under a rate limit (`rejections.rs`).
 //!
-//! Sessions are resumed where callers show no certificate. Where they do, every connection has to, so that a revoked one is
-//! good for nothing at once. Files that change end all sessions: their tickets are sealed with a key of the `ServerConfig`.
+//! Sessions are resumed only without client certificates, so that a revocation takes effect on the next connection. A
+//! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
 mod address;
 mod connector;
@@ -27,26 +27,26 @@ mod verifier;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ::tls::Wrong;
+use ::tls::KeyPairError;
 use rustls::ServerConfig;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crl::Revoked;
+use crl::RevocationList;
 use rejections::Rejections;
-use reload::Kept;
-use verifier::{Authorities, Verifier};
+use reload::Reloadable;
+use verifier::{TrustedCas, Verifier};
 
 use crate::net::Protocols;
 
 pub use crate::deprecated::tls::*;
 pub use connector::Connector;
-pub(crate) use handshake::Admitted;
+pub(crate) use handshake::Established;
 pub use suites::{Suite, SuiteError, Version};
 pub use verifier::PeerCertificate;
 
-/// What can't be used, and why, in Go's words where etcd's users know them.
+/// A TLS configuration or handshake error, with Go's text where etcd's users know it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TlsError(pub(crate) String);
@@ -57,79 +57,79 @@ impl From<String> for TlsError {
     }
 }
 
-/// Whom connections are from; the log and some checks differ.
+/// The kind of listener, which appears in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// Clients of the cluster.
+    /// Accepts clients.
     Client,
-    /// Other members.
+    /// Accepts other members.
     Peer,
 }
 
-/// What a listener's TLS is made of.
+/// The TLS configuration of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Whom it is for.
+    /// The kind of listener.
     pub endpoint: Endpoint,
-    /// The server's certificate in PEM form, with those between it and its authority.
+    /// The server certificate and its intermediates, in PEM format.
     pub certificate: PathBuf,
-    /// The certificate's key, in PEM form.
+    /// The private key, in PEM format.
     pub key: PathBuf,
-    /// What callers must show; nothing if `None`.
+    /// The requirements for client certificates. `None` if none is required.
     pub callers: Option<ClientAuth>,
-    /// Suites of TLS 1.2 to choose from; all if empty. Those of TLS 1.3 are not chosen.
+    /// The enabled TLS 1.2 cipher suites, or all if empty. TLS 1.3 suites are always enabled.
     pub suites: Vec<Suite>,
-    /// The lowest version and the highest.
+    /// The minimum and the maximum version.
     pub versions: (Version, Version),
 }
 
-/// What certificates callers must have.
+/// The requirements for client certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientAuth {
-    /// Who must have signed them, in PEM form; the system's authorities if `None`.
+    /// The trusted CAs, in PEM format. `None` selects the system's roots.
     pub authorities: Option<PathBuf>,
-    /// Those that don't count any more, as a revocation list in DER or PEM form.
+    /// A certificate revocation list, in DER or PEM format.
     pub revoked: Option<PathBuf>,
-    /// What they must say.
+    /// The allowed names.
     pub allowed: AllowedNames,
-    /// If they name hosts, the caller's address must be one of these.
+    /// If a certificate has subject alternative names, one of them must match the client's IP address.
     pub check_address: bool,
-    /// Pass the common name on with calls.
+    /// Pass the common name to the services, which use it as the user name.
     pub tell_name: bool,
 }
 
-/// What a caller's certificate must say.
+/// The names that a certificate must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AllowedNames {
-    /// Anything.
+    /// Any name.
     #[default]
     Anyone,
     /// One of these common names.
     CommonNames(Vec<String>),
-    /// It is good for one of these hosts or addresses.
+    /// The certificate is valid for one of these host names or IP addresses.
     Hostnames(Vec<String>),
 }
 
-/// The TLS of a listener, or of several.
+/// The TLS state of one or more listeners.
 #[derive(Debug)]
 pub struct Tls {
     settings: Settings,
-    material: Mutex<Material>,
+    state: Mutex<TlsState>,
     rejections: Rejections,
 }
 
-/// What the files hold, and what is made of it.
+/// The loaded files and the configurations built from them.
 #[derive(Debug)]
-struct Material {
-    certified: Kept<Arc<CertifiedKey>>,
-    authorities: Option<Kept<Arc<Authorities>>>,
-    revoked: Option<Kept<Arc<Revoked>>>,
-    config: Offers,
+struct TlsState {
+    certified: Reloadable<Arc<CertifiedKey>>,
+    cas: Option<Reloadable<Arc<TrustedCas>>>,
+    revoked: Option<Reloadable<Arc<RevocationList>>>,
+    config: AlpnConfigs,
 }
 
-/// The same but for the protocols that it names.
+/// Two configurations that differ only in their ALPN protocols.
 #[derive(Debug)]
-struct Offers {
+struct AlpnConfigs {
     all: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
 }
@@ -138,69 +138,74 @@ impl Tls {
     /// Reads the files.
     pub fn open(settings: Settings) -> Result<Tls, TlsError> {
         let pair = vec![settings.certificate.clone(), settings.key.clone()];
-        let certified = Kept::open(pair, certified)?;
-        let callers = settings.callers.as_ref();
-        let authorities = callers
-            .map(|callers| Kept::open(callers.authorities.iter().cloned().collect(), Authorities::read))
+        let certified = Reloadable::open(pair, certified)?;
+        let client_auth = settings.callers.as_ref();
+        let cas = client_auth
+            .map(|client_auth| {
+                Reloadable::open(client_auth.authorities.iter().cloned().collect(), TrustedCas::read)
+            })
             .transpose()?;
-        let revoked = callers
-            .and_then(|callers| callers.revoked.clone())
-            .map(|list| Kept::open(vec![list], Revoked::read))
+        let revoked = client_auth
+            .and_then(|client_auth| client_auth.revoked.clone())
+            .map(|list| Reloadable::open(vec![list], RevocationList::read))
             .transpose()?;
-        let config = make(&settings, &certified, authorities.as_ref(), revoked.as_ref())?;
+        let config = build_configs(&settings, &certified, cas.as_ref(), revoked.as_ref())?;
         let rejections = Rejections::new(settings.endpoint);
-        let material = Mutex::new(Material { certified, authorities, revoked, config });
-        Ok(Tls { settings, material, rejections })
+        let state = Mutex::new(TlsState { certified, cas, revoked, config });
+        Ok(Tls { settings, state, rejections })
     }
 
-    /// For a connection that begins now. Clients are only offered what they get: HTTP/2 is where gRPC is served.
+    /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
+    /// served.
     fn config(&self, serves: Protocols) -> Arc<ServerConfig> {
-        let mut material = self.material.lock().unwrap_or_else(PoisonError::into_inner);
-        let Material { certified, authorities, revoked, config } = &mut *material;
-        // Each for itself: a broken certificate must not keep a revocation from counting.
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let TlsState { certified, cas, revoked, config } = &mut *state;
+        // Reload each separately, so that an invalid certificate file does not block a revocation.
         let mut changed = certified.refresh("certificate and key");
-        changed |= authorities.as_mut().is_some_and(|kept| kept.refresh("trusted authorities"));
-        changed |= revoked.as_mut().is_some_and(|kept| kept.refresh("revoked certificates"));
+        changed |= cas.as_mut().is_some_and(|reloadable| reloadable.refresh("trusted CAs"));
+        changed |= revoked.as_mut().is_some_and(|reloadable| reloadable.refresh("revoked certificates"));
         if changed {
-            match make(&self.settings, certified, authorities.as_ref(), revoked.as_ref()) {
-                Ok(made) => *config = made,
-                Err(error) => tracing::warn!(%error, "changed TLS files can't be used; going on as before"),
+            match build_configs(&self.settings, certified, cas.as_ref(), revoked.as_ref()) {
+                Ok(built) => *config = built,
+                Err(error) => {
+                    tracing::warn!(%error, "changed TLS files are invalid; keeping the previous configuration")
+                }
             }
         }
         Arc::clone(if serves.grpc { &config.all } else { &config.http })
     }
 }
 
-/// Whether a certificate and a key can be read, and belong together.
+/// Checks that a certificate and a key can be loaded and that they match.
 pub fn check_key_pair(certificate: &Path, key: &Path) -> Result<(), TlsError> {
     certified(&[certificate.to_owned(), key.to_owned()]).map(drop)
 }
 
-/// A certificate with its chain, and its key: the first file and the second.
+/// Loads a certificate chain from the first file and its key from the second.
 fn certified(files: &[PathBuf]) -> Result<Arc<CertifiedKey>, TlsError> {
     let [certificate, key] = files else { unreachable!("opened with two files") };
     let (certificate, key) = (::tls::read(certificate)?, ::tls::read(key)?);
-    match ::tls::pair(&certificate, &key) {
+    match ::tls::parse_key_pair(&certificate, &key) {
         Ok(pair) => Ok(Arc::new(pair)),
-        Err(Wrong::Certificate(reason) | Wrong::Key(reason)) => Err(TlsError(reason)),
+        Err(KeyPairError::Certificate(reason) | KeyPairError::Key(reason)) => Err(TlsError(reason)),
     }
 }
 
-fn make(
+fn build_configs(
     settings: &Settings,
-    certified: &Kept<Arc<CertifiedKey>>,
-    authorities: Option<&Kept<Arc<Authorities>>>,
-    revoked: Option<&Kept<Arc<Revoked>>>,
-) -> Result<Offers, TlsError> {
+    certified: &Reloadable<Arc<CertifiedKey>>,
+    cas: Option<&Reloadable<Arc<TrustedCas>>>,
+    revoked: Option<&Reloadable<Arc<RevocationList>>>,
+) -> Result<AlpnConfigs, TlsError> {
     let provider = Arc::new(suites::provider(&settings.suites));
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(suites::versions(settings.versions))
         .map_err(|error| TlsError(error.to_string()))?;
-    let builder = match (&settings.callers, authorities) {
-        (Some(callers), Some(authorities)) => {
-            let revoked = revoked.map(|kept| Arc::clone(kept.value()));
-            let authorities = Arc::clone(authorities.value());
-            let verifier = Verifier::new(&provider, authorities, revoked, callers.allowed.clone())?;
+    let builder = match (&settings.callers, cas) {
+        (Some(client_auth), Some(cas)) => {
+            let revoked = revoked.map(|reloadable| Arc::clone(reloadable.value()));
+            let cas = Arc::clone(cas.value());
+            let verifier = Verifier::new(&provider, cas, revoked, client_auth.allowed.clone())?;
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
         _ => builder.with_no_client_auth(),
@@ -216,5 +221,5 @@ fn make(
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let http = Arc::new(config.clone());
     config.alpn_protocols.insert(0, b"h2".to_vec());
-    Ok(Offers { all: Arc::new(config), http })
+    Ok(AlpnConfigs { all: Arc::new(config), http })
 }

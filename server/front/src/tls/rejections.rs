@@ -1,4 +1,4 @@
-//! Connections that came to nothing, in the log as etcd has them there, but not more than a few a second.
+//! Logs failed handshakes with etcd's messages, under a rate limit.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,32 +20,34 @@ impl Rejections {
         Rejections { endpoint, limit: LogRateLimiter::default() }
     }
 
-    /// Logs why a caller was turned away. `server_name` is whom it wanted to reach.
-    pub(super) fn tell(&self, caller: Option<SocketAddr>, server_name: &str, error: &io::Error) {
-        let caller = caller.map(|address| address.to_string()).unwrap_or_default();
+    /// `server_name` is the name that the client sent with SNI.
+    pub(super) fn log(&self, peer: Option<SocketAddr>, server_name: &str, error: &io::Error) {
+        let peer = peer.map(|address| address.to_string()).unwrap_or_default();
         let message = match self.endpoint {
             Endpoint::Client => "rejected connection on client endpoint",
             Endpoint::Peer => "rejected connection on peer endpoint",
         };
         let error = reason(error);
-        // Checks of load balancers open a connection and close it again.
+        // Health checks of load balancers connect and close immediately.
         if error == "EOF" {
-            tracing::debug!(remote_addr = caller, server_name, error, "{message}");
-        } else if let Some(untold) = self.limit.allow_line(Instant::now()) {
-            match untold {
-                0 => tracing::warn!(remote_addr = caller, server_name, error, "{message}"),
-                untold => tracing::warn!(remote_addr = caller, server_name, error, untold, "{message}"),
+            tracing::debug!(remote_addr = peer, server_name, error, "{message}");
+        } else if let Some(suppressed) = self.limit.allow_line(Instant::now()) {
+            match suppressed {
+                0 => tracing::warn!(remote_addr = peer, server_name, error, "{message}"),
+                suppressed => {
+                    tracing::warn!(remote_addr = peer, server_name, error, untold = suppressed, "{message}")
+                }
             }
         }
     }
 }
 
-/// In Go's words, where people look for them.
+/// The error's text, as Go prints it.
 pub(super) fn reason(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_owned(),
         None => error.to_string(),
         Some(Error::InvalidCertificate(CertificateError::Other(own))) => own.0.to_string(),
-        Some(error) => ::tls::words(error),
+        Some(error) => ::tls::error_text(error),
     }
 }

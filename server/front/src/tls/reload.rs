@@ -1,4 +1,4 @@
-//! What was read from files, and is read again when they are others.
+//! Values that are loaded from files, and reloaded when the files change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -6,57 +6,57 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::TlsError;
 
-/// The kernel's clock for files ticks every 10 ms at worst: two changes within one tick look the same.
-const TICK: Duration = Duration::from_millis(20);
+/// File timestamps advance in ticks of up to 10 ms, so two changes within one tick look the same.
+const TIMESTAMP_GRANULARITY: Duration = Duration::from_millis(20);
 
-/// The last good contents of some files.
+/// The last valid value loaded from some files.
 #[derive(Debug)]
-pub(super) struct Kept<T> {
+pub(super) struct Reloadable<T> {
     files: Vec<PathBuf>,
     read: fn(&[PathBuf]) -> Result<T, TlsError>,
-    /// How the files looked before they were read; `None` if they may have changed since without looking different.
-    seen: Option<Vec<Option<Stamp>>>,
+    /// The stamps before the last read. `None` if they were too recent to reveal a further change.
+    seen: Option<Vec<Option<FileStamp>>>,
     value: T,
 }
 
-impl<T> Kept<T> {
+impl<T> Reloadable<T> {
     pub(super) fn open(
         files: Vec<PathBuf>,
         read: fn(&[PathBuf]) -> Result<T, TlsError>,
-    ) -> Result<Kept<T>, TlsError> {
-        let seen = look(&files);
+    ) -> Result<Reloadable<T>, TlsError> {
+        let seen = current_stamps(&files);
         let value = read(&files)?;
-        Ok(Kept { files, read, seen, value })
+        Ok(Reloadable { files, read, seen, value })
     }
 
     pub(super) fn value(&self) -> &T {
         &self.value
     }
 
-    /// Reads the files if they changed; true if there is a new value. `what` names them in the log. Asking costs one
-    /// system call a file.
+    /// Reloads the files if they have changed, and returns whether there is a new value. `what` names them in the log.
+    /// The check costs one system call per file.
     pub(super) fn refresh(&mut self, what: &str) -> bool {
-        let looks = look(&self.files);
-        if looks.is_some() && looks == self.seen {
+        let stamps = current_stamps(&self.files);
+        if stamps.is_some() && stamps == self.seen {
             return false;
         }
-        self.seen = looks;
+        self.seen = stamps;
         match (self.read)(&self.files) {
             Ok(value) => {
                 self.value = value;
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, files = ?self.files, "cannot read {what} again; going on with the last ones");
+                tracing::warn!(%error, files = ?self.files, "failed to reload {what}; keeping the previous version");
                 false
             }
         }
     }
 }
 
-/// One state of one file. Replacing and rewriting it, and turning a link to it, give another one.
+/// Identifies a version of a file. It changes when the file is replaced or rewritten, or a symlink is retargeted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     device: u64,
     inode: u64,
     bytes: u64,
@@ -64,10 +64,10 @@ struct Stamp {
     changed: (i64, i64),
 }
 
-impl Stamp {
-    fn of(path: &Path) -> Option<Stamp> {
+impl FileStamp {
+    fn of(path: &Path) -> Option<FileStamp> {
         let found = std::fs::metadata(path).ok()?;
-        Some(Stamp {
+        Some(FileStamp {
             device: found.dev(),
             inode: found.ino(),
             bytes: found.size(),
@@ -76,17 +76,17 @@ impl Stamp {
         })
     }
 
-    fn is_settled(&self, now: Duration) -> bool {
+    fn is_stable(&self, now: Duration) -> bool {
         let changed = Duration::new(self.changed.0.max(0) as u64, self.changed.1.max(0) as u32);
-        now > changed + TICK || changed > now + TICK
+        now > changed + TIMESTAMP_GRANULARITY || changed > now + TIMESTAMP_GRANULARITY
     }
 }
 
-/// One for each file, without those that are missing.
-fn look(files: &[PathBuf]) -> Option<Vec<Option<Stamp>>> {
+/// One stamp per file, `None` for a missing file. Returns `None` if a stamp is too recent to rely on.
+fn current_stamps(files: &[PathBuf]) -> Option<Vec<Option<FileStamp>>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let stamps: Vec<Option<Stamp>> = files.iter().map(|path| Stamp::of(path)).collect();
-    stamps.iter().flatten().all(|stamp| stamp.is_settled(now)).then_some(stamps)
+    let stamps: Vec<Option<FileStamp>> = files.iter().map(|path| FileStamp::of(path)).collect();
+    stamps.iter().flatten().all(|stamp| stamp.is_stable(now)).then_some(stamps)
 }
 
 #[cfg(test)]
@@ -101,39 +101,39 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_leaves_what_was() {
+    fn keeps_the_last_valid_value_when_a_file_is_invalid() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
-        let mut kept = Kept::open(vec![path.clone()], number).unwrap();
-        assert_eq!(*kept.value(), 1);
-        // In place, of the same length and within the same tick; replaced by another file; broken; gone; back.
+        let mut reloadable = Reloadable::open(vec![path.clone()], number).unwrap();
+        assert_eq!(*reloadable.value(), 1);
+        // Rewritten with the same length within one tick; replaced; invalid; removed; restored.
         fs::write(&path, "2").unwrap();
-        assert!(kept.refresh("a number"));
-        assert_eq!(*kept.value(), 2);
+        assert!(reloadable.refresh("a number"));
+        assert_eq!(*reloadable.value(), 2);
         fs::write(dir.path().join("other"), "3").unwrap();
         fs::rename(dir.path().join("other"), &path).unwrap();
-        assert!(kept.refresh("a number"));
+        assert!(reloadable.refresh("a number"));
         fs::write(&path, "x").unwrap();
-        assert!(!kept.refresh("a number"));
+        assert!(!reloadable.refresh("a number"));
         fs::remove_file(&path).unwrap();
-        assert!(!kept.refresh("a number"));
-        assert_eq!(*kept.value(), 3);
+        assert!(!reloadable.refresh("a number"));
+        assert_eq!(*reloadable.value(), 3);
         fs::write(&path, "4").unwrap();
-        assert!(kept.refresh("a number"));
-        assert_eq!(*kept.value(), 4);
+        assert!(reloadable.refresh("a number"));
+        assert_eq!(*reloadable.value(), 4);
     }
 
     #[test]
-    fn a_file_that_rests_is_read_once() {
+    fn an_unchanged_file_is_not_read_again() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
-        let mut kept = Kept::open(vec![path], number).unwrap();
-        // Until its last change is older than a tick it may be read again.
-        while kept.refresh("a number") {
+        let mut reloadable = Reloadable::open(vec![path], number).unwrap();
+        // The file may be reread until its last change is older than a tick.
+        while reloadable.refresh("a number") {
             std::thread::yield_now();
         }
-        assert!(kept.seen.is_some());
+        assert!(reloadable.seen.is_some());
     }
 }

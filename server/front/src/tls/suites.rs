@@ -1,9 +1,9 @@
-//! Cipher suites under the names that Go gives them, and versions.
+//! TLS versions, and cipher suites by their Go names.
 
 use rustls::crypto::CryptoProvider;
 use rustls::{CipherSuite, SupportedCipherSuite, SupportedProtocolVersion, version};
 
-/// Versions of TLS, the older first.
+/// TLS versions, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// TLS 1.2.
@@ -12,21 +12,20 @@ pub enum Version {
     Tls13,
 }
 
-/// A cipher suite that can be chosen.
+/// A supported cipher suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suite(CipherSuite);
 
-/// Why a name can't be chosen.
+/// Why a cipher suite name is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuiteError {
-    /// Go knows no such suite.
+    /// Go does not know the name either.
     Unknown,
-    /// Go has it, and this server does not: it does without forward secrecy or authenticated encryption.
+    /// Go supports the suite but Graven does not, because it lacks forward secrecy or authenticated encryption.
     Absent,
 }
 
-/// Go's names of what there is.
-const PRESENT: [(&str, CipherSuite); 11] = [
+const SUPPORTED: [(&str, CipherSuite); 11] = [
     ("TLS_AES_128_GCM_SHA256", CipherSuite::TLS13_AES_128_GCM_SHA256),
     ("TLS_AES_256_GCM_SHA384", CipherSuite::TLS13_AES_256_GCM_SHA384),
     ("TLS_CHACHA20_POLY1305_SHA256", CipherSuite::TLS13_CHACHA20_POLY1305_SHA256),
@@ -43,8 +42,8 @@ const PRESENT: [(&str, CipherSuite); 11] = [
     ("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256),
 ];
 
-/// Go's names of what there is not.
-const ABSENT: [&str; 16] = [
+/// Suites that Go supports and Graven does not.
+const UNSUPPORTED: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -66,22 +65,22 @@ const ABSENT: [&str; 16] = [
 impl Suite {
     /// The suite of that name.
     pub fn named(name: &str) -> Result<Suite, SuiteError> {
-        match PRESENT.iter().find(|(known, _)| *known == name) {
+        match SUPPORTED.iter().find(|(known, _)| *known == name) {
             Some((_, suite)) => Ok(Suite(*suite)),
-            None if ABSENT.contains(&name) => Err(SuiteError::Absent),
+            None if UNSUPPORTED.contains(&name) => Err(SuiteError::Absent),
             None => Err(SuiteError::Unknown),
         }
     }
 }
 
-/// The library's cryptography with the chosen suites of TLS 1.2 and, as in Go, all of TLS 1.3.
+/// A crypto provider with the chosen TLS 1.2 suites and, as in Go, all TLS 1.3 suites.
 pub(super) fn provider(chosen: &[Suite]) -> CryptoProvider {
     let mut provider = ::tls::provider();
     if !chosen.is_empty() {
-        let stays = |suite: &SupportedCipherSuite| {
+        let is_enabled = |suite: &SupportedCipherSuite| {
             suite.tls13().is_some() || chosen.iter().any(|Suite(chosen)| *chosen == suite.suite())
         };
-        provider.cipher_suites.retain(stays);
+        provider.cipher_suites.retain(is_enabled);
     }
     provider
 }

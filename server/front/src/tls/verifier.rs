@@ -1,10 +1,10 @@
-//! What a caller's certificate must be: signed by a known authority for clients, not revoked, and with a name that is
-//! allowed.
+//! Verifies client certificates: signed by a trusted CA, valid for client authentication, not revoked, and with an
+//! allowed name.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ::tls::{Certificate, Side, stands_alone};
+use ::tls::{Certificate, Side, verify_directly_trusted};
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,42 +12,42 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
 
-use super::crl::Revoked;
+use super::crl::RevocationList;
 use super::{AllowedNames, TlsError};
 use crate::net::NetStream;
 
-/// Who may sign certificates of callers.
+/// The CAs that may sign client certificates.
 #[derive(Debug)]
-pub(super) struct Authorities {
+pub(super) struct TrustedCas {
     certificates: Vec<CertificateDer<'static>>,
     store: Arc<RootCertStore>,
 }
 
-impl Authorities {
-    /// Those of the file, or the system's if there is none. None at all trust nobody, as in etcd.
-    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<Authorities>, TlsError> {
+impl TrustedCas {
+    /// Reads the CA file, or the system's roots without one. As in etcd, an empty list trusts no client.
+    pub(super) fn read(files: &[PathBuf]) -> Result<Arc<TrustedCas>, TlsError> {
         let mut store = RootCertStore::empty();
         let certificates = match files.first() {
             Some(path) => ::tls::certificates(&::tls::read(path)?)?,
-            None => ::tls::systems_authorities(),
+            None => ::tls::system_roots(),
         };
         for certificate in &certificates {
-            // A system's list may hold what the library does not know; one's own may not.
+            // Skip system roots that rustls cannot parse, but reject a configured file with one.
             if let (Err(error), Some(path)) = (store.add(certificate.clone()), files.first()) {
                 return Err(TlsError(format!("{}: {error}", path.display())));
             }
         }
-        Ok(Arc::new(Authorities { certificates, store: Arc::new(store) }))
+        Ok(Arc::new(TrustedCas { certificates, store: Arc::new(store) }))
     }
 }
 
-/// Checks callers during the handshake.
+/// Verifies client certificates during the handshake.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    authorities: Arc<Authorities>,
-    /// `None` if there is no authority.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
-    revoked: Option<Arc<Revoked>>,
+    cas: Arc<TrustedCas>,
+    /// `None` if no CA is trusted.
+    chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    revoked: Option<Arc<RevocationList>>,
     allowed: AllowedNames,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -55,12 +55,12 @@ pub(super) struct Verifier {
 impl Verifier {
     pub(super) fn new(
         provider: &Arc<CryptoProvider>,
-        authorities: Arc<Authorities>,
-        revoked: Option<Arc<Revoked>>,
+        cas: Arc<TrustedCas>,
+        revoked: Option<Arc<RevocationList>>,
         allowed: AllowedNames,
     ) -> Result<Verifier, TlsError> {
-        let store = Arc::clone(&authorities.store);
-        let chains = match store.is_empty() {
+        let store = Arc::clone(&cas.store);
+        let chain_verifier = match store.is_empty() {
             true => None,
             false => Some(
                 WebPkiClientVerifier::builder_with_provider(store, Arc::clone(provider))
@@ -69,22 +69,22 @@ impl Verifier {
             ),
         };
         let algorithms = provider.signature_verification_algorithms;
-        Ok(Verifier { authorities, chains, revoked, allowed, algorithms })
+        Ok(Verifier { cas, chain_verifier, revoked, allowed, algorithms })
     }
 
     fn verify_chain(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
         let unknown = Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let Some(chains) = &self.chains else { return Err(unknown) };
-        match chains.verify_client_cert(certificate, between, now) {
+        let Some(chain_verifier) = &self.chain_verifier else { return Err(unknown) };
+        match chain_verifier.verify_client_cert(certificate, intermediates, now) {
             Ok(_) => Ok(()),
-            // As in Go, a certificate that is itself an authority needs no other one.
-            Err(_) if self.authorities.certificates.contains(certificate) => {
-                stands_alone(certificate, Side::Client, now)
+            // As in Go, a certificate that is itself in the trusted list needs no issuer.
+            Err(_) if self.cas.certificates.contains(certificate) => {
+                verify_directly_trusted(certificate, Side::Client, now)
             }
             Err(error) => Err(error),
         }
@@ -92,7 +92,7 @@ impl Verifier {
 }
 
 impl AllowedNames {
-    /// In etcd's words, whichever end has shown it.
+    /// Checks the names of a client or server certificate. The error text is etcd's.
     pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
         let is_allowed = match self {
             AllowedNames::Anyone => true,
@@ -107,7 +107,7 @@ impl AllowedNames {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.as_ref().map_or(&[], |chains| chains.root_hint_subjects())
+        self.chain_verifier.as_ref().map_or(&[], |chain_verifier| chain_verifier.root_hint_subjects())
     }
 
     fn verify_client_cert(
@@ -118,38 +118,37 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, Error> {
         self.verify_chain(end_entity, intermediates, now)?;
         parse(end_entity)?;
-        self.allowed.check(end_entity).map_err(|error| refusal(error.0))?;
+        self.allowed.check(end_entity).map_err(|error| rejection(error.0))?;
         if let Some(revoked) = &self.revoked {
             for certificate in std::iter::once(end_entity).chain(intermediates) {
-                if let Some(reason) = revoked.refusal(&parse(certificate)?) {
-                    return Err(refusal(reason));
+                if let Some(reason) = revoked.rejection(&parse(certificate)?) {
+                    return Err(rejection(reason));
                 }
             }
         }
         Ok(ClientCertVerified::assertion())
     }
 
-    ::tls::asks_for_the_key!();
+    ::tls::impl_signature_verification!();
 }
 
-/// The certificate with which a caller was let in.
+/// The certificate that the other side presented in the handshake.
 #[derive(Clone, Debug)]
 pub struct PeerCertificate(CertificateDer<'static>);
 
 impl PeerCertificate {
-    /// `None` if it had to show none.
-    pub fn from_stream(wire: &NetStream) -> Option<PeerCertificate> {
-        let NetStream::Tls(stream) = wire else { return None };
+    /// Returns `None` if the connection has no such certificate.
+    pub fn from_stream(socket: &NetStream) -> Option<PeerCertificate> {
+        let NetStream::Tls(stream) = socket else { return None };
         stream.get_ref().1.peer_certificates()?.first().cloned().map(PeerCertificate)
     }
 
-    /// Whether it is valid for a host name or an address.
+    /// Whether the certificate is valid for a host name or an IP address.
     pub fn is_valid_for(&self, host: &str) -> bool {
         is_valid_for(&self.0, host)
     }
 }
 
-/// Whether a server of that name or address could show it.
 fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let parsed = ParsedCertificate::try_from(certificate);
     let name = ServerName::try_from(host.trim_end_matches('.'));
@@ -160,7 +159,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certifica
     Certificate::parse(certificate).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))
 }
 
-/// A refusal of our own, which the log shows in these words.
-fn refusal(reason: String) -> Error {
+/// A rejection by Graven's own checks. The log shows `reason` unchanged.
+fn rejection(reason: String) -> Error {
     Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(TlsError(reason)))))
 }

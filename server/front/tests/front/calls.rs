@@ -1,4 +1,4 @@
-//! Unary calls that are answered later, or not at all.
+//! Unary calls that complete later or never.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const CANCELED: &str = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"MemberList\",grpc_service=\"etcdserverpb.Cluster\",grpc_type=\"unary\"}";
 
-fn answer(server: &Server, id: CallId, text: &[u8]) {
+fn complete(server: &Server, id: CallId, text: &[u8]) {
     server.completions.complete(id, Ok(raw(text, &mut bytes::BytesMut::new())));
 }
 
@@ -28,24 +28,24 @@ async fn a_thousand_calls_at_once_on_one_connection() {
         waiting.push((number, tokio::spawn(reply(response))));
     }
     for (number, reply) in waiting {
-        let reply = reply.await.expect("no panic").expect("an answer");
+        let reply = reply.await.expect("no panic").expect("a response");
         assert_eq!(reply.messages, [&number.to_be_bytes()[..]]);
         assert_eq!(reply.code, 0);
     }
     let labels = "{grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
     for name in ["grpc_server_started_total", "grpc_server_msg_received_total", "grpc_server_msg_sent_total"]
     {
-        assert_eq!(server.sample(&format!("{name}{labels}")), 1000);
+        assert_eq!(server.metric(&format!("{name}{labels}")), 1000);
     }
-    assert_eq!(server.sample("etcd_network_client_grpc_received_bytes_total"), 4000);
-    assert_eq!(server.sample("etcd_network_client_grpc_sent_bytes_total"), 4000);
+    assert_eq!(server.metric("etcd_network_client_grpc_received_bytes_total"), 4000);
+    assert_eq!(server.metric("etcd_network_client_grpc_sent_bytes_total"), 4000);
 }
 
 #[tokio::test]
-async fn ends_that_come_after_the_answer_are_no_offence() {
+async fn accepts_end_of_stream_after_the_response() {
     let server = Server::start();
     let mut client = Client::open(server.address).await;
-    // More at once than h2 remembers of streams that are over, and more in all than it forgives.
+    // More streams at once than h2 remembers after closing, and more in total than its error limit.
     for round in 0..20u32 {
         let mut calls = Vec::new();
         for _ in 0..100 {
@@ -55,7 +55,7 @@ async fn ends_that_come_after_the_answer_are_no_offence() {
         }
         let mut bodies = Vec::new();
         for (response, body) in calls {
-            assert_eq!(reply(response).await.expect("an answer").code, 0, "round {round}");
+            assert_eq!(reply(response).await.expect("a response").code, 0, "round {round}");
             bodies.push(body);
         }
         for mut body in bodies {
@@ -85,50 +85,50 @@ async fn many_connections_on_both_loops() {
     assert_eq!(loops, [LoopId(0), LoopId(1)]);
 }
 
-/// How many of a hundred writes, one at a time, could have been carried out on the loop's thread.
-async fn alone(server: &Server, client: &mut Client) -> usize {
-    let before = server.echo.alone.load(Ordering::SeqCst);
+/// Sends 100 sequential puts, and returns how many could have run inline.
+async fn count_inline_puts(server: &Server, client: &mut Client) -> usize {
+    let before = server.echo.inline_calls.load(Ordering::SeqCst);
     for number in 0..100u32 {
         let number = number.to_be_bytes();
         assert_eq!(client.unary(PUT, &number).await.messages, [&number[..]]);
     }
-    server.echo.alone.load(Ordering::SeqCst) - before
+    server.echo.inline_calls.load(Ordering::SeqCst) - before
 }
 
 #[tokio::test]
-async fn a_loop_waits_for_the_disk_only_where_nobody_else_would_wait_with_it() {
+async fn work_runs_inline_only_for_a_single_client() {
     let server = Server::start();
     let mut client = Client::open(server.address).await;
-    assert!(alone(&server, &mut client).await > 0);
-    // A stream that says nothing.
+    assert!(count_inline_puts(&server, &mut client).await > 0);
+    // An idle stream.
     let (watch, mut body) = client.start(WATCH).await;
     body.send_data(frame(b"one"), false).expect("open");
     let watch = Inbound::new(within(watch).await.expect("headers"));
-    assert_eq!(alone(&server, &mut client).await, 0, "beside a stream");
+    assert_eq!(count_inline_puts(&server, &mut client).await, 0, "beside a stream");
     body.send_data(Default::default(), true).expect("open");
-    watch_to_its_end(watch).await;
-    assert!(alone(&server, &mut client).await > 0);
-    // Connections that say nothing any more, one of each loop.
+    read_to_end(watch).await;
+    assert!(count_inline_puts(&server, &mut client).await > 0);
+    // One idle connection on each loop.
     let mut idle = Vec::new();
     for _ in 0..2 {
         let mut other = Client::open(server.address).await;
         assert_eq!(other.unary(PUT, b"once").await.messages, ["once"]);
         idle.push(other);
     }
-    assert_eq!(alone(&server, &mut client).await, 0, "beside an idle connection");
+    assert_eq!(count_inline_puts(&server, &mut client).await, 0, "beside an idle connection");
     for other in &idle {
         other.connection.abort();
     }
     drop(idle);
-    within(async { while alone(&server, &mut client).await == 0 {} }).await;
+    within(async { while count_inline_puts(&server, &mut client).await == 0 {} }).await;
 }
 
-async fn watch_to_its_end(mut watch: Inbound) {
+async fn read_to_end(mut watch: Inbound) {
     while watch.next().await.expect("open").is_some() {}
 }
 
 #[tokio::test]
-async fn an_answer_never_reaches_another_call() {
+async fn a_completion_never_reaches_another_call() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
     let (first, mut body) = client.start(HOLD).await;
@@ -136,16 +136,16 @@ async fn an_answer_never_reaches_another_call() {
     let old = server.held().await;
     body.send_reset(h2::Reason::CANCEL);
     drop(first);
-    server.until(CANCELED, 1).await;
-    // The next call takes the same place.
+    server.wait_for_metric(CANCELED, 1).await;
+    // The next call reuses the slot.
     let (second, mut body) = client.start(HOLD).await;
     body.send_data(frame(b""), true).expect("open");
     let new = server.held().await;
-    answer(&server, old, b"too late");
-    answer(&server, new, b"right");
-    answer(&server, new, b"twice");
-    assert_eq!(reply(second).await.expect("an answer").messages, ["right"]);
-    answer(&server, CallId::nobody(), b"nobody");
+    complete(&server, old, b"too late");
+    complete(&server, new, b"right");
+    complete(&server, new, b"twice");
+    assert_eq!(reply(second).await.expect("a response").messages, ["right"]);
+    complete(&server, CallId::none(), b"no call");
     assert_eq!(client.unary(PUT, b"fine").await.messages, ["fine"]);
 }
 
@@ -153,23 +153,23 @@ async fn an_answer_never_reaches_another_call() {
 async fn deadlines_end_calls() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    // The client's own deadline, with the request there and with the request missing.
+    // The client's deadline, with a complete and with a missing request.
     for whole in [true, false] {
         let (response, mut body) = client.begin(request(HOLD, &[("grpc-timeout", b"30m")])).await;
         if whole {
             body.send_data(frame(b""), true).expect("open");
             server.held().await;
         }
-        let reply = reply(response).await.expect("an answer");
+        let reply = reply(response).await.expect("a response");
         assert_eq!((reply.code, &*reply.text), (4, "context deadline exceeded"), "request whole: {whole}");
     }
-    // The service's limit.
+    // The service's timeout.
     let reply = client.unary("/etcdserverpb.KV/DeleteRange", b"").await;
     assert_eq!((reply.code, &*reply.text), (14, "etcdserver: request timed out"));
     // A stream's deadline.
     let (response, _body) =
         client.begin(request("/etcdserverpb.Watch/Watch", &[("grpc-timeout", b"30m")])).await;
-    let reply = crate::client::reply(response).await.expect("an answer");
+    let reply = crate::client::reply(response).await.expect("a response");
     assert_eq!((reply.code, &*reply.text), (4, "context deadline exceeded"));
 }
 
@@ -181,8 +181,8 @@ async fn a_lost_connection_ends_its_calls() {
     body.send_data(frame(b""), true).expect("open");
     let id = server.held().await;
     client.connection.abort();
-    server.until(CANCELED, 1).await;
-    answer(&server, id, b"nobody hears");
+    server.wait_for_metric(CANCELED, 1).await;
+    complete(&server, id, b"dropped");
     let mut other = Client::open(server.address).await;
     assert_eq!(other.unary(PUT, b"fine").await.messages, ["fine"]);
 }
@@ -192,11 +192,11 @@ async fn large_messages_both_ways() {
     let server =
         Server::with(|options| options.max_receive_bytes = 20 << 20, front::loops::Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
-    // More than both windows: the server has to give credit while it reads.
+    // Larger than both windows, so the server must release capacity while it reads.
     let message = vec![b'q'; 19 << 20];
     let (response, mut body) = client.start("/etcdserverpb.KV/Range").await;
     body.send_data(frame(&message), true).expect("open");
-    let reply = reply(response).await.expect("an answer");
+    let reply = reply(response).await.expect("a response");
     assert_eq!(reply.messages.len(), 1);
     assert!(reply.messages[0] == message, "the message has changed");
 }
@@ -235,7 +235,7 @@ async fn assert_posts_arrive_in_order(broadcast: impl Fn(&Server, usize)) {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_gets_no_more_answers_made() {
+async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     use std::sync::atomic::Ordering;
 
     let buffer = 256 << 10;
@@ -251,7 +251,7 @@ async fn a_client_that_does_not_read_gets_no_more_answers_made() {
         body.send_data(frame(&size.to_be_bytes()), true).expect("open");
         responses.push(response);
     }
-    // The first answers have come as far as their windows go.
+    // The first responses have filled their flow-control windows.
     let mut inbounds = Vec::new();
     let mut responses = responses.into_iter();
     for response in responses.by_ref().take(2) {
@@ -263,26 +263,26 @@ async fn a_client_that_does_not_read_gets_no_more_answers_made() {
         }
         inbounds.push(inbound);
     }
-    // Half of each answer waits, so that about buffer / (size / 2) + 1 of them were made.
-    let made = server.echo.calls.load(Ordering::SeqCst);
+    // Half of each response is unsent, so about buffer / (size / 2) + 1 responses were built.
+    let built = server.echo.calls.load(Ordering::SeqCst);
     assert!(
-        made <= buffer / (size as usize / 2) + 2,
-        "{made} answers were made for a client that does not read"
+        built <= buffer / (size as usize / 2) + 2,
+        "{built} responses were built for a client that does not read"
     );
-    // Reading makes the rest come.
+    // Reading ends the backpressure.
     for mut inbound in inbounds {
         inbound.body.flow_control().release_capacity(65_535).expect("open");
         inbound.release = true;
         assert_eq!(inbound.next().await.expect("open").expect("a message").len(), size as usize);
     }
     for response in responses {
-        let reply = reply(response).await.expect("an answer");
+        let reply = reply(response).await.expect("a response");
         assert_eq!(reply.messages[0].len(), size as usize);
     }
     assert_eq!(server.echo.calls.load(Ordering::SeqCst), 40);
 }
 
-/// Members may have something to say to each other that is not for clients.
+/// Some methods may be meant for peers and not for clients.
 #[tokio::test]
 async fn a_method_may_be_served_on_one_listener_only() {
     let path = "/etcdserverpb.Maintenance/MoveLeader";

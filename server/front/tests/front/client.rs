@@ -1,7 +1,6 @@
-//! A raw HTTP/2 client: every frame as the test wants it.
+//! A raw HTTP/2 client that gives the test control over every frame.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use h2::client::{ResponseFuture, SendRequest};
@@ -16,7 +15,7 @@ pub(crate) struct Client {
     pub(crate) connection: JoinHandle<Result<(), h2::Error>>,
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
     pub(crate) http: u16,
@@ -53,7 +52,7 @@ impl Client {
     }
 
     pub(crate) async fn ready(&mut self) {
-        self.send = self.send.clone().ready().await.expect("room for a stream");
+        self.send = self.send.clone().ready().await.expect("capacity for a stream");
     }
 
     /// Opens a call with the usual headers.
@@ -66,11 +65,11 @@ impl Client {
         self.send.send_request(request, false).expect("a stream")
     }
 
-    /// One message, one answer.
+    /// Makes a unary call.
     pub(crate) async fn unary(&mut self, path: &str, message: &[u8]) -> Reply {
         let (response, mut body) = self.start(path).await;
         body.send_data(frame(message), true).expect("open");
-        reply(response).await.expect("an answer")
+        reply(response).await.expect("a response")
     }
 }
 
@@ -97,7 +96,7 @@ pub(crate) fn frame(message: &[u8]) -> Bytes {
 }
 
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(Duration::from_secs(30), future).await.expect("in time")
+    tokio::time::timeout(test_support::TIMEOUT, future).await.expect("in time")
 }
 
 pub(crate) async fn reply(response: ResponseFuture) -> Result<Reply, h2::Error> {
@@ -123,7 +122,7 @@ pub(crate) async fn reply(response: ResponseFuture) -> Result<Reply, h2::Error> 
 pub(crate) struct Inbound {
     pub(crate) body: RecvStream,
     pub(crate) buffer: bytes::BytesMut,
-    /// Give flow control back as messages are read.
+    /// Release flow-control capacity as messages are read.
     pub(crate) release: bool,
 }
 
@@ -143,7 +142,7 @@ impl Inbound {
             }
             match within(self.body.data()).await {
                 None => {
-                    assert!(self.buffer.is_empty(), "a message was cut short");
+                    assert!(self.buffer.is_empty(), "a message is truncated");
                     return Ok(None);
                 }
                 Some(chunk) => {

@@ -1,4 +1,4 @@
-//! Services that answer from what they are sent, so that the front end is all that is tested.
+//! Echo services, so that the tests exercise only the front end.
 
 use std::any::Any;
 use std::net::{SocketAddr, TcpListener};
@@ -17,9 +17,11 @@ use front::loops::{
     CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, Protocols, Security,
 };
 use prost::Message;
+use test_support::Port;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::unread::Lines;
+use crate::client::within;
+use crate::slow_readers::Lines;
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
@@ -29,12 +31,14 @@ pub(crate) struct Server {
     pub(crate) inbox: LoopInbox,
     pub(crate) events: UnboundedReceiver<Event>,
     pub(crate) loops: Option<Loops>,
+    /// Keeps other tests off the address after a shutdown.
+    _port: Port,
 }
 
-/// The only listener on which this method is served.
+/// The tag of the only listener that serves MoveLeader.
 pub(crate) const MOVE_LEADER: u16 = 8;
 
-/// What the services tell the test.
+/// Events that the services report to the test.
 #[derive(Debug)]
 pub(crate) enum Event {
     Held(CallId),
@@ -49,22 +53,27 @@ impl Server {
     }
 
     pub(crate) fn with(adjust: impl FnOnce(&mut Options), serves: Protocols) -> Server {
-        Server::under(Security::Plain, adjust, serves)
+        Server::with_security(Security::Plain, adjust, serves)
     }
 
-    pub(crate) fn under(security: Security, adjust: impl FnOnce(&mut Options), serves: Protocols) -> Server {
-        let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = socket.local_addr().expect("bound");
+    pub(crate) fn with_security(
+        security: Security,
+        adjust: impl FnOnce(&mut Options),
+        serves: Protocols,
+    ) -> Server {
+        let port = Port::reserve().expect("a port");
+        let address = port.address();
+        let socket = TcpListener::bind(address).expect("the reserved port");
         let prepared = Loops::prepare(2);
         let (completions, inbox) = (prepared.completions(), prepared.inbox());
         let counters = Arc::new(Counters::new(2));
-        let (tell, events) = unbounded_channel();
+        let (sender, events) = unbounded_channel();
         let echo = Arc::new(Echo {
             posts: PostQueue::new(&inbox),
-            tell,
+            events: sender,
             driver: Mutex::new(Driver::start(completions.clone())),
             calls: AtomicUsize::new(0),
-            alone: AtomicUsize::new(0),
+            inline_calls: AtomicUsize::new(0),
             flooded: Arc::default(),
             started: Mutex::default(),
         });
@@ -73,14 +82,11 @@ impl Server {
         let serves = if serves.tag == 0 { serves.tagged(7) } else { serves };
         let listeners = vec![Listener { socket: socket.into(), serves, security }];
         let loops = prepared.start(options, listeners, echo.clone(), counters.clone()).expect("threads");
-        Server { address, echo, counters, completions, inbox, events, loops: Some(loops) }
+        Server { address, echo, counters, completions, inbox, events, loops: Some(loops), _port: port }
     }
 
     pub(crate) async fn event(&mut self) -> Event {
-        tokio::time::timeout(Duration::from_secs(20), self.events.recv())
-            .await
-            .expect("in time")
-            .expect("open")
+        within(self.events.recv()).await.expect("open")
     }
 
     pub(crate) async fn held(&mut self) -> CallId {
@@ -90,25 +96,25 @@ impl Server {
         }
     }
 
-    /// A sample of the counters.
-    pub(crate) fn sample(&self, name: &str) -> u64 {
+    /// The current value of a metric.
+    pub(crate) fn metric(&self, name: &str) -> u64 {
         let mut text = String::new();
         self.counters.render(&mut text);
         let line = text.lines().find(|line| line.starts_with(name) && line[name.len()..].starts_with(' '));
         line.map_or(0, |line| line.rsplit_once(' ').expect("a value").1.parse().expect("a number"))
     }
 
-    /// Until the metric has that value; the test fails when it does not come to that.
-    pub(crate) async fn until(&self, name: &str, value: u64) {
-        let end = Instant::now() + Duration::from_secs(20);
-        while self.sample(name) != value {
-            assert!(Instant::now() < end, "{name} is {} and not {value}", self.sample(name));
-            tokio::task::yield_now().await;
+    /// Waits until the metric has this value.
+    pub(crate) async fn wait_for_metric(&self, name: &str, value: u64) {
+        let end = Instant::now() + test_support::TIMEOUT;
+        while self.metric(name) != value {
+            assert!(Instant::now() < end, "{name} is {} and not {value}", self.metric(name));
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
-/// Answers calls from a thread of its own, everything queued in one batch.
+/// Completes calls in batches from a separate thread.
 struct Driver(std::sync::mpsc::Sender<(CallId, Bytes)>);
 
 impl Driver {
@@ -137,12 +143,12 @@ pub(crate) fn raw(message: &[u8], buffer: &mut BytesMut) -> Frame {
 
 pub(crate) struct Echo {
     pub(crate) posts: PostQueue<usize>,
-    tell: UnboundedSender<Event>,
+    events: UnboundedSender<Event>,
     driver: Mutex<Driver>,
-    /// Unary calls that came through.
+    /// Unary calls that reached the service.
     pub(crate) calls: AtomicUsize,
-    /// Turns that might have been taken on the loop's thread.
-    pub(crate) alone: AtomicUsize,
+    /// How often work could have run inline on the loop's thread.
+    pub(crate) inline_calls: AtomicUsize,
     /// Bytes that flooding streams have sent.
     pub(crate) flooded: Arc<AtomicUsize>,
     pub(crate) started: Mutex<Vec<LoopId>>,
@@ -161,31 +167,31 @@ impl Services for Echo {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let later = |limit| Outcome::Pending(Timeout { limit, late: TIMEOUT });
         match call.method {
-            // Answered on the spot.
+            // Completes inline.
             Method::Range => raw(&request, call.buffer).into(),
-            // Answered by another thread.
+            // Completed by another thread.
             Method::Put => {
                 self.driver.lock().unwrap().0.send((call.id, request)).expect("the driver runs");
                 later(Duration::from_secs(60))
             }
-            // Never answered.
+            // Never completes.
             Method::DeleteRange => later(Duration::from_millis(30)),
-            // Answered by the test.
+            // Completed by the test.
             Method::MemberList => {
-                let _ = self.tell.send(Event::Held(call.id));
+                let _ = self.events.send(Event::Held(call.id));
                 later(Duration::from_secs(60))
             }
-            // The status that the request says: code, text.
+            // Returns the status in the request: one byte of code, then the message.
             Method::Txn => {
                 let text = String::from_utf8(request[1..].to_vec()).unwrap();
                 Status::new(Code::ALL[usize::from(request[0])], text).into()
             }
-            // As many bytes as the request says.
+            // Returns the requested number of bytes.
             Method::Compact => {
                 let length = u32::from_be_bytes(request[..4].try_into().unwrap()) as usize;
                 raw(&vec![b'x'; length], call.buffer).into()
             }
-            // What came in the headers.
+            // Returns the metadata as text.
             Method::Status => {
                 let metadata = call.metadata;
                 let text = format!(
@@ -198,15 +204,15 @@ impl Services for Echo {
                 );
                 raw(text.as_bytes(), call.buffer).into()
             }
-            // A real message.
+            // Uses real protobuf messages.
             Method::LeaseTimeToLive => match api::etcdserverpb::LeaseTimeToLiveRequest::decode(request) {
                 Ok(request) => {
-                    let answer = api::etcdserverpb::LeaseTimeToLiveResponse {
+                    let response = api::etcdserverpb::LeaseTimeToLiveResponse {
                         id: request.id,
                         ttl: request.id + 1,
                         ..Default::default()
                     };
-                    Frame::encode(&answer, call.buffer).into()
+                    Frame::encode(&response, call.buffer).into()
                 }
                 Err(error) => Status::undecodable(&error).into(),
             },
@@ -215,7 +221,7 @@ impl Services for Echo {
     }
 
     fn work_alone(&self, here: bool) -> bool {
-        self.alone.fetch_add(usize::from(here), Ordering::SeqCst);
+        self.inline_calls.fetch_add(usize::from(here), Ordering::SeqCst);
         false
     }
 
@@ -223,11 +229,11 @@ impl Services for Echo {
         if call.method == Method::Snapshot {
             return Err(PERMISSION_DENIED);
         }
-        let _ = self.tell.send(Event::Opened(waker));
+        let _ = self.events.send(Event::Opened(waker));
         Ok(Box::new(EchoStream {
             id: call.id,
             method: call.method,
-            tell: self.tell.clone(),
+            events: self.events.clone(),
             flood: 0,
             flooded: self.flooded.clone(),
         }))
@@ -255,14 +261,14 @@ impl Services for Echo {
             }
             "/body" => HttpResponse::text(200, request.body).into(),
             "/later" => {
-                let _ = self.tell.send(Event::Held(request.id));
+                let _ = self.events.send(Event::Held(request.id));
                 let limit = if request.query == "soon" { 30 } else { 60_000 };
-                let patience = Timeout { limit: Duration::from_millis(limit), late: TIMEOUT };
-                let page = |answer: Result<Frame, Status>| match answer {
+                let timeout = Timeout { limit: Duration::from_millis(limit), late: TIMEOUT };
+                let into_response = |result: Result<Frame, Status>| match result {
                     Ok(frame) => HttpResponse::text(200, frame.message()),
                     Err(status) => HttpResponse::text(503, status.to_string()),
                 };
-                HttpOutcome::Pending(patience, Box::new(page))
+                HttpOutcome::Pending(timeout, Box::new(into_response))
             }
             _ => HttpResponse::not_found().into(),
         }
@@ -273,12 +279,12 @@ impl Services for Echo {
     }
 
     fn drain_posts(&self, id: LoopId) {
-        self.posts.drain(id, |number| drop(self.tell.send(Event::Posted(id, number))));
+        self.posts.drain(id, |number| drop(self.events.send(Event::Posted(id, number))));
     }
 
     fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
         match item.downcast_ref::<usize>() {
-            Some(&number) => drop(self.tell.send(Event::Posted(id, number))),
+            Some(&number) => drop(self.events.send(Event::Posted(id, number))),
             None => self.drain_posts(id),
         }
     }
@@ -287,7 +293,7 @@ impl Services for Echo {
 struct EchoStream {
     id: CallId,
     method: Method,
-    tell: UnboundedSender<Event>,
+    events: UnboundedSender<Event>,
     flood: usize,
     flooded: Arc<AtomicUsize>,
 }
@@ -296,7 +302,7 @@ struct EchoStream {
 pub(crate) const FLOOD_MESSAGE: usize = 8 << 10;
 
 impl EchoStream {
-    fn pour(&mut self, out: &mut StreamOut<'_>) {
+    fn send_flood(&mut self, out: &mut StreamOut<'_>) {
         while self.flood > 0 && out.ready() {
             let frame = raw(&[b'f'; FLOOD_MESSAGE], out.buffer());
             out.send(frame);
@@ -305,7 +311,7 @@ impl EchoStream {
         }
     }
 
-    fn say(out: &mut StreamOut<'_>, text: &[u8]) {
+    fn send_text(out: &mut StreamOut<'_>, text: &[u8]) {
         let frame = raw(text, out.buffer());
         out.send(frame);
     }
@@ -315,34 +321,34 @@ impl Stream for EchoStream {
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
         if self.method == Method::LeaseKeepAlive {
             let request = api::etcdserverpb::LeaseKeepAliveRequest::decode(message).expect("valid");
-            let answer =
+            let response =
                 api::etcdserverpb::LeaseKeepAliveResponse { id: request.id, ttl: 9, ..Default::default() };
-            let frame = Frame::encode(&answer, out.buffer());
+            let frame = Frame::encode(&response, out.buffer());
             return out.send(frame);
         }
         match &message[..] {
             [b'#', count @ ..] => {
                 self.flood = std::str::from_utf8(count).unwrap().parse().unwrap();
-                self.pour(out);
+                self.send_flood(out);
             }
             b"hold" => {
-                let _ = self.tell.send(Event::Held(self.id));
+                let _ = self.events.send(Event::Held(self.id));
             }
             b"timer" => out.wake_at(out.now() + Duration::from_millis(10)),
-            b"finish" => out.finish(Status::fixed(Code::DataLoss, "as you wish")),
-            message => EchoStream::say(out, message),
+            b"finish" => out.finish(Status::fixed(Code::DataLoss, "finished by the service")),
+            message => EchoStream::send_text(out, message),
         }
     }
 
     fn half_closed(&mut self, out: &mut StreamOut<'_>) {
         if self.flood == 0 {
-            EchoStream::say(out, b"bye");
+            EchoStream::send_text(out, b"bye");
             out.finish(Status::OK);
         }
     }
 
-    fn answered(&mut self, answer: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        match answer {
+    fn answered(&mut self, result: Result<Frame, Status>, out: &mut StreamOut<'_>) {
+        match result {
             Ok(frame) => out.send(frame),
             Err(status) => out.finish(status),
         }
@@ -350,14 +356,14 @@ impl Stream for EchoStream {
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         if self.flood > 0 {
-            return self.pour(out);
+            return self.send_flood(out);
         }
-        EchoStream::say(out, b"woken");
+        EchoStream::send_text(out, b"woken");
     }
 }
 
 impl Drop for EchoStream {
     fn drop(&mut self) {
-        let _ = self.tell.send(Event::Dropped);
+        let _ = self.events.send(Event::Dropped);
     }
 }

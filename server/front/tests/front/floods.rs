@@ -1,4 +1,4 @@
-//! Clients that mean harm, and busy ones that do not.
+//! Abusive clients, and busy clients that must not be mistaken for them.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use crate::echo::Server;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const GOAWAY: u8 = 7;
 
-/// The next frame's kind and payload; none when the server has closed.
+/// Reads the next frame's type and payload. `None` after the server has closed.
 fn next_frame(socket: &mut impl Read) -> Option<(u8, Vec<u8>)> {
     let mut header = [0; 9];
     socket.read_exact(&mut header).ok()?;
@@ -28,13 +28,13 @@ fn frames(socket: &mut TcpStream) -> Vec<(u8, Vec<u8>)> {
 
 fn connect(server: &Server) -> TcpStream {
     let mut socket = TcpStream::connect(server.address).expect("a connection");
-    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("an option");
+    socket.set_read_timeout(Some(test_support::TIMEOUT)).expect("an option");
     socket.write_all(PREFACE).expect("open");
     socket
 }
 
 #[tokio::test]
-async fn too_many_pings_end_the_connection_with_grpc_gos_words() {
+async fn too_many_pings_cause_the_same_goaway_as_grpc_go() {
     let server = Server::start();
     let mut socket = connect(&server);
     for number in 0..4u8 {
@@ -66,7 +66,7 @@ async fn a_settings_flood_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn a_client_that_answers_no_ping_is_dropped() {
+async fn disconnects_a_client_that_ignores_pings() {
     let short = Duration::from_millis(20);
     let server = Server::with(
         |options| (options.keepalive_interval, options.keepalive_timeout) = (short, short),
@@ -78,17 +78,17 @@ async fn a_client_that_answers_no_ping_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_client_that_answers_pings_stays() {
+async fn keeps_a_client_that_acknowledges_pings() {
     let short = Duration::from_millis(20);
     let server = Server::with(
-        |options| (options.keepalive_interval, options.keepalive_timeout) = (short, short * 50),
+        |options| (options.keepalive_interval, options.keepalive_timeout) = (short, test_support::TIMEOUT),
         Protocols::GRPC,
     );
     let mut client = Client::open(server.address).await;
     let (response, mut body) = client.start("/etcdserverpb.Watch/Watch").await;
     body.send_data(frame(b"x"), false).expect("open");
     let mut inbound = Inbound::new(within(response).await.expect("headers"));
-    // Ten timers of the stream one after the other outlast several pings.
+    // Ten consecutive stream timers take longer than several ping intervals.
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
     for _ in 0..10 {
         body.send_data(frame(b"timer"), false).expect("open");
@@ -111,7 +111,7 @@ async fn rapid_resets_do_not_harm_others() {
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"alive").await.messages, ["alive"]);
 }
 
-/// The budget of h2 for tiny DATA frames must not stop honest keep-alive streams.
+/// h2's budget for tiny DATA frames must not break normal keep-alive streams.
 #[tokio::test]
 async fn a_thousand_keep_alive_streams_with_tiny_messages() {
     let server = Server::start();
@@ -138,56 +138,56 @@ async fn a_thousand_keep_alive_streams_with_tiny_messages() {
     }
 }
 
-/// Each costs its own call, up to a bound that nobody meets by accident.
+/// Each such request fails only its own stream, up to a limit that a normal client never reaches.
 #[tokio::test]
-async fn heads_without_a_path_are_refused_one_by_one_and_a_flood_of_them_ends_the_connection() {
+async fn resets_requests_without_a_path_and_closes_on_a_flood_of_them() {
     const RESET: u8 = 3;
     const ROUND: u32 = 1000;
     let server = Server::start();
     let mut socket = connect(&server);
-    let mut answers = BufReader::new(socket.try_clone().expect("a handle"));
-    let mut refused = 0;
-    // In rounds: what a server has not read when it closes makes its last words get lost.
+    let mut responses = BufReader::new(socket.try_clone().expect("a handle"));
+    let mut rejected = 0;
+    // Send in rounds: if the server closes with unread input, its GOAWAY may be lost.
     let goaway = 'flood: loop {
         // HEADERS with `:method: GET` alone, the whole request.
         let head = |call: u32| [&[0, 0, 1, 1, 5][..], &(2 * call + 1).to_be_bytes(), &[0x82]].concat();
-        let heads: Vec<u8> = (refused..refused + ROUND).flat_map(head).collect();
+        let heads: Vec<u8> = (rejected..rejected + ROUND).flat_map(head).collect();
         socket.write_all(&heads).expect("open");
         for _ in 0..ROUND {
             loop {
-                match next_frame(&mut answers).expect("an answer") {
+                match next_frame(&mut responses).expect("a response") {
                     (RESET, _) => break,
                     (GOAWAY, payload) => break 'flood payload,
                     _ => {}
                 }
             }
-            refused += 1;
+            rejected += 1;
         }
     };
     assert_eq!(&goaway[8..], b"too_many_resets");
-    assert!((1 << 16..(1 << 16) + ROUND).contains(&refused), "{refused}");
+    assert!((1 << 16..(1 << 16) + ROUND).contains(&rejected), "{rejected}");
 }
 
 #[tokio::test]
-async fn too_large_heads_are_refused() {
+async fn rejects_oversized_headers() {
     let server = Server::with(|options| options.max_header_bytes = 8 << 10, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     let value = vec![b'a'; 12 << 10];
     let call = crate::client::request("/etcdserverpb.KV/Range", &[("token", &value)]);
     let (response, _body) = client.begin(call).await;
-    let refused = match within(response).await {
+    let rejected = match within(response).await {
         Ok(response) => response.status() == 431,
         Err(error) => error.is_reset(),
     };
-    assert!(refused);
+    assert!(rejected);
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"alive").await.messages, ["alive"]);
 }
 
 #[tokio::test]
-async fn as_many_streams_as_configured() {
+async fn enforces_max_concurrent_streams() {
     let mut server = Server::with(|options| options.max_concurrent_streams = 3, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
-    // The client knows the limit once the first answer is there.
+    // The client knows the limit after the first response.
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);
     let mut held = Vec::new();
     for _ in 0..3 {
@@ -198,16 +198,16 @@ async fn as_many_streams_as_configured() {
     let fourth = tokio::spawn({
         let mut send = client.send.clone();
         async move {
-            send = send.ready().await.expect("room");
+            send = send.ready().await.expect("capacity for a stream");
             let call = crate::client::request("/etcdserverpb.KV/Range", &[]);
             let (response, mut body) = send.send_request(call, false).expect("a stream");
             body.send_data(frame(b"fourth"), true).expect("open");
-            reply(response).await.expect("an answer")
+            reply(response).await.expect("a response")
         }
     });
     for (id, response) in held {
         server.completions.complete(id, Ok(crate::echo::raw(b"y", &mut bytes::BytesMut::new())));
-        assert_eq!(reply(response).await.expect("an answer").messages, ["y"]);
+        assert_eq!(reply(response).await.expect("a response").messages, ["y"]);
     }
     assert_eq!(within(fourth).await.expect("no panic").messages, ["fourth"]);
 }

@@ -1,4 +1,4 @@
-//! Odd frames and heads, each with the answer that grpc-go's server gives.
+//! Unusual frames and headers. The expected responses are those of grpc-go's server.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ enum End {
     Empty,
     /// By trailers.
     Trailers,
-    /// Not before the answer is there.
+    /// Not before the response has arrived.
     Never,
 }
 
@@ -36,11 +36,11 @@ async fn exchange(client: &mut Client, request: http::Request<()>, chunks: &[&[u
         End::Trailers => body.send_trailers(http::HeaderMap::new()).expect("open"),
         End::Chunk | End::Never => {}
     }
-    reply(response).await.expect("an answer")
+    reply(response).await.expect("a response")
 }
 
 #[tokio::test]
-async fn whole_messages_get_through_however_they_are_cut() {
+async fn accepts_messages_with_any_framing() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let whole = frame(b"hello");
@@ -69,7 +69,7 @@ async fn whole_messages_get_through_however_they_are_cut() {
 }
 
 #[tokio::test]
-async fn refusals() {
+async fn rejects_malformed_requests_like_grpc_go() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let good = frame(b"x");
@@ -77,7 +77,7 @@ async fn refusals() {
     let long_path = format!("/{}/x", "y".repeat(300));
     let long_text = format!("unknown service {}", "y".repeat(300));
     type Headers<'a> = &'a [(&'a str, &'a [u8])];
-    // Path, headers, what is sent; HTTP status, code and text of the answer.
+    // Path, headers and body of the request; HTTP status, code and message of the response.
     type Case<'a> = (&'a str, Headers<'a>, &'a [u8], u16, u32, &'a str);
     #[rustfmt::skip]
     let cases: Vec<Case<'_>> = vec![
@@ -124,7 +124,7 @@ async fn refusals() {
 }
 
 /// A framed message, compressed with gzip.
-fn packed(message: &[u8]) -> Bytes {
+fn compressed(message: &[u8]) -> Bytes {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     std::io::Write::write_all(&mut encoder, message).expect("memory");
     let message = encoder.finish().expect("memory");
@@ -132,27 +132,27 @@ fn packed(message: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
-async fn compressed_requests_are_taken() {
+async fn accepts_compressed_requests() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let gzip: &[(&str, &[u8])] = &[("grpc-encoding", b"gzip")];
-    let most = vec![b'm'; MAX];
-    for message in [&b"hello"[..], b"", &most] {
-        let answer = exchange(&mut client, request(RANGE, gzip), &[&packed(message)], End::Chunk).await;
-        assert_eq!((answer.code, &answer.messages[..]), (0, &[Bytes::copy_from_slice(message)][..]));
+    let max = vec![b'm'; MAX];
+    for message in [&b"hello"[..], b"", &max] {
+        let result = exchange(&mut client, request(RANGE, gzip), &[&compressed(message)], End::Chunk).await;
+        assert_eq!((result.code, &result.messages[..]), (0, &[Bytes::copy_from_slice(message)][..]));
     }
-    // A client may leave out what it is not worth, and does so on streams, too.
-    let both = [frame(b"plain"), packed(b"packed")].concat();
-    let answer =
+    // A client may leave single messages uncompressed, also on streams.
+    let both = [frame(b"plain"), compressed(b"packed")].concat();
+    let result =
         exchange(&mut client, request("/etcdserverpb.Watch/Watch", gzip), &[&both], End::Empty).await;
-    assert_eq!(answer.messages, ["plain", "packed", "bye"]);
-    let answer = exchange(&mut client, request(RANGE, gzip), &[&packed(&[0; MAX + 1])], End::Chunk).await;
+    assert_eq!(result.messages, ["plain", "packed", "bye"]);
+    let result = exchange(&mut client, request(RANGE, gzip), &[&compressed(&[0; MAX + 1])], End::Chunk).await;
     let text = "grpc: received message after decompression larger than max 1000";
-    assert_eq!((answer.code, &*answer.text), (8, text));
+    assert_eq!((result.code, &*result.text), (8, text));
 }
 
 #[tokio::test]
-async fn methods_other_than_post_are_refused() {
+async fn rejects_methods_other_than_post() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let mut get = request(RANGE, &[]);
@@ -163,7 +163,7 @@ async fn methods_other_than_post_are_refused() {
 }
 
 #[tokio::test]
-async fn the_content_subtype_comes_back() {
+async fn echoes_the_content_subtype() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let call = request(RANGE, &[("content-type", b"application/grpc+proto")]);
@@ -172,7 +172,7 @@ async fn the_content_subtype_comes_back() {
 }
 
 #[tokio::test]
-async fn metadata_arrives() {
+async fn passes_metadata_to_the_service() {
     let server = server();
     let mut client = Client::open(server.address).await;
     type Headers<'a> = &'a [(&'a str, &'a [u8])];
@@ -202,13 +202,13 @@ async fn metadata_arrives() {
         assert_eq!(reply.messages, [expected], "{headers:?}");
     }
     assert_eq!(
-        server.sample("etcd_server_client_requests_total{client_api_version=\"3.7\",type=\"unary\"}"),
+        server.metric("etcd_server_client_requests_total{client_api_version=\"3.7\",type=\"unary\"}"),
         1
     );
 }
 
 #[tokio::test]
-async fn every_code_and_text_gets_through() {
+async fn returns_every_status_code_and_message() {
     let server = server();
     let mut client = Client::open(server.address).await;
     let texts = [("", ""), ("etcdserver: no", "etcdserver: no"), ("50% \u{fc}\n", "50%25 %C3%BC%0A")];
@@ -221,17 +221,17 @@ async fn every_code_and_text_gets_through() {
         }
     }
     let handled = "grpc_server_handled_total{grpc_code=\"DataLoss\",grpc_method=\"Txn\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
-    assert_eq!(server.sample(handled), 3);
+    assert_eq!(server.metric(handled), 3);
 }
 
 #[tokio::test]
-async fn a_path_without_a_slash_reaches_nobody() {
+async fn resets_a_path_without_a_leading_slash() {
     use std::io::{Read, Write};
     use std::sync::atomic::Ordering;
 
     let server = server();
     let mut socket = std::net::TcpStream::connect(server.address).expect("a connection");
-    socket.set_read_timeout(Some(std::time::Duration::from_secs(20))).expect("an option");
+    socket.set_read_timeout(Some(test_support::TIMEOUT)).expect("an option");
     let mut block = vec![0x83, 0x86]; // :method POST, :scheme http
     for (name, value) in [
         (":path", "etcdserverpb.KV/Range"),
@@ -250,7 +250,7 @@ async fn a_path_without_a_slash_reaches_nobody() {
     wire.extend([0, 0, 6, 0, 1, 0, 0, 0, 1]);
     wire.extend(frame(b"x"));
     socket.write_all(&wire).expect("open");
-    // The first frame of stream 1 that comes back resets it.
+    // The server's first frame on stream 1 must be a reset.
     loop {
         let mut header = [0; 9];
         socket.read_exact(&mut header).expect("a frame");

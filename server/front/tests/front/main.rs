@@ -1,17 +1,17 @@
-//! The front end against real clients: tonic, a raw HTTP/2 client for odd frames, raw sockets for HTTP/1.1.
+//! Tests the front end with real clients: tonic, a raw HTTP/2 client and a raw HTTP/1.1 client.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may fail")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed unwrap fails the test")]
 
 mod calls;
 mod client;
+mod client_tls;
 mod echo;
 mod floods;
 mod frames;
-mod pages;
-mod plain;
-mod secure;
-mod shared;
-mod stop;
+mod http1;
+mod isolation;
+mod plain_http2;
+mod shutdown;
+mod slow_readers;
 mod streams;
-mod typed;
-mod unread;
+mod tonic_client;

@@ -1,25 +1,25 @@
-//! Endpoints as etcd's users write them: with a scheme or without, hosts and unix sockets.
+//! Client endpoints in etcd's notation: hosts or Unix sockets, with or without a scheme.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Where a server is, and whether it must be spoken to over TLS.
+/// A parsed endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// Where it is.
-    pub place: Place,
-    /// `None`: as the flags say.
+    /// The host or socket to connect to.
+    pub place: Target,
+    /// Whether the scheme requires TLS. `None` leaves it to the flags.
     pub is_secure: Option<bool>,
 }
 
-/// Where a server listens.
+/// The host or socket at which a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// With its port.
+pub enum Target {
+    /// `host:port`.
     Host(String),
-    /// Its path.
+    /// The path of a Unix socket.
     Socket(String),
 }
 
@@ -28,25 +28,26 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-impl Place {
+impl Target {
     /// Connects to it, without TLS.
     pub async fn connect(&self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
-            Place::Host(authority) => {
+            Target::Host(authority) => {
                 let stream = TcpStream::connect(authority).await?;
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }
-            Place::Socket(path) => Box::new(UnixStream::connect(path).await?),
+            Target::Socket(path) => Box::new(UnixStream::connect(path).await?),
         })
     }
 }
 
 impl Address {
-    /// Reads an endpoint.
+    /// Parses an endpoint.
     ///
     /// # Errors
-    /// Why nobody can be reached there. A port that is none would count as not given, and port 80 be asked.
+    /// If the scheme is unknown, or the path or port is missing or invalid. Without this check an invalid port would
+    /// silently become port 80.
     pub fn parse(endpoint: &str) -> Result<Address, String> {
         let (scheme, rest) = match endpoint.split_once(':') {
             Some((scheme, rest)) if rest.starts_with("//") => (scheme.to_ascii_lowercase(), &rest[2..]),
@@ -57,12 +58,12 @@ impl Address {
             "http" => Some(false),
             "https" | "unixs" => Some(true),
             "" | "unix" => None,
-            _ => return Err(format!("{scheme} is none of http, https, unix and unixs")),
+            _ => return Err(format!("scheme {scheme} is not http, https, unix or unixs")),
         };
         if scheme.starts_with("unix") {
             return match rest {
-                "" => Err("it has no path, as unix:///PATH has".to_owned()),
-                path => Ok(Address { place: Place::Socket(path.to_owned()), is_secure }),
+                "" => Err("it has no path; expected unix:///PATH".to_owned()),
+                path => Ok(Address { place: Target::Socket(path.to_owned()), is_secure }),
             };
         }
         let authority = rest.split('/').next().unwrap_or_default();
@@ -73,17 +74,17 @@ impl Address {
             }
             _ => return Err("it has no port, as HOST:PORT has".to_owned()),
         }
-        Ok(Address { place: Place::Host(authority.to_owned()), is_secure })
+        Ok(Address { place: Target::Host(authority.to_owned()), is_secure })
     }
 
-    /// What the server's certificate has to be good for. Of a socket that is its file's name, up to a colon.
+    /// The name to verify in the server's certificate. For a Unix socket it is the file name, up to a colon.
     pub fn server_name(&self) -> &str {
         match &self.place {
-            Place::Host(authority) => {
+            Target::Host(authority) => {
                 let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
                 host.trim_start_matches('[').trim_end_matches(']')
             }
-            Place::Socket(path) => {
+            Target::Socket(path) => {
                 let file = path.rsplit('/').next().unwrap_or_default();
                 file.split(':').next().unwrap_or_default()
             }
@@ -97,8 +98,8 @@ mod tests {
 
     #[test]
     fn endpoints_with_and_without_a_scheme() {
-        let host = |authority: &str| Place::Host(authority.to_owned());
-        let socket = |path: &str| Place::Socket(path.to_owned());
+        let host = |authority: &str| Target::Host(authority.to_owned());
+        let socket = |path: &str| Target::Socket(path.to_owned());
         for (endpoint, place, is_secure, name) in [
             ("h:1", host("h:1"), None, "h"),
             ("http://h:1", host("h:1"), Some(false), "h"),
@@ -119,6 +120,6 @@ mod tests {
             assert!(Address::parse(endpoint).unwrap_err().contains("no port"), "{endpoint}");
         }
         assert!(Address::parse("unix://").unwrap_err().contains("no path"));
-        assert!(Address::parse("htps://h:1").unwrap_err().contains("is none of"));
+        assert!(Address::parse("htps://h:1").unwrap_err().contains("is not http, https"));
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the system's name servers for SRV records, which the C library's resolver does not give.
+//! Queries the system's name servers for SRV records, which `getaddrinfo` does not return.
 
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
@@ -6,65 +6,65 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-const DAMAGED: &str = "cannot unmarshal DNS message";
+const MALFORMED_RESPONSE: &str = "cannot unmarshal DNS message";
 
-/// Whom to ask, as the system is set up.
+/// A DNS client for SRV records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolver {
     pub(crate) servers: Vec<SocketAddr>,
-    /// Domains that complete a name.
+    /// Search domains.
     pub(crate) search: Vec<String>,
-    /// For one server to answer.
-    patience: Duration,
-    /// How often each is asked.
+    /// The timeout of one query.
+    timeout: Duration,
+    /// Attempts per server.
     attempts: u32,
 }
 
-/// A server of a service.
+/// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) priority: u16,
     pub(crate) weight: u16,
     pub(crate) port: u16,
-    /// With its last dot.
+    /// With the trailing dot.
     pub(crate) target: String,
 }
 
 impl Resolver {
-    /// Asks this name server alone, and completes names with the domains of `search`.
-    pub fn at(server: SocketAddr, search: Vec<String>) -> Resolver {
+    /// Creates a resolver with one name server and these search domains.
+    pub fn with_server(server: SocketAddr, search: Vec<String>) -> Resolver {
         Resolver { servers: vec![server], search, ..Resolver::read("") }
     }
 
-    /// As `/etc/resolv.conf` says.
-    pub fn of_system() -> Resolver {
-        // Without a file the machine has a name server itself.
+    /// Creates a resolver from `/etc/resolv.conf`.
+    pub fn from_system() -> Resolver {
+        // Without the file, the name server defaults to localhost.
         Resolver::read(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
     }
 
-    /// What of it nobody understands is passed over, as everywhere.
+    /// Parses `resolv.conf`, and skips unknown or invalid lines.
     pub(crate) fn read(text: &str) -> Resolver {
-        let mut found = Resolver {
+        let mut config = Resolver {
             servers: Vec::new(),
             search: Vec::new(),
-            patience: Duration::from_secs(5),
+            timeout: Duration::from_secs(5),
             attempts: 2,
         };
         for line in text.lines() {
-            let mut words = line.split_whitespace();
-            match words.next() {
+            let mut fields = line.split_whitespace();
+            match fields.next() {
                 Some("nameserver") => {
-                    let address = words.next().and_then(|word| word.parse::<IpAddr>().ok());
-                    found.servers.extend(address.map(|address| SocketAddr::new(address, 53)));
+                    let address = fields.next().and_then(|word| word.parse::<IpAddr>().ok());
+                    config.servers.extend(address.map(|address| SocketAddr::new(address, 53)));
                 }
-                Some("search" | "domain") => found.search = words.map(str::to_owned).collect(),
+                Some("search" | "domain") => config.search = fields.map(str::to_owned).collect(),
                 Some("options") => {
-                    for (name, value) in words.filter_map(|word| word.split_once(':')) {
+                    for (name, value) in fields.filter_map(|word| word.split_once(':')) {
                         match (name, value.parse::<u32>()) {
                             ("timeout", Ok(seconds)) => {
-                                found.patience = Duration::from_secs(seconds.clamp(1, 30).into())
+                                config.timeout = Duration::from_secs(seconds.clamp(1, 30).into())
                             }
-                            ("attempts", Ok(attempts)) => found.attempts = attempts.clamp(1, 5),
+                            ("attempts", Ok(attempts)) => config.attempts = attempts.clamp(1, 5),
                             _ => {}
                         }
                     }
@@ -72,53 +72,53 @@ impl Resolver {
                 _ => {}
             }
         }
-        if found.servers.is_empty() {
+        if config.servers.is_empty() {
             let own = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
-            found.servers = own.map(|address| SocketAddr::new(address, 53)).into();
+            config.servers = own.map(|address| SocketAddr::new(address, 53)).into();
         }
-        found
+        config
     }
 
-    /// The records of a name; none if there is no such name. The error is worded as Go's.
-    pub(crate) fn ask(&self, name: &str) -> Result<Vec<Record>, String> {
+    /// Returns the SRV records of a name, or none if the name does not exist. The error text is Go's.
+    pub(crate) fn query_srv(&self, name: &str) -> Result<Vec<Record>, String> {
         let mut query = Packet::new_query(rand::random());
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        let Ok(asked) = Name::new(name) else { return Ok(Vec::new()) };
-        query.questions.push(Question::new(asked, TYPE::SRV.into(), CLASS::IN.into(), false));
+        let Ok(question) = Name::new(name) else { return Ok(Vec::new()) };
+        query.questions.push(Question::new(question, TYPE::SRV.into(), CLASS::IN.into(), false));
         let Ok(bytes) = query.build_bytes_vec() else { return Ok(Vec::new()) };
-        let mut trouble = "i/o timeout".to_owned();
+        let mut last_error = "i/o timeout".to_owned();
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
-            let answer = match exchange(*server, &bytes, self.patience) {
-                Ok(answer) => answer,
+            let response = match exchange(*server, &bytes, self.timeout) {
+                Ok(response) => response,
                 Err(error) => {
-                    trouble = words(&error);
+                    last_error = error_text(&error);
                     continue;
                 }
             };
-            let Ok(answer) = Packet::parse(&answer) else {
-                trouble = DAMAGED.to_owned();
+            let Ok(response) = Packet::parse(&response) else {
+                last_error = MALFORMED_RESPONSE.to_owned();
                 continue;
             };
-            match answer.rcode() {
-                RCODE::NoError => return records(&answer),
+            match response.rcode() {
+                RCODE::NoError => return records(&response),
                 RCODE::NameError => return Ok(Vec::new()),
-                _ => trouble = "server misbehaving".to_owned(),
+                _ => last_error = "server misbehaving".to_owned(),
             }
         }
-        Err(trouble)
+        Err(last_error)
     }
 }
 
-pub(crate) fn records(answer: &Packet<'_>) -> Result<Vec<Record>, String> {
+pub(crate) fn records(response: &Packet<'_>) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
-    for record in &answer.answers {
-        // One without a name says that there is no server.
+    for record in &response.answers {
+        // An empty target means that the service is not available.
         let RData::SRV(server) = &record.rdata else { continue };
         if server.target.get_labels().is_empty() {
             continue;
         }
         let target = format!("{}.", server.target);
-        // It becomes a part of a URL.
+        // The target becomes part of a URL.
         if !target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
             return Err("DNS response contained records which contain invalid names".to_owned());
         }
@@ -127,10 +127,10 @@ pub(crate) fn records(answer: &Packet<'_>) -> Result<Vec<Record>, String> {
     Ok(records)
 }
 
-/// A question and its answer: in one datagram each, or over TCP if that has no room for the answer.
-fn exchange(server: SocketAddr, query: &[u8], patience: Duration) -> io::Result<Vec<u8>> {
-    let by = Instant::now() + patience;
-    let left = || match by.saturating_duration_since(Instant::now()) {
+/// Sends a query over UDP, and repeats it over TCP if the response is truncated.
+fn exchange(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let deadline = Instant::now() + timeout;
+    let left = || match deadline.saturating_duration_since(Instant::now()) {
         Duration::ZERO => Err(io::Error::from(ErrorKind::TimedOut)),
         left => Ok(left),
     };
@@ -139,22 +139,22 @@ fn exchange(server: SocketAddr, query: &[u8], patience: Duration) -> io::Result<
     let socket = UdpSocket::bind((own, 0))?;
     socket.connect(server)?;
     socket.send(query)?;
-    let mut answer = vec![0; 4096];
+    let mut response = vec![0; 4096];
     loop {
         socket.set_read_timeout(Some(left()?))?;
-        let length = socket.recv(&mut answer)?;
-        // An answer to something else is no answer: the number and the question must be ours.
+        let length = socket.recv(&mut response)?;
+        // Ignore responses whose id or question does not match.
         if length >= query.len()
-            && answer[..2] == query[..2]
-            && is_asked(&answer[12..query.len()], &query[12..])
+            && response[..2] == query[..2]
+            && is_same_question(&response[12..query.len()], &query[12..])
         {
-            answer.truncate(length);
+            response.truncate(length);
             break;
         }
     }
     const TRUNCATED: u8 = 2;
-    if answer[2] & TRUNCATED == 0 {
-        return Ok(answer);
+    if response[2] & TRUNCATED == 0 {
+        return Ok(response);
     }
     let mut stream = TcpStream::connect_timeout(&server, left()?)?;
     stream.set_write_timeout(Some(left()?))?;
@@ -163,17 +163,17 @@ fn exchange(server: SocketAddr, query: &[u8], patience: Duration) -> io::Result<
     stream.set_read_timeout(Some(left()?))?;
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
-    let mut answer = vec![0; u16::from_be_bytes(length).into()];
-    stream.read_exact(&mut answer)?;
-    Ok(answer)
+    let mut response = vec![0; u16::from_be_bytes(length).into()];
+    stream.read_exact(&mut response)?;
+    Ok(response)
 }
 
-/// Names are the same in small and large letters.
-fn is_asked(answered: &[u8], asked: &[u8]) -> bool {
-    answered.eq_ignore_ascii_case(asked)
+/// DNS names are case-insensitive.
+fn is_same_question(echoed: &[u8], question: &[u8]) -> bool {
+    echoed.eq_ignore_ascii_case(question)
 }
 
-fn words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::TimedOut | ErrorKind::WouldBlock => "i/o timeout".to_owned(),
         ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -186,13 +186,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_systems_settings() {
+    fn parses_resolv_conf() {
         let text = "# comment\nnameserver 10.0.0.2\nnameserver nowhere\nnameserver ::1\ndomain old.example\n\
                     search a.example b.example\noptions ndots:5 timeout:1 attempts:99 edns0\nlookup file bind\n";
-        let found = Resolver::read(text);
-        assert_eq!(found.servers, ["10.0.0.2:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
-        assert_eq!(found.search, ["a.example", "b.example"]);
-        assert_eq!((found.patience, found.attempts), (Duration::from_secs(1), 5));
+        let config = Resolver::read(text);
+        assert_eq!(config.servers, ["10.0.0.2:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
+        assert_eq!(config.search, ["a.example", "b.example"]);
+        assert_eq!((config.timeout, config.attempts), (Duration::from_secs(1), 5));
         let none = Resolver::read("");
         assert_eq!(none.servers, ["127.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()]);
     }

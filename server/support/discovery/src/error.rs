@@ -1,27 +1,27 @@
-//! Why nobody was found, in etcd's words where it has some.
+//! Discovery errors, with etcd's texts where it has one.
 
-/// What asking again would not change.
+/// A discovery error that is not retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The DNS has no answer.
+    /// A DNS lookup failed.
     #[error("{0}")]
     Dns(String),
-    /// No record leads to the URLs that this member advertises.
+    /// No SRV record matches this member's advertised URLs.
     #[error("cannot find local etcd member {0:?} in SRV records")]
     NotInRecords(String),
-    /// Two lists of URLs lead to different places.
+    /// Two lists of URLs resolve to different addresses.
     #[error("{0}")]
     OtherUrls(String),
-    /// Nobody has prepared the token.
+    /// The token has no size key.
     #[error("discovery: size key not found")]
     NoSize,
-    /// The size is no number above zero.
+    /// The size is not a positive integer.
     #[error("discovery: size key is bad")]
     BadSize,
-    /// Enough others have come first.
+    /// The cluster already has all its members.
     #[error("discovery: cluster is full")]
     Full,
-    /// An endpoint, a file or the login can't be used.
+    /// An endpoint, a file or the credentials are invalid.
     #[error("{0}")]
     Unusable(String),
 }

@@ -1,4 +1,4 @@
-//! Whether URLs that are spelled differently lead to the same places.
+//! Compares URLs by the addresses that they resolve to.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -8,13 +8,13 @@ use tracing::warn;
 
 use crate::Error;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares two lists by their text, and if that differs by their addresses. A name without an address is looked up again
-/// until `deadline`: an orchestrator may publish it only after it has started the member.
+/// Compares two lists by text and, where that differs, by resolved address. Failed lookups are retried until
+/// `deadline`, because an orchestrator may publish a name only after it has started the member.
 ///
 /// # Errors
-/// Where they differ.
+/// If the lists differ or a name does not resolve.
 pub fn compare_urls(left: &[String], right: &[String], deadline: Instant) -> Result<(), Error> {
     if left.len() != right.len() {
         let list = |urls: &[String]| urls.iter().map(|url| format!("{url:?}")).collect::<Vec<_>>().join(" ");
@@ -38,7 +38,7 @@ pub fn compare_urls(left: &[String], right: &[String], deadline: Instant) -> Res
 /// Compares the URLs that `--initial-cluster` lists for the member `name` with those it advertises, as [`compare_urls`] does.
 ///
 /// # Errors
-/// Which flag lacks which URL.
+/// If they differ. The error names the flag that lacks a URL.
 pub fn check_advertised(
     name: &str,
     listed: &[String],
@@ -66,7 +66,7 @@ pub fn check_advertised(
     }))
 }
 
-/// With an address in place of its host, IPv4 if there is one. As in etcd, `localhost` is only ever equal to itself.
+/// Replaces the host with its address, preferring IPv4. As in etcd, `localhost` is not resolved.
 fn resolved(url: &str, deadline: Instant) -> Result<String, Error> {
     let scheme = match url.split_once("://") {
         Some((scheme @ ("http" | "https"), host)) if !host.starts_with("localhost:") => scheme,
@@ -82,11 +82,11 @@ fn resolved(url: &str, deadline: Instant) -> Result<String, Error> {
             }
             Err(error) => warn!(url, %error, "failed to resolve URL Host"),
         }
-        std::thread::sleep(RETRY);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
-/// Where a URL leads, by the system's resolver.
+/// Resolves a URL with the system's resolver.
 pub(crate) fn addresses(url: &str) -> io::Result<Vec<SocketAddr>> {
     let authority = url.split_once("://").map_or(url, |(_, authority)| authority);
     Ok(authority.to_socket_addrs()?.collect())
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_compared_by_where_they_lead() {
+    fn compares_urls_by_resolved_address() {
         let compare = |left: &str, right: &str| {
             let [left, right] =
                 [left, right].map(|urls| urls.split(',').map(str::to_owned).collect::<Vec<_>>());

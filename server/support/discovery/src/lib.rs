@@ -1,9 +1,10 @@
-//! Finding servers: who belongs to a new cluster, by the DNS or by a discovery service, and where clients find a cluster.
+//! Finds the members of a new cluster through DNS or a discovery service, and a cluster's client endpoints through DNS.
 //!
-//! Both kinds of discovery end in the text that `--initial-cluster` would have had. They block, and are over before
-//! anything of a member runs.
+//! Both kinds of member discovery return a value for `--initial-cluster`. They block, and run before the member starts.
 
 mod address;
+#[rustfmt::skip]
+mod deprecated;
 mod dns;
 mod error;
 mod hosts;
@@ -14,11 +15,12 @@ mod srv;
 pub mod testing;
 mod url;
 
-pub use address::{Address, Place, Stream};
+pub use address::{Address, Stream, Target};
+pub use deprecated::*;
 pub use dns::Resolver;
 pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
 pub use registry::register;
-pub use service::{Login, Service};
+pub use service::{Credentials, Service};
 pub use srv::{client_endpoints, members_in_dns};
-pub use url::{Location, Url, without_passwords};
+pub use url::{Location, Url, redact_passwords};

@@ -5,8 +5,8 @@
 //! /_etcd/registry/TOKEN/members/ID      name=url,...      put by each member
 //! ```
 //!
-//! The first `size` members by the revision that created their keys are the cluster. Putting a key again keeps its place,
-//! so after any failure a member starts over.
+//! The first `size` members by create revision form the cluster. A repeated put keeps the create revision, so a member
+//! can retry from the start after any failure.
 
 use std::time::Duration;
 
@@ -17,44 +17,46 @@ use tracing::{info, warn};
 use crate::Error;
 use crate::service::{Service, Session};
 
-const FIRST_BACKOFF: Duration = Duration::from_secs(2);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(256);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(256);
 
-/// Registers a member as `name=url,...` and waits for the others, however long they or the service take. Returns all of
-/// them as `--initial-cluster` would list them.
+/// Registers a member as `name=url,...` and waits for the others without a timeout. Returns all members in the format
+/// of `--initial-cluster`.
 pub fn register(service: &Service, member_id: u64, member: &str) -> Result<String, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| Error::Unusable(error.to_string()))?.block_on(async {
         let channels = service.endpoints.iter().map(|endpoint| service.channel(endpoint));
         let channels = channels.collect::<Result<Vec<_>, Error>>()?;
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             for (endpoint, channel) in service.endpoints.iter().zip(&channels) {
                 let attempt = async {
                     let session = Session::open(channel.clone(), service.login.clone()).await?;
-                    meet(&session, &service.token, member_id, member).await
+                    register_and_wait(&session, &service.token, member_id, member).await
                 };
                 match attempt.await {
                     Ok(members) => return Ok(members),
-                    Err(Failure::Final(error)) => return Err(error),
-                    Err(Failure::Passing(error)) => warn!(endpoint, error, "failed to ask discovery service"),
+                    Err(Failure::Permanent(error)) => return Err(error),
+                    Err(Failure::Transient(error)) => {
+                        warn!(endpoint, error, "failed to query discovery service")
+                    }
                 }
             }
             warn!(?backoff, "retry connecting to discovery service");
             tokio::time::sleep(backoff).await;
-            backoff = LONGEST_BACKOFF.min(2 * backoff);
+            backoff = MAX_BACKOFF.min(2 * backoff);
         }
     })
 }
 
 enum Failure {
-    Final(Error),
-    Passing(String),
+    Permanent(Error),
+    Transient(String),
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        Failure::Final(error)
+        Failure::Permanent(error)
     }
 }
 
@@ -62,15 +64,20 @@ impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
         let cause = std::iter::successors(std::error::Error::source(&status), |error| error.source()).last();
         let why = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
-        let is_refusal = matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied);
-        match is_refusal && why != "etcdserver: revision of auth store is old" {
-            true => Failure::Final(Error::Unusable(why)),
-            false => Failure::Passing(why),
+        let is_rejection = matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied);
+        match is_rejection && why != "etcdserver: revision of auth store is old" {
+            true => Failure::Permanent(Error::Unusable(why)),
+            false => Failure::Transient(why),
         }
     }
 }
 
-async fn meet(session: &Session, token: &str, member_id: u64, member: &str) -> Result<String, Failure> {
+async fn register_and_wait(
+    session: &Session,
+    token: &str,
+    member_id: u64,
+    member: &str,
+) -> Result<String, Failure> {
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let size = size(&session.range(&format!("{root}/_config/size"), "").await?.kvs)?;
     let (first, end) = (format!("{root}/members/"), format!("{root}/members0"));
@@ -92,7 +99,7 @@ async fn meet(session: &Session, token: &str, member_id: u64, member: &str) -> R
                 found_peers = members.len(),
                 "waiting for peers from discovery service"
             );
-            session.changed(&first, &end, found.header.map_or(0, |header| header.revision)).await?;
+            session.wait_for_change(&first, &end, found.header.map_or(0, |header| header.revision)).await?;
         }
     }
 }
@@ -102,7 +109,7 @@ fn size(found: &[KeyValue]) -> Result<usize, Error> {
     text.trim().parse().ok().filter(|size| *size > 0).ok_or(Error::BadSize)
 }
 
-/// Those that have a place so far, if the member with the key `own` has one or can still get one.
+/// Returns the first `size` registered members. Fails if the cluster is full without the member whose key is `own`.
 fn earliest(mut found: Vec<KeyValue>, size: usize, own: &str) -> Result<Vec<String>, Error> {
     found.retain(|member| member.value.contains(&b'='));
     found.sort_by_key(|member| member.create_revision);
@@ -122,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_came_first_are_the_cluster() {
+    fn the_first_members_to_register_form_the_cluster() {
         let found = || {
             vec![
                 stored("a", "a=1", 9),

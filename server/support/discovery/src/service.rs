@@ -1,4 +1,4 @@
-//! Calls to a discovery service, which is any cluster that speaks etcd's API.
+//! The client of a discovery service, which is any cluster that serves etcd's API.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,72 +14,72 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::{Address, Error, Place, Stream};
+use crate::{Address, Error, Stream, Target};
 
-/// grpc-go pings no more often, and servers refuse clients that do.
-const KEEPALIVE_FLOOR: Duration = Duration::from_secs(10);
+/// grpc-go's minimum. Servers disconnect clients that ping more often.
+const MIN_KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 
-/// Where members meet, and how it is spoken to: the `--discovery-*` flags of the same names.
+/// The configuration of a discovery service: the `--discovery-*` flags of the same names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// Sets this cluster apart from others that meet there.
+    /// Distinguishes this cluster from others that use the service.
     pub token: String,
-    /// Tried in turn.
+    /// Tried in order.
     pub endpoints: Vec<String>,
-    /// For a connection to be made.
+    /// The timeout for connecting.
     pub dial_timeout: Duration,
-    /// For an answer.
+    /// The timeout for a request.
     pub request_timeout: Duration,
-    /// Between two pings.
+    /// The interval between pings.
     pub keepalive_time: Duration,
-    /// For the answer to a ping.
+    /// The timeout for a ping.
     pub keepalive_timeout: Duration,
-    /// Endpoints without a scheme are spoken to in the clear, unless another setting asks for TLS.
+    /// Endpoints without a scheme use plaintext, unless another setting requires TLS.
     pub insecure_transport: bool,
-    /// Any server is trusted.
+    /// Do not verify the server's certificate.
     pub skip_verify: bool,
-    /// Authorities to trust; the system's without it.
+    /// The trusted CAs. `None` selects the system's roots.
     pub cacert: Option<PathBuf>,
-    /// A certificate to show.
+    /// The client certificate.
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// The client's private key.
     pub key: Option<PathBuf>,
-    /// Who asks.
-    pub login: Option<Login>,
+    /// The user to authenticate as.
+    pub login: Option<Credentials>,
 }
 
-/// A user of the service.
+/// A user name and password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Login {
-    /// The name.
+pub struct Credentials {
+    /// The user name.
     pub user: String,
-    /// Never shown.
+    /// The password, which `Debug` omits.
     pub password: String,
 }
 
-impl fmt::Debug for Login {
+impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
     }
 }
 
 impl Service {
-    /// A channel that connects with its first call.
+    /// Creates a channel that connects on its first call.
     pub(crate) fn channel(&self, endpoint: &str) -> Result<Channel, Error> {
         let unusable = |why: String| Error::Unusable(format!("--discovery-endpoints {endpoint}: {why}"));
         let address = Address::parse(endpoint).map_err(unusable)?;
         let tls = self.tls(&address)?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let uri = match &address.place {
-            Place::Host(authority) => format!("{scheme}://{authority}"),
-            Place::Socket(_) => format!("{scheme}://localhost"),
+            Target::Host(authority) => format!("{scheme}://{authority}"),
+            Target::Socket(_) => format!("{scheme}://localhost"),
         };
         let connect = move |_| connect(address.clone(), tls.clone());
         Ok(Endpoint::from_shared(uri)
             .map_err(|error| unusable(error.to_string()))?
             .connect_timeout(self.dial_timeout)
             .timeout(self.request_timeout)
-            .http2_keep_alive_interval(self.keepalive_time.max(KEEPALIVE_FLOOR))
+            .http2_keep_alive_interval(self.keepalive_time.max(MIN_KEEPALIVE_TIME))
             .keep_alive_timeout(self.keepalive_timeout)
             .connect_with_connector_lazy(tower::service_fn(connect)))
     }
@@ -109,18 +109,20 @@ async fn connect(address: Address, tls: Option<TlsConnector>) -> io::Result<Toki
     Ok(TokioIo::new(stream))
 }
 
-/// Calls to one endpoint as one user.
+/// An authenticated client of one endpoint.
 pub(crate) struct Session {
     channel: Channel,
     token: Option<AsciiMetadataValue>,
 }
 
 impl Session {
-    pub(crate) async fn open(channel: Channel, login: Option<Login>) -> Result<Session, Status> {
-        let Some(Login { user: name, password }) = login else { return Ok(Session { channel, token: None }) };
+    pub(crate) async fn open(channel: Channel, login: Option<Credentials>) -> Result<Session, Status> {
+        let Some(Credentials { user: name, password }) = login else {
+            return Ok(Session { channel, token: None });
+        };
         let mut auth = pb::auth_client::AuthClient::new(channel.clone());
         let token = match auth.authenticate(pb::AuthenticateRequest { name, password }).await {
-            Ok(answer) => answer.into_inner().token.parse().ok(),
+            Ok(response) => response.into_inner().token.parse().ok(),
             Err(status) if status.message() == "etcdserver: authentication is not enabled" => None,
             Err(status) => return Err(status),
         };
@@ -145,8 +147,8 @@ impl Session {
         pb::kv_client::KvClient::new(self.channel.clone()).put(self.request(put)).await.map(drop)
     }
 
-    /// Waits for any change of these keys after a revision.
-    pub(crate) async fn changed(&self, key: &str, end: &str, after: i64) -> Result<(), Status> {
+    /// Waits for any change in the key range after revision `after`.
+    pub(crate) async fn wait_for_change(&self, key: &str, end: &str, after: i64) -> Result<(), Status> {
         let create = pb::WatchCreateRequest {
             key: key.to_owned().into(),
             range_end: end.to_owned().into(),
@@ -155,12 +157,12 @@ impl Session {
         };
         let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let mut request = self.request(tokio_stream::once(create).chain(tokio_stream::pending()));
-        // A member that is cut off from its cluster would keep the watch open and say nothing.
+        // Without this, a partitioned member would keep the watch open and send nothing.
         request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
-        let mut answers =
+        let mut responses =
             pb::watch_client::WatchClient::new(self.channel.clone()).watch(request).await?.into_inner();
-        while let Some(answer) = answers.message().await?.filter(|answer| !answer.canceled) {
-            if !answer.events.is_empty() {
+        while let Some(response) = responses.message().await?.filter(|response| !response.canceled) {
+            if !response.events.is_empty() {
                 return Ok(());
             }
         }

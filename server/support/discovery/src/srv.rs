@@ -1,5 +1,5 @@
-//! etcd's services in the DNS: `_etcd-client` for clients and `_etcd-server` for members, each with `-ssl` for servers that
-//! speak TLS, and then with `-NAME` where one domain has several clusters.
+//! etcd's SRV records: `_etcd-client` for clients and `_etcd-server` for members. The suffix `-ssl` marks TLS, and a
+//! further `-NAME` selects one of several clusters in a domain.
 
 use tracing::{info, warn};
 
@@ -7,10 +7,10 @@ use crate::Error;
 use crate::dns::{Record, Resolver};
 use crate::hosts::addresses;
 
-/// The endpoints of a domain, in the order in which they want to be tried.
+/// Returns the client endpoints of a domain, in the order in which to try them.
 ///
 /// # Errors
-/// If neither service is known.
+/// If both lookups fail.
 pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Result<Vec<String>, Error> {
     let (mut endpoints, mut errors) = (Vec::new(), Vec::new());
     for (service, scheme) in services("etcd-client", cluster) {
@@ -27,13 +27,14 @@ pub fn client_endpoints(resolver: &Resolver, domain: &str, cluster: &str) -> Res
     }
 }
 
-/// The members of a domain, as `--initial-cluster` would list them. The one at `peer_urls` is called `name`; the others
-/// have numbers until they tell their names.
+/// Returns the members of a domain in the format of `--initial-cluster`. The member at `peer_urls` gets `name`. The
+/// others get numbers until they publish their names.
 ///
-/// A record whose target has no address yet still counts: members that left it out would compute another cluster id.
+/// A record whose target does not resolve yet is included, because a member that omitted it would compute a different
+/// cluster id.
 ///
 /// # Errors
-/// If neither service is known, or no record is this member's.
+/// If both lookups fail, or no record matches this member.
 pub fn members_in_dns(
     resolver: &Resolver,
     domain: &str,
@@ -79,13 +80,13 @@ fn is_own(found: &str, own: &str) -> bool {
     is_here
 }
 
-/// Both services of a kind, with the schemes of their servers.
+/// The TLS and the plaintext service name, each with its URL scheme.
 fn services(kind: &str, cluster: &str) -> [(String, &'static str); 2] {
     let suffix = if cluster.is_empty() { String::new() } else { format!("-{cluster}") };
     [(format!("_{kind}-ssl{suffix}"), "https"), (format!("_{kind}{suffix}"), "http")]
 }
 
-/// The error is worded as Go's.
+/// The error text is Go's.
 fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record>, String> {
     let name = format!("{service}._tcp.{domain}");
     servers(resolver, &name).map_err(|why| {
@@ -94,22 +95,22 @@ fn lookup(resolver: &Resolver, service: &str, domain: &str) -> Result<Vec<Record
     })
 }
 
-/// The servers of a service, in the order in which they want to be tried. The name may be completed as the
-/// system completes names, unless it ends with a dot.
+/// Returns the records of a service in the order in which to try them. Search domains apply unless the name ends with a
+/// dot.
 fn servers(resolver: &Resolver, service: &str) -> Result<Vec<Record>, String> {
     let search = resolver.search.iter().filter(|_| !service.ends_with('.'));
     let completed = search.map(|domain| format!("{service}.{domain}"));
     for name in std::iter::once(service.to_owned()).chain(completed) {
-        let records = resolver.ask(&name)?;
+        let records = resolver.query_srv(&name)?;
         if !records.is_empty() {
-            return Ok(in_order(records, |below| rand::random_range(0..below)));
+            return Ok(order_by_priority_and_weight(records, |below| rand::random_range(0..below)));
         }
     }
     Err("no such host".to_owned())
 }
 
-/// By priority; those of one by chance, the heavier the sooner. `pick` gives any number below another.
-fn in_order(mut records: Vec<Record>, mut pick: impl FnMut(u32) -> u32) -> Vec<Record> {
+/// Sorts by priority, and randomly by weight within a priority. `pick(n)` returns a number below `n`.
+fn order_by_priority_and_weight(mut records: Vec<Record>, mut pick: impl FnMut(u32) -> u32) -> Vec<Record> {
     records.sort_by_key(|record| (record.priority, record.weight));
     for group in records.chunk_by_mut(|one, next| one.priority == next.priority) {
         let mut sum: u32 = group.iter().map(|record| u32::from(record.weight)).sum();
@@ -118,12 +119,12 @@ fn in_order(mut records: Vec<Record>, mut pick: impl FnMut(u32) -> u32) -> Vec<R
                 break;
             }
             let mut number = pick(sum);
-            let heavy = group[first..].iter().position(|record| {
+            let chosen = group[first..].iter().position(|record| {
                 let left = number.checked_sub(record.weight.into());
                 number = left.unwrap_or(0);
                 left.is_none()
             });
-            group.swap(first, first + heavy.expect("the number is below the sum of their weights"));
+            group.swap(first, first + chosen.expect("the number is below the sum of their weights"));
             sum -= u32::from(group[first].weight);
         }
     }
@@ -143,8 +144,14 @@ mod tests {
             ("_etcd-server-east._tcp.a.example", 1, 3, "127.0.0.1"),
         ]);
         let find = |cluster, own: &str| {
-            members_in_dns(&Resolver::at(server, Vec::new()), "a.example", cluster, "1", &[own.to_owned()])
-                .unwrap_or_else(|error| error.to_string())
+            members_in_dns(
+                &Resolver::with_server(server, Vec::new()),
+                "a.example",
+                cluster,
+                "1",
+                &[own.to_owned()],
+            )
+            .unwrap_or_else(|error| error.to_string())
         };
         let own = "http://127.0.0.1:3";
         assert_eq!(find("", own), "1=http://localhost:3,0=https://127.0.0.1:1,2=http://127.0.0.1:2");
@@ -158,11 +165,11 @@ mod tests {
     }
 
     #[test]
-    fn the_heavier_a_server_the_sooner_it_is_tried() {
+    fn orders_records_by_priority_then_weight() {
         let record = |priority, weight| Record { priority, weight, port: 1, target: "a.".to_owned() };
         let records = || vec![record(2, 0), record(1, 10), record(1, 0), record(1, 30), record(2, 5)];
         let weights = |pick: fn(u32) -> u32| -> Vec<u16> {
-            in_order(records(), pick).iter().map(|record| record.weight).collect()
+            order_by_priority_and_weight(records(), pick).iter().map(|record| record.weight).collect()
         };
         assert_eq!(weights(|_| 0), [10, 30, 0, 5, 0]);
         assert_eq!(weights(|below| below - 1), [30, 10, 0, 5, 0]);

@@ -1,37 +1,37 @@
-//! URLs of members, `scheme://host:port`, refused in etcd's words.
+//! Member URLs of the form `scheme://host:port`, with etcd's error texts.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// A URL that a member listens at or advertises.
+/// A URL that a member listens on or advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// As etcd writes it, which goes into the ids of members.
+    /// The URL in etcd's normal form, from which member ids are computed.
     pub text: String,
-    /// Whether its scheme asks for TLS.
+    /// Whether the scheme requires TLS.
     pub is_secure: bool,
-    /// Where it leads.
+    /// The host or socket.
     pub location: Location,
 }
 
-/// Where a URL leads.
+/// The host or socket of a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// Over the network.
+    /// A TCP address.
     Host {
         /// Without brackets; may be empty.
         name: String,
-        /// Digits, of any number.
+        /// Digits only. The range is not checked.
         port: String,
     },
-    /// To a unix socket.
+    /// The path of a Unix socket.
     Socket(PathBuf),
 }
 
 impl Url {
-    /// Reads one, or says why etcd takes none such.
+    /// Parses a URL by etcd's rules. Passwords are redacted in the error.
     pub fn parse(given: &str) -> Result<Url, String> {
-        Url::read(given).map_err(|reason| without_passwords(&reason))
+        Url::read(given).map_err(|reason| redact_passwords(&reason))
     }
 
     fn read(given: &str) -> Result<Url, String> {
@@ -50,7 +50,7 @@ impl Url {
             _ => return unknown(),
         };
         if scheme.starts_with("unix") {
-            // A host before the path is a part of it, as in etcd.
+            // As in etcd, a host before the path is part of the path.
             let path = rest.strip_prefix("//").unwrap_or(rest);
             if path.is_empty() || !rest.starts_with('/') {
                 return Err(format!("URL names no socket: {given}"));
@@ -73,7 +73,7 @@ impl Url {
         Ok(Url { text: format!("{scheme}://{authority}"), is_secure, location })
     }
 
-    /// Its host, if that is an address.
+    /// The host, if it is an IP address.
     pub fn ip(&self) -> Option<IpAddr> {
         match &self.location {
             Location::Host { name, .. } => name.parse().ok(),
@@ -81,27 +81,27 @@ impl Url {
         }
     }
 
-    /// Whether others can be told to connect there: at a host, or on this machine.
-    pub fn names_a_place(&self) -> bool {
+    /// Whether the URL has a host or a socket path, so that it can be advertised.
+    pub fn is_dialable(&self) -> bool {
         !matches!(&self.location, Location::Host { name, .. } if name.is_empty())
     }
 }
 
-/// A text with URLs, for the log: what stands between a user's name and the host is nobody's business.
-pub fn without_passwords(text: &str) -> String {
+/// Replaces the passwords of all URLs in `text` with `xxxxx`, for logging.
+pub fn redact_passwords(text: &str) -> String {
     let mut parts = text.split("://");
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        shown += "://";
+        redacted += "://";
         match part.rsplit_once('@').and_then(|(user, rest)| Some((user.split_once(':')?.0, rest))) {
-            Some((user, rest)) => shown.extend([user, ":xxxxx@", rest]),
-            None => shown += part,
+            Some((user, rest)) => redacted.extend([user, ":xxxxx@", rest]),
+            None => redacted += part,
         }
     }
-    shown
+    redacted
 }
 
-/// Whether what stands before the first colon can't be a scheme, as in `127.0.0.1:2379`.
+/// Whether the text before the first colon is not a valid scheme, as in `127.0.0.1:2379`.
 fn has_no_scheme(given: &str) -> bool {
     let segment = given.split('/').next().unwrap_or_default();
     let Some((scheme, _)) = segment.split_once(':') else { return false };
@@ -110,7 +110,7 @@ fn has_no_scheme(given: &str) -> bool {
         || letters.any(|byte| !byte.is_ascii_alphanumeric() && !b"+-.".contains(&byte))
 }
 
-/// As Go splits them: an IPv6 address stands in brackets, and only there may be colons.
+/// Like Go's `net.SplitHostPort`: a host may contain colons only inside brackets.
 fn split_host_port(authority: &str) -> Option<(&str, &str)> {
     let (host, port) = authority.rsplit_once(':')?;
     match host.strip_prefix('[') {
@@ -124,14 +124,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_are_not_shown() {
-        for (text, shown) in [
+    fn redacts_passwords() {
+        for (text, redacted) in [
             ("http://h:1", "http://h:1"),
             ("http://a@h:1", "http://a@h:1"),
             ("x http://a:b@h:1/c,https://d:e@f@g:2 y", "x http://a:xxxxx@h:1/c,https://d:xxxxx@g:2 y"),
             ("http://a:b/c@h:1", "http://a:xxxxx@h:1"),
         ] {
-            assert_eq!(without_passwords(text), shown);
+            assert_eq!(redact_passwords(text), redacted);
         }
         assert!(!Url::parse("http://a:secret@h:1").unwrap_err().contains("secret"));
     }

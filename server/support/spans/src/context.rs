@@ -1,56 +1,56 @@
-//! Which trace a call belongs to, and whether that is followed: W3C's trace context.
+//! W3C trace context and sampling.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use http::HeaderMap;
 
-/// A trace state longer than this is not passed on; the standard asks for no more.
-const STATE_BYTES: usize = 512;
+/// A longer `tracestate` is not propagated, which the standard allows.
+const MAX_STATE_BYTES: usize = 512;
 
 const SAMPLED: u8 = 1;
 const RANDOM: u8 = 2;
 
-/// Where a span stands in its trace.
+/// The ids and flags of a span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Context {
     pub(crate) trace_id: [u8; 16],
     pub(crate) span_id: [u8; 8],
     pub(crate) parent: Option<Parent>,
     pub(crate) flags: u8,
-    /// For other vendors' tracers, as it came.
+    /// The `tracestate` header, unchanged.
     pub(crate) state: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Parent {
     pub(crate) span_id: [u8; 8],
-    /// It is the caller's.
+    /// The parent is the client's span.
     pub(crate) remote: bool,
 }
 
-/// Of the traces that begin here, which are followed. The caller decides about its own.
+/// Samples root traces by rate. A trace with a remote parent follows the parent's flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sampler {
-    /// Below it lie the ids of those that are, on a scale of 63 bits.
+    /// A trace is sampled if the top 63 bits of its id's second half are below this value.
     bound: u64,
 }
 
 impl Sampler {
-    /// So many of a million. The same ids are chosen as by OpenTelemetry's other samplers of that rate.
+    /// Samples `count` per million traces, choosing the same ids as OpenTelemetry's ratio sampler.
     pub(crate) fn per_million(count: u32) -> Sampler {
         Sampler { bound: (u128::from(count.min(1_000_000)) * (1 << 63) / 1_000_000) as u64 }
     }
 
-    fn takes(self, trace_id: &[u8; 16]) -> bool {
+    fn samples(self, trace_id: &[u8; 16]) -> bool {
         let half = u64::from_be_bytes(trace_id[8..].try_into().expect("eight bytes"));
         half >> 1 < self.bound
     }
 
-    /// The place of a call in its trace, if that is followed.
-    pub(crate) fn admit(self, headers: &HeaderMap) -> Option<Context> {
+    /// Returns the context for a call's span, if its trace is sampled.
+    pub(crate) fn sample(self, headers: &HeaderMap) -> Option<Context> {
         if let Some(parent) = headers.get("traceparent").and_then(|value| parse(value.as_bytes())) {
             let state = headers.get("tracestate").and_then(|value| value.to_str().ok());
-            let state = state.filter(|state| state.len() <= STATE_BYTES).unwrap_or_default().to_owned();
+            let state = state.filter(|state| state.len() <= MAX_STATE_BYTES).unwrap_or_default().to_owned();
             return (parent.flags & SAMPLED != 0).then_some(Context { state, ..parent });
         }
         let mut trace_id = [0; 16];
@@ -58,25 +58,25 @@ impl Sampler {
         trace_id[8..].copy_from_slice(&random());
         let flags = SAMPLED | RANDOM;
         let context = Context { trace_id, span_id: random(), parent: None, flags, state: String::new() };
-        self.takes(&trace_id).then_some(context)
+        self.samples(&trace_id).then_some(context)
     }
 }
 
 impl Context {
-    /// That of a part of the work.
+    /// The context for a child span.
     pub(crate) fn child(&self) -> Context {
         let parent = Some(Parent { span_id: self.span_id, remote: false });
         Context { span_id: random(), parent, ..self.clone() }
     }
 }
 
-/// Whether the value of a `traceparent` header names a span.
+/// Whether `text` is a valid `traceparent` header.
 pub fn is_trace_parent(text: &[u8]) -> bool {
     parse(text).is_some()
 }
 
-/// `traceparent`, as the parent of a new span: `00-TRACE-SPAN-FLAGS`, in small hexadecimal digits. Later versions may have
-/// more behind that.
+/// Parses `traceparent` (`00-TRACE-SPAN-FLAGS` in lowercase hex) into the context of a new child span. Later versions
+/// may append fields.
 fn parse(text: &[u8]) -> Option<Context> {
     let mut parts = text.split(|byte| *byte == b'-');
     let [version] = digits(parts.next()?)?;
@@ -112,7 +112,7 @@ fn digits<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     Some(bytes)
 }
 
-/// Each state has keys of its own, the first of which a thread takes from the system.
+/// Each `RandomState` has different keys, seeded per thread by the operating system.
 fn random() -> [u8; 8] {
     RandomState::new().build_hasher().finish().max(1).to_be_bytes()
 }
@@ -124,7 +124,7 @@ mod tests {
     const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
     #[test]
-    fn a_parent_as_the_standard_writes_it() {
+    fn parses_w3c_traceparent() {
         let good = [
             (format!("00-{TRACE}-b7ad6b7169203331-01"), 1),
             (format!("00-{TRACE}-b7ad6b7169203331-00"), 0),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caller_decides_about_its_traces_and_the_rate_about_others() {
+    fn follows_the_parent_flag_and_samples_root_traces_by_rate() {
         let headers = |flags: &str| {
             let mut headers = HeaderMap::new();
             let parent = format!("00-{TRACE}-b7ad6b7169203331-{flags}");
@@ -169,13 +169,13 @@ mod tests {
         };
         for rate in [0, 1_000_000] {
             let sampler = Sampler::per_million(rate);
-            assert_eq!(sampler.admit(&headers("01")).expect("followed").state, "vendor=1");
-            assert_eq!(sampler.admit(&headers("00")), None);
-            assert_eq!(sampler.admit(&HeaderMap::new()).is_some(), rate > 0);
+            assert_eq!(sampler.sample(&headers("01")).expect("sampled").state, "vendor=1");
+            assert_eq!(sampler.sample(&headers("00")), None);
+            assert_eq!(sampler.sample(&HeaderMap::new()).is_some(), rate > 0);
         }
-        // The bound of half of them lies in the middle.
+        // At 50 % the threshold is the middle of the id range.
         let half = Sampler::per_million(500_000);
         let id = |byte| [0, 0, 0, 0, 0, 0, 0, 0, byte, 0, 0, 0, 0, 0, 0, 0];
-        assert_eq!([0x00, 0x7f, 0x80, 0xff].map(|byte| half.takes(&id(byte))), [true, true, false, false]);
+        assert_eq!([0x00, 0x7f, 0x80, 0xff].map(|byte| half.samples(&id(byte))), [true, true, false, false]);
     }
 }

@@ -1,4 +1,4 @@
-//! The thread that tells the collector.
+//! The thread that exports spans to the collector.
 
 use std::io;
 use std::sync::Arc;
@@ -7,24 +7,24 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{sleep, timeout};
 
-use crate::collector::{Collector, NotTaken};
+use crate::collector::{Collector, ExportError};
 use crate::context::Sampler;
 use crate::otlp::{self, Any, AnyValue, ExportRequest, KeyValue};
 use crate::queue::{Batch, Queue};
 use crate::span::{Origin, Record, Tracer, Value};
 
-/// How long the collector may take for a batch.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A batch that it does not take is offered again for so long, and then given up for newer ones.
-const INSISTENCE: Duration = Duration::from_secs(60);
-/// Between two attempts: at first, and at most.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
-/// What the last spans get when the member stops.
-const FAREWELL: Duration = Duration::from_secs(2);
-/// Between two complaints about the same.
-const SILENCE: Duration = Duration::from_secs(60);
+/// The timeout of one export call.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A batch is retried for this long, and then dropped.
+const MAX_RETRY_TIME: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(16);
+/// Time to export the last spans at shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// The minimum time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Where spans go, which, and what is said about where they are from.
+/// The configuration of tracing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The collector's `host:port`.
@@ -33,18 +33,18 @@ pub struct Options {
     pub service_name: String,
     /// `service.instance.id`, if there is one.
     pub instance_id: Option<String>,
-    /// How many of a million traces that begin here are followed. Callers decide about theirs.
+    /// The sampling rate for root traces. A trace with a remote parent follows the parent's flag.
     pub samples_per_million: u32,
 }
 
-/// Tells the collector of spans that have ended, until it is closed or dropped.
+/// Exports finished spans until it is dropped.
 pub struct Exporter {
     queue: Arc<Queue>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Exporter {
-    /// Starts its thread. Whether there is a collector is found out with the first spans.
+    /// Starts the export thread. It connects to the collector when the first spans arrive.
     pub fn start(options: Options) -> io::Result<(Tracer, Exporter)> {
         let queue = Arc::<Queue>::default();
         let tracer = Tracer::new(Sampler::per_million(options.samples_per_million), Arc::clone(&queue));
@@ -52,46 +52,46 @@ impl Exporter {
         let spans = Arc::clone(&queue);
         let thread = std::thread::Builder::new()
             .name("graven-traces".to_owned())
-            .spawn(move || runtime.block_on(Telling::new(options, spans).run()))?;
+            .spawn(move || runtime.block_on(ExportTask::new(options, spans).run()))?;
         Ok((tracer, Exporter { queue, thread: Some(thread) }))
     }
 }
 
 impl Drop for Exporter {
-    /// Waits for the last spans to be taken, but not for long.
+    /// Waits up to two seconds for the last spans to be exported.
     fn drop(&mut self) {
         self.queue.close();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread for traces ended by a panic");
+            tracing::error!("the trace export thread panicked");
         }
     }
 }
 
-struct Telling {
+struct ExportTask {
     queue: Arc<Queue>,
     collector: Collector,
     resource: otlp::Resource,
     address: String,
-    /// Spans that were not told since the last line about that.
+    /// Spans lost since the last warning.
     lost: u64,
-    complained: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
-impl Telling {
-    fn new(options: Options, queue: Arc<Queue>) -> Telling {
+impl ExportTask {
+    fn new(options: Options, queue: Arc<Queue>) -> ExportTask {
         let named =
             [("service.name", Some(options.service_name)), ("service.instance.id", options.instance_id)];
         let attributes =
             named.into_iter().filter_map(|(key, value)| Some(attribute(key, Value::Text(value?)))).collect();
-        Telling {
+        ExportTask {
             queue,
             collector: Collector::new(options.address.clone()),
             resource: otlp::Resource { attributes },
             address: options.address,
             lost: 0,
-            complained: None,
+            last_warning: None,
         }
     }
 
@@ -99,13 +99,13 @@ impl Telling {
         while let Some(Batch { spans, dropped }) = self.queue.next().await {
             self.lost += dropped;
             if dropped > 0 {
-                self.complain("there are more of them than the collector takes");
+                self.warn("the span queue is full");
             }
             let count = spans.len() as u64;
             let request = request(&self.resource, spans);
-            if let Err(error) = self.offer(&request).await {
+            if let Err(error) = self.export_with_retry(&request).await {
                 self.lost += count;
-                self.complain(&error.to_string());
+                self.warn(&error.to_string());
                 if self.queue.is_closed() {
                     return;
                 }
@@ -113,75 +113,75 @@ impl Telling {
         }
     }
 
-    /// Offers a batch until it is taken, or there is no hope.
-    async fn offer(&mut self, request: &ExportRequest) -> Result<(), NotTaken> {
-        let (begun, mut pause) = (Instant::now(), PAUSES.0);
+    /// Retries until the export succeeds, the error is permanent, or the time is up.
+    async fn export_with_retry(&mut self, request: &ExportRequest) -> Result<(), ExportError> {
+        let (started, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
         loop {
-            let answer = tokio::select! {
-                answer = timeout(PATIENCE, self.collector.export(request)) => answer,
-                () = farewell(&self.queue) => return Err(NotTaken::Late),
+            let response = tokio::select! {
+                response = timeout(EXPORT_TIMEOUT, self.collector.export(request)) => response,
+                () = shutdown_grace_expired(&self.queue) => return Err(ExportError::Timeout),
             };
-            let error = match answer.unwrap_or(Err(NotTaken::Late)) {
-                Ok(answer) => {
-                    self.note_rejected(answer);
+            let error = match response.unwrap_or(Err(ExportError::Timeout)) {
+                Ok(response) => {
+                    self.note_rejected(response);
                     return Ok(());
                 }
                 Err(error) => error,
             };
-            if !error.may_pass() || begun.elapsed() + pause > INSISTENCE || self.queue.is_closed() {
+            if !error.is_retryable() || started.elapsed() + backoff > MAX_RETRY_TIME || self.queue.is_closed()
+            {
                 return Err(error);
             }
-            self.complain(&error.to_string());
-            // The end of the member ends the pause.
-            let _ = timeout(pause, self.queue.closed()).await;
-            pause = (2 * pause).min(PAUSES.1);
+            self.warn(&error.to_string());
+            // A shutdown interrupts the backoff.
+            let _ = timeout(backoff, self.queue.closed()).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }
 
-    fn note_rejected(&mut self, answer: otlp::ExportResponse) {
-        if let Some(partly) = answer.partial_success.filter(|partly| partly.rejected_spans > 0) {
-            self.lost += partly.rejected_spans.unsigned_abs();
-            self.complain(&format!("the collector has rejected some: {}", partly.error_message));
+    fn note_rejected(&mut self, response: otlp::ExportResponse) {
+        if let Some(partial) = response.partial_success.filter(|partial| partial.rejected_spans > 0) {
+            self.lost += partial.rejected_spans.unsigned_abs();
+            self.warn(&format!("the collector rejected some spans: {}", partial.error_message));
         }
     }
 
-    /// One line a minute: a collector that is gone is gone for every batch.
-    fn complain(&mut self, error: &str) {
-        if self.complained.is_some_and(|at| at.elapsed() < SILENCE) {
+    /// Logs at most one line per minute, because an unreachable collector fails every batch.
+    fn warn(&mut self, error: &str) {
+        if self.last_warning.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
             return;
         }
-        self.complained = Some(Instant::now());
+        self.last_warning = Some(Instant::now());
         let lost = std::mem::take(&mut self.lost);
         tracing::warn!(address = self.address, error, lost, "traces don't reach the collector");
     }
 }
 
-/// The time is up once no more spans follow.
-async fn farewell(queue: &Queue) {
+async fn shutdown_grace_expired(queue: &Queue) {
     queue.closed().await;
-    sleep(FAREWELL).await;
+    sleep(SHUTDOWN_GRACE).await;
 }
 
 fn request(resource: &otlp::Resource, spans: Vec<Record>) -> ExportRequest {
-    // Their times are told by the clock that others have too.
+    // Convert monotonic times to wall-clock times.
     let (now, wall) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let nanos = |at: Instant| (wall.saturating_sub(now.saturating_duration_since(at))).as_nanos() as u64;
-    let (calls, parts): (Vec<_>, Vec<_>) = spans.into_iter().partition(|span| span.origin == Origin::Call);
-    let scopes = [(CALLS, calls), (PARTS, parts)];
+    let (calls, internal): (Vec<_>, Vec<_>) = spans.into_iter().partition(|span| span.origin == Origin::Call);
+    let scopes = [(GRPC_SCOPE, calls), (ETCD_SCOPE, internal)];
     let scope_spans = scopes.into_iter().filter(|(_, spans)| !spans.is_empty()).map(|(name, spans)| {
         let scope = Some(otlp::Scope { name: name.to_owned() });
-        otlp::ScopeSpans { scope, spans: spans.into_iter().map(|span| told(span, nanos)).collect() }
+        otlp::ScopeSpans { scope, spans: spans.into_iter().map(|span| to_otlp(span, nanos)).collect() }
     });
     let resource_spans =
         vec![otlp::ResourceSpans { resource: Some(resource.clone()), scope_spans: scope_spans.collect() }];
     ExportRequest { resource_spans }
 }
 
-/// What etcd's spans are filed under: those of its gRPC library, and its own.
-const CALLS: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
-const PARTS: &str = "go.etcd.io/etcd";
+/// The instrumentation scopes that etcd uses.
+const GRPC_SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
+const ETCD_SCOPE: &str = "go.etcd.io/etcd";
 
-fn told(span: Record, nanos: impl Fn(Instant) -> u64) -> otlp::Span {
+fn to_otlp(span: Record, nanos: impl Fn(Instant) -> u64) -> otlp::Span {
     let context = span.context;
     let remote = context.parent.is_some_and(|parent| parent.remote);
     let events = span.events.into_iter().map(|event| otlp::Event {
@@ -205,15 +205,15 @@ fn told(span: Record, nanos: impl Fn(Instant) -> u64) -> otlp::Span {
         name: span.name,
         kind: match span.origin {
             Origin::Call => otlp::Kind::Server,
-            Origin::Part => otlp::Kind::Internal,
+            Origin::Internal => otlp::Kind::Internal,
         } as i32,
-        start_time_unix_nano: nanos(span.begun),
+        start_time_unix_nano: nanos(span.started),
         end_time_unix_nano: nanos(span.ended),
         attributes: span.attributes.into_iter().map(|(key, value)| attribute(key, value)).collect(),
         events: events.collect(),
         status: Some(status),
         flags: u32::from(context.flags)
-            | otlp::KNOWS_PARENT
+            | otlp::HAS_IS_REMOTE
             | if remote { otlp::PARENT_IS_REMOTE } else { 0 },
     }
 }
@@ -222,8 +222,8 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     let value = match value {
         Value::Text(text) => Any::Text(text),
         Value::Int(number) => Any::Int(number),
-        Value::Bool(switch) => Any::Bool(switch),
-        Value::Double(measure) => Any::Double(measure),
+        Value::Bool(flag) => Any::Bool(flag),
+        Value::Double(number) => Any::Double(number),
     };
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }

@@ -1,16 +1,16 @@
-//! Spans: what a call took its time for, told to an OpenTelemetry collector over OTLP.
+//! Request traces, exported to an OpenTelemetry collector over OTLP.
 //!
 //! ```text
-//!   headers ──► Tracer::begin ──► Span ──► work, child, part, end        any thread
-//!                                  └─ its last handle is dropped ──► queue (bounded) ──► Exporter, a thread ──► collector
+//!   headers --> Tracer::begin --> Span (any thread) --end or last drop--> bounded queue --> Exporter --> collector
 //! ```
 //!
-//! Most calls have no span: nobody asked for traces, or this call is not among those that are followed. For one that has,
-//! whoever works on it locks that span and nothing else. A collector that is slow or gone costs spans, never a call:
-//! those that find the queue full are counted and dropped.
+//! Most calls have no span, because tracing is off or the call is not sampled. Updating a span locks only that span. A
+//! slow or unreachable collector never delays a call: spans that find the queue full are counted and dropped.
 
 mod collector;
 mod context;
+#[rustfmt::skip]
+mod deprecated;
 mod exporter;
 mod otlp;
 mod queue;

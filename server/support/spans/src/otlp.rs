@@ -81,9 +81,9 @@ pub(crate) struct Span {
     pub(crate) flags: u32,
 }
 
-/// Besides the flags of the trace: it is known whether the parent is the caller's.
-pub(crate) const KNOWS_PARENT: u32 = 0x100;
-/// And it is.
+/// A span flag: the value of `PARENT_IS_REMOTE` is known.
+pub(crate) const HAS_IS_REMOTE: u32 = 0x100;
+/// A span flag: the parent is the client's span.
 pub(crate) const PARENT_IS_REMOTE: u32 = 0x200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
@@ -112,7 +112,7 @@ pub(crate) struct Status {
     pub(crate) code: i32,
 }
 
-/// The status of a span that has failed.
+/// The status code of a failed span.
 pub(crate) const FAILED: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]

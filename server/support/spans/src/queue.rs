@@ -1,4 +1,4 @@
-//! Spans that have ended and wait for the collector.
+//! The queue of finished spans that wait for export.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -8,90 +8,84 @@ use tokio::time::timeout;
 
 use crate::span::Record;
 
-/// Spans that may wait; as many as OpenTelemetry's own exporters keep.
-pub(crate) const MOST_WAITING: usize = 2048;
-/// Spans of one request.
-pub(crate) const BATCH: usize = 512;
-/// How long the first of a batch waits for others.
-const GATHER: Duration = Duration::from_secs(1);
+/// The default of OpenTelemetry's own exporters.
+pub(crate) const MAX_QUEUED_SPANS: usize = 2048;
+pub(crate) const MAX_BATCH_SPANS: usize = 512;
+/// How long the first span of a batch waits for more.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Queue {
-    waiting: Mutex<Waiting>,
-    /// Rung for the first span, for a full batch and for the end; whoever listens looks for itself.
-    bell: Notify,
+    state: Mutex<QueueState>,
+    /// Notified for the first span, for a full batch, and on close. The receiver rechecks the state.
+    notify: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     spans: Vec<Record>,
     dropped: u64,
     closed: bool,
 }
 
-/// What is to be sent next.
 pub(crate) struct Batch {
     pub(crate) spans: Vec<Record>,
-    /// Spans for which there was no room since the last one.
+    /// Spans dropped since the previous batch because the queue was full.
     pub(crate) dropped: u64,
 }
 
 impl Queue {
-    /// Never waits for anybody but those who do the same.
+    /// Never waits for the collector: drops the span if the queue is full or closed.
     pub(crate) fn push(&self, span: Record) {
-        let count = self.with(|waiting| {
-            if waiting.closed || waiting.spans.len() == MOST_WAITING {
-                waiting.dropped += 1;
+        let count = self.with(|state| {
+            if state.closed || state.spans.len() == MAX_QUEUED_SPANS {
+                state.dropped += 1;
                 return 0;
             }
-            waiting.spans.push(span);
-            waiting.spans.len()
+            state.spans.push(span);
+            state.spans.len()
         });
-        if count == 1 || count == BATCH {
-            self.bell.notify_one();
+        if count == 1 || count == MAX_BATCH_SPANS {
+            self.notify.notify_one();
         }
     }
 
-    /// No more follow.
     pub(crate) fn close(&self) {
-        self.with(|waiting| waiting.closed = true);
-        self.bell.notify_one();
+        self.with(|state| state.closed = true);
+        self.notify.notify_one();
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.with(|waiting| waiting.closed)
+        self.with(|state| state.closed)
     }
 
-    /// Resolves when no more follow.
+    /// Resolves when the queue is closed.
     pub(crate) async fn closed(&self) {
         while !self.is_closed() {
-            self.bell.notified().await;
+            self.notify.notified().await;
         }
     }
 
-    /// A batch, as soon as it is full or its first span has waited long enough. `None` at the end.
+    /// Returns a batch when it is full or `BATCH_DELAY` has passed. Returns `None` when the queue is closed and empty.
     pub(crate) async fn next(&self) -> Option<Batch> {
-        self.until(1).await;
-        // Whether it has filled up meanwhile doesn't matter.
-        let _ = timeout(GATHER, self.until(BATCH)).await;
-        let batch = self.with(|waiting| {
-            let count = waiting.spans.len().min(BATCH);
-            Batch {
-                spans: waiting.spans.drain(..count).collect(),
-                dropped: std::mem::take(&mut waiting.dropped),
-            }
+        self.wait_for_spans(1).await;
+        // A timeout only means a smaller batch.
+        let _ = timeout(BATCH_DELAY, self.wait_for_spans(MAX_BATCH_SPANS)).await;
+        let batch = self.with(|state| {
+            let count = state.spans.len().min(MAX_BATCH_SPANS);
+            Batch { spans: state.spans.drain(..count).collect(), dropped: std::mem::take(&mut state.dropped) }
         });
         (!batch.spans.is_empty()).then_some(batch)
     }
 
-    async fn until(&self, count: usize) {
-        while self.with(|waiting| waiting.spans.len() < count && !waiting.closed) {
-            self.bell.notified().await;
+    async fn wait_for_spans(&self, count: usize) {
+        while self.with(|state| state.spans.len() < count && !state.closed) {
+            self.notify.notified().await;
         }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Waiting) -> T) -> T {
-        work(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with<T>(&self, work: impl FnOnce(&mut QueueState) -> T) -> T {
+        work(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -106,10 +100,10 @@ mod tests {
     use crate::span::Tracer;
 
     #[tokio::test]
-    async fn those_that_find_no_room_are_dropped_and_counted() {
+    async fn drops_and_counts_spans_when_full() {
         let queue = Arc::<Queue>::default();
         let tracer = Tracer::new(Sampler::per_million(1_000_000), Arc::clone(&queue));
-        for _ in 0..MOST_WAITING + 10 {
+        for _ in 0..MAX_QUEUED_SPANS + 10 {
             drop(tracer.begin(&HeaderMap::new(), Instant::now(), || ("call".to_owned(), Vec::new())));
         }
         queue.close();
@@ -117,6 +111,9 @@ mod tests {
         while let Some(batch) = queue.next().await {
             batches.push((batch.spans.len(), batch.dropped));
         }
-        assert_eq!(batches, [(BATCH, 10), (BATCH, 0), (BATCH, 0), (BATCH, 0)]);
+        assert_eq!(
+            batches,
+            [(MAX_BATCH_SPANS, 10), (MAX_BATCH_SPANS, 0), (MAX_BATCH_SPANS, 0), (MAX_BATCH_SPANS, 0)]
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! One span, from any number of threads.
+//! A span, which any number of threads may update.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -9,10 +9,10 @@ use http::HeaderMap;
 use crate::context::{Context, Sampler};
 use crate::queue::Queue;
 
-/// Text in attributes is cut off here, so that what waits for the collector stays small.
-const TEXT_BYTES: usize = 1 << 10;
+/// Text attributes are truncated to this size, which bounds the queue's memory.
+const MAX_TEXT_BYTES: usize = 1 << 10;
 
-/// Begins spans.
+/// Starts the spans of calls.
 #[derive(Clone)]
 pub struct Tracer {
     sampler: Sampler,
@@ -30,40 +30,41 @@ impl Tracer {
         Tracer { sampler, queue }
     }
 
-    /// The span of a call with these headers that began then, if its trace is followed.
+    /// Starts the span of a call with these request headers at time `at`, if its trace is sampled.
     pub fn begin(
         &self,
         headers: &HeaderMap,
         at: Instant,
         describe: impl FnOnce() -> (String, Attributes),
     ) -> Option<Span> {
-        let context = self.sampler.admit(headers)?;
+        let context = self.sampler.sample(headers)?;
         let (name, attributes) = describe();
         Some(Span::open(&self.queue, Record::new(context, Origin::Call, name, attributes, at)))
     }
 }
 
-/// Names and values that say more about a span.
+/// The attributes of a span.
 pub type Attributes = Vec<(&'static str, Value)>;
 
-/// What an attribute can be.
+/// The value of an attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// See [`Value::text`].
     Text(String),
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A switch.
+    /// A boolean.
     Bool(bool),
-    /// A measure.
+    /// A floating-point number.
     Double(f64),
 }
 
 impl Value {
-    /// Bytes of a user. What is no text in them is replaced; one byte of it would cost the whole batch.
+    /// Converts user bytes, truncated to 1 KiB. Invalid UTF-8 is replaced, because the collector would reject the whole
+    /// batch.
     pub fn text(bytes: &[u8]) -> Value {
-        let mut text = String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES)]).into_owned();
-        if bytes.len() > TEXT_BYTES {
+        let mut text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_TEXT_BYTES)]).into_owned();
+        if bytes.len() > MAX_TEXT_BYTES {
             text.push_str("...");
         }
         Value::Text(text)
@@ -77,37 +78,36 @@ impl From<i64> for Value {
 }
 
 impl From<bool> for Value {
-    fn from(switch: bool) -> Value {
-        Value::Bool(switch)
+    fn from(flag: bool) -> Value {
+        Value::Bool(flag)
     }
 }
 
-/// A call failed by no fault of its caller.
+/// The message of a server error, which marks a span as failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure(pub String);
 
-/// A handle to a span that is open or has ended. With the last one it ends at the latest.
+/// A handle to a span. The span ends at the latest when its last handle is dropped.
 #[derive(Clone)]
 pub struct Span {
-    open: Arc<Open>,
+    open: Arc<SpanState>,
 }
 
-struct Open {
+struct SpanState {
     queue: Arc<Queue>,
-    /// Gone once it has ended.
+    /// `None` after the span has ended.
     record: Mutex<Option<Record>>,
     context: Context,
-    /// What the call is about; ends with it.
-    work: OnceLock<Span>,
+    /// The child span for the call's operation. It ends with this span.
+    operation: OnceLock<Span>,
 }
 
-/// Whose span it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The front end's, for a whole call.
+    /// The front end's span for a whole call.
     Call,
-    /// A part's of the server.
-    Part,
+    /// A span for work inside the server.
+    Internal,
 }
 
 #[derive(Debug)]
@@ -117,7 +117,7 @@ pub(crate) struct Record {
     pub(crate) name: String,
     pub(crate) attributes: Attributes,
     pub(crate) events: Vec<Event>,
-    pub(crate) begun: Instant,
+    pub(crate) started: Instant,
     pub(crate) ended: Instant,
     pub(crate) failure: Option<Failure>,
 }
@@ -126,13 +126,22 @@ pub(crate) struct Record {
 pub(crate) struct Event {
     pub(crate) name: &'static str,
     pub(crate) at: Instant,
-    /// How long that took, if it is the end of something.
+    /// The duration, if the event marks the end of a phase.
     pub(crate) seconds: Option<f64>,
 }
 
 impl Record {
     fn new(context: Context, origin: Origin, name: String, attributes: Attributes, at: Instant) -> Record {
-        Record { context, origin, name, attributes, events: Vec::new(), begun: at, ended: at, failure: None }
+        Record {
+            context,
+            origin,
+            name,
+            attributes,
+            events: Vec::new(),
+            started: at,
+            ended: at,
+            failure: None,
+        }
     }
 }
 
@@ -140,43 +149,43 @@ impl Span {
     fn open(queue: &Arc<Queue>, record: Record) -> Span {
         let context = record.context.clone();
         let (queue, record) = (Arc::clone(queue), Mutex::new(Some(record)));
-        Span { open: Arc::new(Open { queue, record, context, work: OnceLock::new() }) }
+        Span { open: Arc::new(SpanState { queue, record, context, operation: OnceLock::new() }) }
     }
 
-    /// One within this one.
+    /// Starts a child span.
     pub fn child(&self, name: &str, attributes: Attributes) -> Span {
         let context = self.open.context.child();
-        let record = Record::new(context, Origin::Part, name.to_owned(), attributes, Instant::now());
+        let record = Record::new(context, Origin::Internal, name.to_owned(), attributes, Instant::now());
         Span::open(&self.open.queue, record)
     }
 
-    /// What this call is about is known now: a child that ends with it.
-    pub fn begin_work(&self, name: &str, attributes: Attributes) {
-        self.open.work.get_or_init(|| self.child(name, attributes));
+    /// Starts the child span for the call's operation, such as `put`. It ends with this span. Later calls do nothing.
+    pub fn begin_operation(&self, name: &str, attributes: Attributes) {
+        self.open.operation.get_or_init(|| self.child(name, attributes));
     }
 
-    /// What this call is about, if that has been said.
-    pub fn work(&self) -> Option<&Span> {
-        self.open.work.get()
+    /// The span that [`Span::begin_operation`] started.
+    pub fn operation(&self) -> Option<&Span> {
+        self.open.operation.get()
     }
 
-    /// A part of the time has gone to `name`.
-    pub fn part(&self, name: &'static str, from: Instant, to: Instant) {
+    /// Records a phase of the work as an event with its duration.
+    pub fn record_phase(&self, name: &'static str, from: Instant, to: Instant) {
         self.open.with(|record| {
-            let seconds = to.saturating_duration_since(from.max(record.begun)).as_secs_f64();
-            record.events.push(Event { name, at: to.max(record.begun), seconds: Some(seconds) });
+            let seconds = to.saturating_duration_since(from.max(record.started)).as_secs_f64();
+            record.events.push(Event { name, at: to.max(record.started), seconds: Some(seconds) });
         });
     }
 
-    /// Something has happened.
+    /// Records an event.
     pub fn event(&self, name: &'static str, at: Instant) {
         self.open.with(|record| record.events.push(Event { name, at, seconds: None }));
     }
 
-    /// It has ended now. What comes later is not looked at.
+    /// Ends the span now. Later updates are ignored.
     pub fn end(&self, attributes: Attributes, failure: Option<Failure>) {
-        if let Some(work) = self.open.work.get() {
-            work.end(Vec::new(), None);
+        if let Some(operation) = self.open.operation.get() {
+            operation.end(Vec::new(), None);
         }
         self.open.with(|record| {
             record.attributes.extend(attributes);
@@ -192,7 +201,7 @@ impl fmt::Debug for Span {
     }
 }
 
-impl Open {
+impl SpanState {
     fn with(&self, work: impl FnOnce(&mut Record)) {
         if let Some(record) = &mut *self.record.lock().unwrap_or_else(PoisonError::into_inner) {
             work(record);
@@ -207,7 +216,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for SpanState {
     fn drop(&mut self) {
         self.end();
     }

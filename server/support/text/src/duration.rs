@@ -13,7 +13,7 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// Nanoseconds.
+/// Parses a duration to nanoseconds, like Go's `time.ParseDuration`.
 pub fn parse_duration(text: &[u8]) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {}", quote(text));
     let (negative, mut rest) = match text.split_first() {
@@ -73,7 +73,7 @@ fn value_of(whole: &[u8], fraction: &[u8], unit: u64) -> Option<u64> {
     whole.checked_add(u64::try_from(part).ok()?)
 }
 
-/// Shortest exact form, as `Duration.String` gives it.
+/// Formats nanoseconds like Go's `Duration.String`.
 pub fn format_duration(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let n = nanos.unsigned_abs();
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_and_prints() {
+    fn parses_and_formats() {
         for (text, nanos, printed) in [
             ("5s", 5_000_000_000, "5s"),
             ("0", 0, "0s"),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_gos_text() {
+    fn errors_match_go() {
         for (text, expected) in [
             ("3", "time: missing unit in duration \"3\""),
             ("", "time: invalid duration \"\""),

@@ -1,20 +1,20 @@
-//! Files that people saved: Windows' editors and shells put a mark at the beginning, or write UTF-16.
+//! Text file encodings. Editors and shells on Windows add a byte order mark, or write UTF-16.
 
-/// How a text is encoded.
+/// The encoding of a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Or any bytes: they are not looked at.
+    /// UTF-8 or any other bytes, which are not validated.
     Utf8,
-    /// With the lower byte first.
+    /// UTF-16, little-endian.
     Utf16Little,
-    /// With the higher byte first.
+    /// UTF-16, big-endian.
     Utf16Big,
 }
 
 impl Encoding {
-    /// What the first bytes say: the byte-order mark, or, without one, the zero beside a letter of ASCII.
-    pub fn of(beginning: &[u8]) -> Encoding {
-        match beginning {
+    /// Detects the encoding from the byte order mark, or else from a zero byte next to an ASCII character.
+    pub fn detect(prefix: &[u8]) -> Encoding {
+        match prefix {
             [0xff, 0xfe, ..] => Encoding::Utf16Little,
             [0xfe, 0xff, ..] => Encoding::Utf16Big,
             [letter, 0, ..] if *letter != 0 => Encoding::Utf16Little,
@@ -23,7 +23,7 @@ impl Encoding {
         }
     }
 
-    /// The text in UTF-8 and without its mark; none if it is not what it seemed.
+    /// Converts to UTF-8 and removes the byte order mark. Returns `None` for invalid UTF-16.
     pub fn decode(self, text: &[u8]) -> Option<Vec<u8>> {
         let unit = match self {
             Encoding::Utf8 => return Some(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).to_vec()),
@@ -55,10 +55,10 @@ mod tests {
             (units("", u16::to_be_bytes), Encoding::Utf16Big),
             (units("\u{feff}", u16::to_be_bytes), Encoding::Utf16Big),
         ] {
-            assert_eq!(Encoding::of(&bytes), encoding);
+            assert_eq!(Encoding::detect(&bytes), encoding);
             assert_eq!(encoding.decode(&bytes).as_deref(), Some(text.as_bytes()));
         }
-        assert_eq!(Encoding::of(b"\xff\xfe").decode(b"\xff\xfea"), None, "half a letter");
-        assert_eq!(Encoding::of(b"").decode(b"\xff"), Some(b"\xff".to_vec()), "bytes stay as they are");
+        assert_eq!(Encoding::detect(b"\xff\xfe").decode(b"\xff\xfea"), None, "half a code unit");
+        assert_eq!(Encoding::detect(b"").decode(b"\xff"), Some(b"\xff".to_vec()), "bytes stay as they are");
     }
 }

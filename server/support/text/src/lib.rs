@@ -1,6 +1,7 @@
-//! Text as people and etcd's programs write it: the encodings in which files come, and how Go reads and prints strings, numbers
-//! and durations, which people know from etcd's flags and scripts from its output.
+//! Text formats: file encodings, and Go's syntax for strings, numbers and durations, which etcd's flags and output use.
 
+#[rustfmt::skip]
+mod deprecated;
 mod duration;
 mod encoding;
 mod number;

@@ -1,4 +1,4 @@
-//! Numbers and truth values as Go's strconv takes them, with its error texts.
+//! Parses numbers and booleans like Go's `strconv`, with the same error texts.
 
 use super::quote;
 
@@ -24,7 +24,7 @@ fn in_range<T: TryFrom<i128>>(function: &str, text: &[u8], value: Option<i128>) 
     value.map_err(|what| format!("strconv.{function}: parsing {}: {what}", quote(text)))
 }
 
-/// `None`: these are not digits. What no type can hold stays larger than all.
+/// Returns `None` for invalid digits. Saturates at a value that is out of range for every 64-bit type.
 fn magnitude(digits: &[u8], base: u32) -> Option<i128> {
     let (base, digits) = if base == 0 { detect_base(digits)? } else { (base, digits.to_vec()) };
     if digits.is_empty() {
@@ -36,7 +36,7 @@ fn magnitude(digits: &[u8], base: u32) -> Option<i128> {
     })
 }
 
-/// The base a prefix names, and the digits without prefix and underscores.
+/// Returns the base that the prefix selects, and the digits without prefix and underscores.
 fn detect_base(digits: &[u8]) -> Option<(u32, Vec<u8>)> {
     let (base, rest) = match digits {
         [b'0', b'x' | b'X', rest @ ..] => (16, rest),
@@ -48,7 +48,7 @@ fn detect_base(digits: &[u8]) -> Option<(u32, Vec<u8>)> {
     Some((base, underscore_free(rest, true)?))
 }
 
-/// Underscores may stand between digits, and after a prefix.
+/// Removes underscores, which are valid only between digits and after a prefix.
 fn underscore_free(digits: &[u8], after_prefix: bool) -> Option<Vec<u8>> {
     let mut previous_is_digit = after_prefix;
     let mut out = Vec::new();
@@ -84,7 +84,7 @@ pub fn byte_size(bytes: u64) -> String {
     }
     let exponent = bytes.ilog(1000) as usize;
     let unit = 1000_u64.pow(u32::try_from(exponent).expect("at most 6"));
-    // The figure is for people: a rounding of the 53rd bit does not show.
+    // The result is rounded for display, so the precision of f64 is enough.
     let value = (bytes as f64 / unit as f64 * 10.0 + 0.5).floor() / 10.0;
     if value < 10.0 {
         format!("{value:.1} {}", UNITS[exponent])
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_gos_text() {
+    fn errors_match_go() {
         for (text, base) in [
             ("", 10),
             ("x", 10),

@@ -1,4 +1,4 @@
-//! Double-quoted string literals: the `%q` of `Printf` and what `strconv.Unquote` takes.
+//! Go's string literals: `%q` and `strconv.Unquote`.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ pub fn quote(bytes: &[u8]) -> String {
     for chunk in bytes.utf8_chunks() {
         chunk.valid().chars().for_each(|c| push_escaped(&mut out, c));
         for byte in chunk.invalid() {
-            write!(out, "\\x{byte:02x}").expect("a string takes everything");
+            write!(out, "\\x{byte:02x}").expect("writing to a String cannot fail");
         }
     }
     out.push('"');
@@ -40,12 +40,12 @@ fn push_escaped(out: &mut String, c: char) {
             0..0x10000 => write!(out, "\\u{code:04x}"),
             _ => write!(out, "\\U{code:08x}"),
         }
-        .expect("a string takes everything");
+        .expect("writing to a String cannot fail");
     }
 }
 
-/// Letters, marks, numbers, punctuation, symbols and the ASCII space. Rust's `Debug` escapes what is not
-/// printable or extends the character before it, which leaves the marks to be let through.
+/// Whether `c` is a letter, mark, number, punctuation, symbol or ASCII space. Rust's `Debug` also escapes combining
+/// marks, so they are a special case.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
@@ -56,9 +56,9 @@ fn is_printable(c: char) -> bool {
     !c.is_whitespace() && c.escape_debug().count() == 1
 }
 
-/// The bytes of a literal in double quotes or backquotes at the start of `text`, and what follows it.
+/// Parses a literal in double quotes or backquotes at the start of `text`. Returns its bytes and the remaining text.
 ///
-/// `None`: there is no such literal, or it is malformed.
+/// Returns `None` if the literal is missing or malformed.
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     match text.first()? {
         b'`' => {
@@ -84,7 +84,7 @@ fn unquote_double(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// One escape sequence, its backslash already taken.
+/// Decodes one escape sequence. `text` starts after the backslash.
 fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let (&kind, rest) = text.split_first()?;
     let digits = |count: usize, radix: u32, from: &'t [u8]| -> Option<(u32, &'t [u8])> {
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_as_go_does() {
+    fn quotes_like_go() {
         for (bytes, expected) in [
             (&b"plain"[..], r#""plain""#),
             (b"a\"b\\", r#""a\"b\\""#),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_malformed_literals() {
+    fn rejects_malformed_literals() {
         for bad in [r#""open"#, r#""\'""#, r#""\x4""#, r#""\q""#, r#""\ud800""#, "bare", "", "\"a\nb\""] {
             assert_eq!(unquote(bad.as_bytes()), None, "{bad}");
         }

@@ -1,27 +1,26 @@
-//! The files that a client's flags name.
+//! Loads the certificate, key and CA files of a client.
 
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use crate::der::Certificate;
-use crate::pem::{self, Wrong};
-use crate::{Settings, systems_authorities};
+use crate::pem::{self, KeyPairError};
+use crate::x509::Certificate;
+use crate::{Settings, system_roots};
 
-/// What can't be used.
+/// A certificate, key or CA file that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
-pub struct Unusable {
-    /// The flag that etcd's programs have for it.
+pub struct FileError {
+    /// The etcdctl flag that names the file.
     pub flag: &'static str,
-    /// Its value.
+    /// The file's path.
     pub path: PathBuf,
-    /// As Go says it.
+    /// The reason, with Go's text.
     pub why: String,
 }
 
-/// A file that was read.
 struct File<'a> {
     flag: &'static str,
     path: &'a Path,
@@ -29,57 +28,57 @@ struct File<'a> {
 }
 
 impl File<'_> {
-    fn read<'a>(flag: &'static str, path: &'a Path) -> Result<File<'a>, Unusable> {
+    fn read<'a>(flag: &'static str, path: &'a Path) -> Result<File<'a>, FileError> {
         match pem::read(path) {
             Ok(text) => Ok(File { flag, path, text }),
-            Err(why) => Err(Unusable { flag, path: path.to_owned(), why }),
+            Err(why) => Err(FileError { flag, path: path.to_owned(), why }),
         }
     }
 
-    fn refused(&self, why: impl Into<String>) -> Unusable {
-        Unusable { flag: self.flag, path: self.path.to_owned(), why: why.into() }
+    fn error(&self, why: impl Into<String>) -> FileError {
+        FileError { flag: self.flag, path: self.path.to_owned(), why: why.into() }
     }
 }
 
 impl Settings {
-    /// The client's own certificate; none was asked for if there is none.
-    pub(super) fn identity(&self) -> Result<Option<CertifiedKey>, Unusable> {
+    /// Loads the client certificate, if one is configured.
+    pub(super) fn identity(&self) -> Result<Option<CertifiedKey>, FileError> {
         let (cert, key) = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => (File::read("--cert", cert)?, File::read("--key", key)?),
             (None, None) => return Ok(None),
             (cert, key) => {
-                let shown = |path: &Option<PathBuf>| {
+                let display = |path: &Option<PathBuf>| {
                     path.as_deref().map_or_else(String::new, |path| path.display().to_string())
                 };
                 let why = format!(
                     "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                    shown(key),
-                    shown(cert)
+                    display(key),
+                    display(cert)
                 );
                 let flag = if cert.is_some() { "--cert" } else { "--key" };
                 let path = cert.clone().or_else(|| key.clone()).unwrap_or_default();
-                return Err(Unusable { flag, path, why });
+                return Err(FileError { flag, path, why });
             }
         };
-        pem::pair(&cert.text, &key.text).map(Some).map_err(|wrong| match wrong {
-            Wrong::Certificate(why) => cert.refused(why),
-            Wrong::Key(why) => key.refused(why),
+        pem::parse_key_pair(&cert.text, &key.text).map(Some).map_err(|error| match error {
+            KeyPairError::Certificate(why) => cert.error(why),
+            KeyPairError::Key(why) => key.error(why),
         })
     }
 
-    /// Whom to trust.
-    pub(super) fn authorities(&self) -> Result<Vec<CertificateDer<'static>>, Unusable> {
+    /// Loads the trusted CAs.
+    pub(super) fn cas(&self) -> Result<Vec<CertificateDer<'static>>, FileError> {
         let Some(path) = &self.cacert else {
-            return Ok(systems_authorities());
+            return Ok(system_roots());
         };
         let file = File::read("--cacert", path)?;
-        let certificates = pem::certificates(&file.text).map_err(|why| file.refused(why))?;
+        let certificates = pem::certificates(&file.text).map_err(|why| file.error(why))?;
         if certificates.is_empty() && !self.trusts_nobody {
-            return Err(file.refused("it holds no certificate in PEM form"));
+            return Err(file.error("it contains no certificate in PEM form"));
         }
         match certificates.iter().all(|one| Certificate::parse(one).is_some()) {
             true => Ok(certificates),
-            false => Err(file.refused("x509: malformed certificate")),
+            false => Err(file.error("x509: malformed certificate")),
         }
     }
 }
@@ -90,16 +89,16 @@ mod tests {
     use rcgen::{KeyPair, PKCS_ED25519};
 
     #[test]
-    fn files_are_refused_in_gos_words() {
+    fn rejects_invalid_files_with_go_error_texts() {
         let dir = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {
             let path = dir.path().join(name);
             std::fs::write(&path, text).unwrap();
             Some(path)
         };
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let cert = file("cert", &made.cert.pem());
-        let key = file("key", &made.signing_key.serialize_pem());
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let cert = file("cert", &generated.cert.pem());
+        let key = file("key", &generated.signing_key.serialize_pem());
         let other = file("other", &KeyPair::generate().unwrap().serialize_pem());
         let edwards = file("edwards", &KeyPair::generate_for(&PKCS_ED25519).unwrap().serialize_pem());
         let empty = file("empty", "");
@@ -113,8 +112,8 @@ mod tests {
             settings.config().map(drop).map_err(|error| error.why)
         };
         assert_eq!(why(&cert, &cert, &key), Ok(()));
-        // As Windows saves it.
-        let saved = format!("\u{feff}{}", made.cert.pem().replace('\n', "\r\n"));
+        // With a byte order mark and CRLF, as Windows saves it.
+        let saved = format!("\u{feff}{}", generated.cert.pem().replace('\n', "\r\n"));
         let saved = file("saved", &saved);
         assert_eq!(why(&saved, &saved, &key), Ok(()));
         for (cacert, cert, key, expected) in [
@@ -130,12 +129,12 @@ mod tests {
             (&None, &broken, &key, "x509: malformed certificate"),
             (&absent, &None, &None, "absent: no such file or directory"),
             (&broken, &None, &None, "x509: malformed certificate"),
-            (&empty, &None, &None, "it holds no certificate"),
+            (&empty, &None, &None, "it contains no certificate"),
         ] {
             let found = why(cacert, cert, key).unwrap_err();
             assert!(found.contains(expected), "{found:?} is not {expected:?}");
         }
-        let nobody = Settings { cacert: empty, trusts_nobody: true, ..Settings::default() };
-        assert!(nobody.config().is_ok());
+        let no_cas = Settings { cacert: empty, trusts_nobody: true, ..Settings::default() };
+        assert!(no_cas.config().is_ok());
     }
 }

@@ -1,12 +1,11 @@
-//! TLS as Go's programs speak it: whom they trust, which keys they take, and in which words they refuse.
+//! TLS that behaves like Go's: the same trust rules, key types and error texts.
 //!
-//! etcd's users meet some things that rustls alone would not do:
+//! For etcd's users it adds these things to rustls:
 //!
-//! - what `--auto-tls` makes is an authority with a key on P-521 (`p521`), and is given to clients as the one they shall trust:
-//!   a certificate that is itself on the list stands alone (`verify`);
-//! - suites are offered in the order of Go's clients, so that a server does the same work for both.
+//! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly. A
+//!   certificate that is itself in the trusted list needs no issuer (`verify`).
+//! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
 
-mod der;
 mod files;
 mod p521;
 mod pem;
@@ -14,7 +13,10 @@ mod pem;
 pub mod testing;
 mod trust;
 mod verify;
-mod words;
+mod x509;
+#[rustfmt::skip]
+mod deprecated;
+mod error_text;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,52 +26,54 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, IpAddr, Ipv4Addr, ServerName};
 use rustls::sign::SingleCertAndKey;
 
-pub use der::{Certificate, revoked};
-pub use files::Unusable;
-pub use pem::{Wrong, certificates, pair, read};
-pub use verify::{Side, stands_alone};
-pub use words::words;
+pub use deprecated::*;
+pub use error_text::error_text;
+pub use files::FileError;
+pub use pem::{KeyPairError, certificates, parse_key_pair, read};
+pub use verify::{Side, verify_directly_trusted};
+pub use x509::{Certificate, revoked_serials};
 
-/// Whom to trust, and what to show, as flags name it.
+/// The TLS settings of a client, named like etcdctl's flags.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// The authorities to trust; the system's without it.
+    /// The trusted CAs. `None` selects the system's roots.
     pub cacert: Option<PathBuf>,
-    /// A certificate of one's own, with those between it and its authority.
+    /// The client certificate and its intermediates.
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// The client's private key.
     pub key: Option<PathBuf>,
-    /// Trust any server.
+    /// Do not verify the server's certificate.
     pub skip_verify: bool,
-    /// Take a `cacert` that holds no certificate, as Go does: then nobody is trusted.
+    /// Accept a `cacert` without any certificate, as Go does. No server is trusted then.
     pub trusts_nobody: bool,
 }
 
 impl Settings {
-    /// Reads the files. Servers are offered HTTP/2.
+    /// Loads the files and builds a configuration that offers HTTP/2.
     ///
     /// # Errors
-    /// When one can't be read or holds something else.
-    pub fn config(&self) -> Result<ClientConfig, Unusable> {
+    /// If a file cannot be read or is invalid.
+    pub fn config(&self) -> Result<ClientConfig, FileError> {
         Ok(self
             .config_with(provider(), rustls::DEFAULT_VERSIONS)?
             .expect("the provider knows the default versions"))
     }
 
-    /// As [`Settings::config`], with chosen suites and versions. `None` if no suite is of one of the versions.
+    /// Like [`Settings::config`], with chosen cipher suites and versions. Returns `None` if no suite fits any of the
+    /// versions.
     ///
     /// # Errors
-    /// When a file can't be read or holds something else.
+    /// If a file cannot be read or is invalid.
     pub fn config_with(
         &self,
         provider: CryptoProvider,
         versions: &[&'static rustls::SupportedProtocolVersion],
-    ) -> Result<Option<ClientConfig>, Unusable> {
+    ) -> Result<Option<ClientConfig>, FileError> {
         let provider = Arc::new(provider);
         let identity = self.identity()?;
-        let verifier = match (self.authorities()?, self.skip_verify) {
-            (_, true) => trust::anyone(&provider),
-            (authorities, false) => trust::signed_by(authorities, &provider),
+        let verifier = match (self.cas()?, self.skip_verify) {
+            (_, true) => trust::accept_any(&provider),
+            (cas, false) => trust::signed_by(cas, &provider),
         };
         let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
         else {
@@ -85,10 +89,11 @@ impl Settings {
     }
 }
 
-/// The cryptography of ring, with P-521, and suites in the order of Go's clients.
+/// The `ring` provider, extended with P-521 and with cipher suites in the order of Go's clients.
 pub fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
-    provider.signature_verification_algorithms = p521::and(provider.signature_verification_algorithms);
+    provider.signature_verification_algorithms =
+        p521::add_algorithms(provider.signature_verification_algorithms);
     provider.cipher_suites.sort_by_key(|suite| {
         let name = format!("{:?}", suite.suite());
         ["AES_128", "AES_256"].iter().position(|cipher| name.contains(cipher)).unwrap_or(2)
@@ -96,13 +101,12 @@ pub fn provider() -> CryptoProvider {
     provider
 }
 
-/// Whom the system trusts. What of its list can't be read is trusted as little as what is not there.
-pub fn systems_authorities() -> Vec<CertificateDer<'static>> {
+/// Loads the system's root certificates, and skips unreadable ones.
+pub fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// The name that a server's certificate has to be good for. What can be no name is good for nothing: only who trusts anyone gets
-/// past it.
+/// The name to verify in a server's certificate. An invalid name becomes 0.0.0.0, which passes only with `skip_verify`.
 pub fn server_name(host: &str) -> ServerName<'static> {
     let host = host.trim_end_matches('.');
     ServerName::try_from(host.to_owned())
@@ -114,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suites_stand_in_gos_order() {
+    fn cipher_suites_are_in_go_order() {
         let names: Vec<String> =
             provider().cipher_suites.iter().map(|suite| format!("{:?}", suite.suite())).collect();
         let of_13: Vec<&str> =
@@ -126,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_taken_as_resolvers_give_them() {
+    fn accepts_names_as_resolvers_return_them() {
         assert_eq!(server_name("infra0.example.com."), ServerName::try_from("infra0.example.com").unwrap());
         assert_eq!(server_name("::1"), ServerName::try_from("::1").unwrap());
         assert_eq!(server_name("a socket"), ServerName::try_from("0.0.0.0").unwrap());

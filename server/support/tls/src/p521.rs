@@ -1,4 +1,4 @@
-//! Keys on P-521, which ring does not know and etcd's `--auto-tls` makes.
+//! ECDSA on P-521, which etcd's `--auto-tls` uses and `ring` lacks.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -23,15 +23,15 @@ static WITH_SHA256: Verification = Verification { digest: &SHA256, id: alg_id::E
 static WITH_SHA384: Verification = Verification { digest: &SHA384, id: alg_id::ECDSA_SHA384 };
 static WITH_SHA512: Verification = Verification { digest: &SHA512, id: alg_id::ECDSA_SHA512 };
 
-/// The algorithms, and those of this curve.
-pub(super) fn and(known: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorithms {
-    // They have to live for ever, and are the same each time.
+/// Adds the P-521 algorithms to `known`.
+pub(super) fn add_algorithms(known: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorithms {
+    // rustls needs `'static` slices, so leak them only once. Every caller passes the same `known`.
     static ALL: OnceLock<WebPkiSupportedAlgorithms> = OnceLock::new();
     *ALL.get_or_init(|| {
         let ours: [Algorithm; 3] = [&WITH_SHA256, &WITH_SHA384, &WITH_SHA512];
         let mut mapping = known.mapping.to_vec();
         for (scheme, algorithms) in &mut mapping {
-            // In TLS 1.2 a scheme says which digest is taken, and nothing of the curve.
+            // In TLS 1.2 a scheme selects the digest but not the curve.
             let own = match scheme {
                 SignatureScheme::ECDSA_NISTP256_SHA256 => ours[0],
                 SignatureScheme::ECDSA_NISTP384_SHA384 => ours[1],
@@ -67,7 +67,7 @@ impl SignatureVerificationAlgorithm for Verification {
     }
 }
 
-/// A private key, if it is one on this curve.
+/// Returns `None` unless the key is on P-521.
 pub(super) fn signing_key(secret: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     let secret = p521::SecretKey::from_der(secret.secret_der()).ok()?;
     let pair = p521::ecdsa::SigningKey::from(&secret);
@@ -122,12 +122,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signature_is_good_for_one_message_and_one_key() {
+    fn a_signature_is_valid_for_one_message_and_one_key() {
         let key = |text: &[u8]| signing_key(&PrivateKeyDer::from_pem_slice(text).unwrap()).unwrap();
         let keys =
             [key(include_bytes!("../tests/keys/auto.key")), key(include_bytes!("../tests/keys/signed.key"))];
         let signature = keys[0].choose_scheme(&[SCHEME]).unwrap().sign(b"message").unwrap();
-        // The point stands at the end.
+        // The curve point is at the end of the encoded key.
         let publics = keys.each_ref().map(|key| key.public_key().unwrap().as_ref().to_vec());
         let [own, other] = publics.each_ref().map(|public| &public[public.len() - 133..]);
         let verify = |key, message, signature| WITH_SHA512.verify_signature(key, message, signature).is_ok();

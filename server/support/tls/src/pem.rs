@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM form, refused in the words of Go's `crypto/tls`.
+//! Certificates and keys in PEM format, with the error texts of Go's `crypto/tls`.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -8,25 +8,25 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::der::{Certificate, kind_of_key};
 use crate::p521;
+use crate::x509::{Certificate, key_algorithm};
 
-/// Which half of a pair is of no use, and why.
+/// Which half of a key pair is invalid, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wrong {
-    /// The certificate.
+pub enum KeyPairError {
+    /// The certificate is missing or malformed.
     Certificate(String),
-    /// The key, or it belongs to another certificate.
+    /// The key is missing or malformed, or does not match the certificate.
     Key(String),
 }
 
-/// What a file holds.
+/// Reads a PEM file.
 ///
 /// # Errors
-/// As Go says it.
+/// If the read fails. The text is Go's.
 pub fn read(path: &Path) -> Result<Vec<u8>, String> {
     match std::fs::read(path) {
-        // Editors put a mark there, behind which Go finds no certificate.
+        // Remove a byte order mark, which would hide the first block.
         Ok(text) => Ok(text.strip_prefix(b"\xef\xbb\xbf").map(<[u8]>::to_vec).unwrap_or(text)),
         Err(error) => {
             let (call, why) = match error.kind() {
@@ -40,36 +40,36 @@ pub fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The certificates of a text; whatever else it holds is skipped.
+/// Returns the certificates in a PEM text, and skips other blocks.
 ///
 /// # Errors
-/// When one of them is damaged.
+/// If a certificate block is malformed.
 pub fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     CertificateDer::pem_slice_iter(text).collect::<Result<_, _>>().map_err(|_| malformed())
 }
 
-/// A certificate with those between it and its authority, and its key.
+/// Parses a certificate chain and its private key.
 ///
 /// # Errors
-/// When one of them is missing or damaged, or they don't belong together.
-pub fn pair(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, Wrong> {
-    let chain = certificates(certificate).map_err(Wrong::Certificate)?;
+/// If either is missing or malformed, or they do not match.
+pub fn parse_key_pair(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, KeyPairError> {
+    let chain = certificates(certificate).map_err(KeyPairError::Certificate)?;
     let Some(first) = chain.first() else {
-        return Err(Wrong::Certificate(no_certificate(&labels(certificate))));
+        return Err(KeyPairError::Certificate(no_certificate(&labels(certificate))));
     };
     let Ok(secret) = PrivateKeyDer::from_pem_slice(key) else {
-        return Err(Wrong::Key(no_key(&labels(key))));
+        return Err(KeyPairError::Key(no_key(&labels(key))));
     };
     let Some(signing) = any_supported_type(&secret).ok().or_else(|| p521::signing_key(&secret)) else {
         let why = "tls: failed to parse private key: it must be RSA of at least 2048 bits, ECDSA on P-256, P-384 or \
                    P-521, or Ed25519";
-        return Err(Wrong::Key(why.to_owned()));
+        return Err(KeyPairError::Key(why.to_owned()));
     };
-    // rustls reads no certificates of version 1, which `openssl x509 -req` makes and Go takes.
-    let parsed = Certificate::parse(first).ok_or_else(|| Wrong::Certificate(malformed()))?;
-    // Of the keys that are supported, all can say this.
+    // rustls cannot parse version 1 certificates, which `openssl x509 -req` creates and Go accepts.
+    let parsed = Certificate::parse(first).ok_or_else(|| KeyPairError::Certificate(malformed()))?;
+    // All supported key types provide their public key.
     if let Some(public) = signing.public_key().filter(|public| public.as_ref() != parsed.public_key) {
-        return Err(Wrong::Key(match kind_of_key(&public) == kind_of_key(parsed.public_key) {
+        return Err(KeyPairError::Key(match key_algorithm(&public) == key_algorithm(parsed.public_key) {
             true => "tls: private key does not match public key".to_owned(),
             false => "tls: private key type does not match public key type".to_owned(),
         }));
@@ -81,7 +81,7 @@ fn malformed() -> String {
     "x509: malformed certificate".to_owned()
 }
 
-/// What the blocks of a text call themselves.
+/// The labels of all PEM blocks.
 fn labels(text: &[u8]) -> Vec<String> {
     let lines = text.split(|byte| *byte == b'\n').map(|line| line.trim_ascii_end());
     let labels = lines.filter_map(|line| line.strip_prefix(b"-----BEGIN ")?.strip_suffix(b"-----"));

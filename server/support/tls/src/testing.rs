@@ -1,4 +1,4 @@
-//! Authorities, certificates and revocation lists, for tests.
+//! CAs, certificates and revocation lists for tests.
 
 use std::fs;
 use std::path::Path;
@@ -13,8 +13,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
-/// Signs certificates, and has one of its own.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub use crate::deprecated::test_names::*;
+
+/// A self-signed CA that issues certificates.
+pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key in PEM form.
 #[derive(Clone, Debug)]
@@ -25,60 +27,60 @@ pub struct Identity {
     pub key: String,
 }
 
-impl Default for Authority {
-    fn default() -> Authority {
-        Authority::new()
+impl Default for TestCa {
+    fn default() -> TestCa {
+        TestCa::new()
     }
 }
 
-impl Authority {
-    /// With a key that nobody else has.
-    pub fn new() -> Authority {
-        Authority::new_with(|_| {})
+impl TestCa {
+    /// Creates a CA with a new key.
+    pub fn new() -> TestCa {
+        TestCa::new_with(|_| {})
     }
 
-    /// The same, after `adjust` has had its way.
-    pub fn new_with(adjust: impl FnOnce(&mut CertificateParams)) -> Authority {
+    /// Like `new`, with parameters changed by `adjust`.
+    pub fn new_with(adjust: impl FnOnce(&mut CertificateParams)) -> TestCa {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         adjust(&mut params);
         let key = KeyPair::generate().expect("a key");
-        Authority(CertifiedIssuer::self_signed(params, key).expect("an authority"))
+        TestCa(CertifiedIssuer::self_signed(params, key).expect("a CA certificate"))
     }
 
-    /// Its own certificate.
+    /// The CA certificate in DER format.
     pub fn der(&self) -> &CertificateDer<'static> {
         self.0.der()
     }
 
-    /// Its own certificate in PEM form.
+    /// The CA certificate in PEM format.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// Itself, as somebody who shows it.
-    pub fn itself(&self) -> Identity {
+    /// The CA's own certificate and key.
+    pub fn own_identity(&self) -> Identity {
         Identity { certificate: self.0.pem(), key: self.0.key().serialize_pem() }
     }
 
-    /// Somebody of that name, at `localhost` and 127.0.0.1.
+    /// Issues a certificate with this common name for `localhost` and 127.0.0.1.
     pub fn identity(&self, name: &str) -> Identity {
         self.identity_with(name, |_| {})
     }
 
-    /// Somebody of that name at these hosts and addresses.
-    pub fn identity_at(&self, name: &str, places: &[&str]) -> Identity {
-        let places: Vec<String> = places.iter().map(|place| (*place).to_owned()).collect();
-        let names = CertificateParams::new(places).expect("names and addresses").subject_alt_names;
+    /// Issues a certificate with this common name for these host names and IP addresses.
+    pub fn identity_at(&self, name: &str, hosts: &[&str]) -> Identity {
+        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let names = CertificateParams::new(hosts).expect("names and addresses").subject_alt_names;
         self.identity_with(name, |params| params.subject_alt_names = names)
     }
 
-    /// The same as `identity`, after `adjust` has had its way.
+    /// Like `identity`, with parameters changed by `adjust`.
     pub fn identity_with(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> Identity {
-        let places = ["localhost", "127.0.0.1"].map(str::to_owned);
-        let mut params = CertificateParams::new(places).expect("a name and an address");
+        let hosts = ["localhost", "127.0.0.1"].map(str::to_owned);
+        let mut params = CertificateParams::new(hosts).expect("a name and an address");
         params.distinguished_name.push(DnType::CommonName, name);
         adjust(&mut params);
         let key = KeyPair::generate().expect("a key");
@@ -86,8 +88,8 @@ impl Authority {
         Identity { certificate, key: key.serialize_pem() }
     }
 
-    /// A list, in DER form, of serial numbers that don't count any more.
-    pub fn revocations(&self, serials: &[u64]) -> Vec<u8> {
+    /// Issues a revocation list for these serial numbers, in DER format.
+    pub fn crl(&self, serials: &[u64]) -> Vec<u8> {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: date_time_ymd(2024, 1, 1),
@@ -107,22 +109,22 @@ impl Authority {
 }
 
 impl Identity {
-    /// Puts `NAME.crt` and `NAME.key` there.
-    pub fn write(&self, folder: &Path, name: &str) {
-        fs::write(folder.join(format!("{name}.crt")), &self.certificate).expect("a file");
-        fs::write(folder.join(format!("{name}.key")), &self.key).expect("a file");
+    /// Writes `NAME.crt` and `NAME.key` to `dir`.
+    pub fn write(&self, dir: &Path, name: &str) {
+        fs::write(dir.join(format!("{name}.crt")), &self.certificate).expect("a file");
+        fs::write(dir.join(format!("{name}.key")), &self.key).expect("a file");
     }
 }
 
-/// A client as rustls makes them: whom it trusts, and what it shows. It speaks HTTP/2.
-pub fn config(
-    authorities: &[&Authority],
+/// Builds a plain rustls client configuration that offers HTTP/2.
+pub fn client_config(
+    cas: &[&TestCa],
     identity: Option<&Identity>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> ClientConfig {
     let mut roots = RootCertStore::empty();
-    for authority in authorities {
-        roots.add(authority.der().clone()).expect("an authority");
+    for ca in cas {
+        roots.add(ca.der().clone()).expect("a CA certificate");
     }
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(versions)
@@ -131,7 +133,7 @@ pub fn config(
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(Identity { certificate, key }) => {
-            let pair = crate::pair(certificate.as_bytes(), key.as_bytes()).expect("a pair");
+            let pair = crate::parse_key_pair(certificate.as_bytes(), key.as_bytes()).expect("a pair");
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))
         }
     };

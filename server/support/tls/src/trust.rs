@@ -1,4 +1,4 @@
-//! Which servers are trusted: whom Go's clients trust.
+//! Verifies server certificates by the rules of Go's clients.
 
 use std::sync::Arc;
 
@@ -9,31 +9,32 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, RootCertStore};
 
-use crate::verify::{Side, stands_alone};
+use crate::verify::{Side, verify_directly_trusted};
 
-/// Any server, whatever it shows; but it must have the key of its certificate.
-pub(super) fn anyone(provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
+/// Accepts any certificate, but the server must still prove that it has the private key.
+pub(super) fn accept_any(provider: &Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
     let algorithms = provider.signature_verification_algorithms;
-    Arc::new(Verifier { trust: Trust::Anyone, algorithms })
+    Arc::new(Verifier { trust: Trust::Any, algorithms })
 }
 
-/// Servers whose certificates these authorities have signed, or that are on the list themselves.
+/// Accepts certificates that these CAs have signed, or that are themselves in the list.
 pub(super) fn signed_by(
-    authorities: Vec<CertificateDer<'static>>,
+    cas: Vec<CertificateDer<'static>>,
     provider: &Arc<CryptoProvider>,
 ) -> Arc<dyn ServerCertVerifier> {
     let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(authorities.iter().cloned());
-    // An empty list makes none, and trusts nobody.
-    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider.clone()).build().ok();
+    store.add_parsable_certificates(cas.iter().cloned());
+    // Building fails for an empty list. No server is trusted then.
+    let chain_verifier =
+        WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider.clone()).build().ok();
     let algorithms = provider.signature_verification_algorithms;
-    Arc::new(Verifier { trust: Trust::These { authorities, chains }, algorithms })
+    Arc::new(Verifier { trust: Trust::Roots { cas, chain_verifier }, algorithms })
 }
 
 #[derive(Debug)]
 enum Trust {
-    Anyone,
-    These { authorities: Vec<CertificateDer<'static>>, chains: Option<Arc<WebPkiServerVerifier>> },
+    Any,
+    Roots { cas: Vec<CertificateDer<'static>>, chain_verifier: Option<Arc<WebPkiServerVerifier>> },
 }
 
 #[derive(Debug)]
@@ -46,48 +47,50 @@ impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         stapled: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trust::These { authorities, chains } = &self.trust else {
+        let Trust::Roots { cas, chain_verifier } = &self.trust else {
             return Ok(ServerCertVerified::assertion());
         };
-        let verdict = match chains {
-            Some(chains) => chains.verify_server_cert(certificate, between, name, stapled, now),
+        let verdict = match chain_verifier {
+            Some(chain_verifier) => {
+                chain_verifier.verify_server_cert(certificate, intermediates, name, stapled, now)
+            }
             None => Err(CertificateError::UnknownIssuer.into()),
         };
-        if verdict.is_ok() || !authorities.contains(certificate) {
+        if verdict.is_ok() || !cas.contains(certificate) {
             return verdict;
         }
-        stands_alone(certificate, Side::Server, now)?;
+        verify_directly_trusted(certificate, Side::Server, now)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
-    crate::asks_for_the_key!();
+    crate::impl_signature_verification!();
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Authority;
+    use crate::testing::TestCa;
     use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
 
-    /// What a client that trusts `authority` says to a server.
-    fn verdict(authority: &CertificateDer<'static>, shown: &CertificateDer<'_>, host: &str) -> String {
+    /// The result of verifying `presented` with `ca` as the only CA.
+    fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {
         let provider = Arc::new(crate::provider());
-        let verifier = signed_by(vec![authority.clone()], &provider);
+        let verifier = signed_by(vec![ca.clone()], &provider);
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
-        match verifier.verify_server_cert(shown, &[], &crate::server_name(host), &[], now) {
+        match verifier.verify_server_cert(presented, &[], &crate::server_name(host), &[], now) {
             Ok(_) => "fine".to_owned(),
-            Err(error) => crate::words(&error),
+            Err(error) => crate::error_text(&error),
         }
     }
 
-    fn authority() -> Authority {
-        Authority::new_with(|params| params.subject_alt_names = vec![localhost()])
+    fn ca() -> TestCa {
+        TestCa::new_with(|params| params.subject_alt_names = vec![localhost()])
     }
 
     fn localhost() -> SanType {
@@ -95,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_judged_as_by_go() {
-        let (ours, others) = (authority(), authority());
+    fn verifies_servers_like_go() {
+        let (ours, others) = (ca(), ca());
         let signed = |adjust: fn(&mut CertificateParams)| {
             let identity = ours.identity_with("server", |params| {
                 let other = SanType::DnsName("b.example".try_into().unwrap());
@@ -111,7 +114,7 @@ mod tests {
         let for_clients = signed(|params| {
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         });
-        for (authority, shown, host, expected) in [
+        for (ca, presented, host, expected) in [
             (ours, &good, "localhost", "fine"),
             (ours, &good, "10.0.0.1", "fine"),
             (ours, &good, "c.example", "x509: certificate is valid for localhost, b.example, not c.example"),
@@ -125,7 +128,7 @@ mod tests {
                  2020-01-02T00:00:00Z",
             ),
             (ours, &for_clients, "localhost", "x509: certificate specifies an incompatible key usage"),
-            // What --auto-tls makes is an authority, and trusted as itself.
+            // --auto-tls generates a CA certificate, which is trusted directly.
             (ours, ours, "localhost", "fine"),
             (ours, ours, "b.example", "x509: certificate is valid for localhost, not b.example"),
             (
@@ -135,7 +138,7 @@ mod tests {
                 "x509: cannot validate certificate for 10.0.0.1 because it doesn't contain any IP SANs",
             ),
         ] {
-            let found = verdict(authority, shown, host);
+            let found = verdict(ca, presented, host);
             let expected = match expected {
                 "fine" => expected.to_owned(),
                 why => format!("tls: failed to verify certificate: {why}"),

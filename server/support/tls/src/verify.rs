@@ -1,13 +1,13 @@
-//! What is asked alike of servers and of clients that show a certificate.
+//! Checks that apply to both server and client certificates.
 
 use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
-use crate::der::Certificate;
+use crate::x509::Certificate;
 
-/// Who shows a certificate.
+/// The side that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// A server.
@@ -16,12 +16,16 @@ pub enum Side {
     Client,
 }
 
-/// Whether a certificate that needs no issuer, because it is trusted itself, is good now and for that side: Go takes it even if
-/// it is an authority's own.
+/// Checks the validity period and key usage of a certificate that is itself in the trusted list. Go accepts such a
+/// certificate without an issuer, even if it is a CA certificate.
 ///
 /// # Errors
-/// When it is not.
-pub fn stands_alone(certificate: &CertificateDer<'_>, side: Side, now: UnixTime) -> Result<(), Error> {
+/// If the certificate is malformed, is not valid at `now`, or is not meant for `side`.
+pub fn verify_directly_trusted(
+    certificate: &CertificateDer<'_>,
+    side: Side,
+    now: UnixTime,
+) -> Result<(), Error> {
     let Some(parsed) = Certificate::parse(certificate) else {
         return Err(CertificateError::BadEncoding.into());
     };
@@ -34,16 +38,16 @@ pub fn stands_alone(certificate: &CertificateDer<'_>, side: Side, now: UnixTime)
     if now > not_after {
         return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
     }
-    let is_for_them = match side {
+    let has_usage = match side {
         Side::Server => parsed.is_for_servers,
         Side::Client => parsed.is_for_clients,
     };
-    if is_for_them { Ok(()) } else { Err(CertificateError::InvalidPurpose.into()) }
+    if has_usage { Ok(()) } else { Err(CertificateError::InvalidPurpose.into()) }
 }
 
-/// The methods of a verifier with which it asks whoever shows a certificate to have its key, by the `algorithms` that it has.
+/// Implements the handshake signature methods of a rustls verifier, using its field `algorithms`.
 #[macro_export]
-macro_rules! asks_for_the_key {
+macro_rules! impl_signature_verification {
     () => {
         fn verify_tls12_signature(
             &self,

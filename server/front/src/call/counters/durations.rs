@@ -1,25 +1,25 @@
-//! `grpc_server_handling_seconds`: how long calls take, by method. Only where `--metrics extensive` asks for it.
+//! `grpc_server_handling_seconds`: call durations by method. Enabled by `--metrics extensive`.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{METHODS, add, is_shown};
+use super::{METHODS, add, is_exported};
 use crate::call::Method;
 
 const NAME: &str = "grpc_server_handling_seconds";
 
-/// Upper bounds in milliseconds: those of Prometheus' libraries.
+/// Bucket upper bounds in milliseconds: the defaults of the Prometheus client libraries.
 const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
 
-/// Those of one loop.
+/// The histograms of one loop.
 pub(super) struct Durations {
     methods: [Cells; METHODS],
 }
 
 #[derive(Default)]
 struct Cells {
-    /// The last one has no bound.
+    /// The last bucket is `+Inf`.
     buckets: [AtomicU64; BOUNDS.len() + 1],
     nanos: AtomicU64,
 }
@@ -31,14 +31,14 @@ impl Default for Durations {
 }
 
 impl Durations {
-    pub(super) fn add(&self, method: Method, took: Duration) {
+    pub(super) fn add(&self, method: Method, elapsed: Duration) {
         let cells = &self.methods[method as usize];
-        add(&cells.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < took)], 1);
-        add(&cells.nanos, u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        add(&cells.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
+        add(&cells.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
     }
 }
 
-/// Writes the family, if any loop counts for it.
+/// Writes the metric family, unless durations are disabled.
 pub(super) fn render(loops: &[&Durations], out: &mut String) {
     if loops.is_empty() {
         return;
@@ -48,22 +48,22 @@ pub(super) fn render(loops: &[&Durations], out: &mut String) {
         "# HELP {NAME} Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.\n\
          # TYPE {NAME} histogram"
     );
-    for &method in Method::ALL.iter().filter(|method| is_shown(**method)) {
+    for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
         let cells = || loops.iter().map(|durations| &durations.methods[method as usize]);
         let (name, service, kind) = (method.name(), method.service(), method.kind().label());
         let labels = format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
-        let mut below = 0;
+        let mut cumulative = 0;
         for bucket in 0..=BOUNDS.len() {
-            below += cells().map(|cells| cells.buckets[bucket].load(Ordering::Relaxed)).sum::<u64>();
+            cumulative += cells().map(|cells| cells.buckets[bucket].load(Ordering::Relaxed)).sum::<u64>();
             let bound = match BOUNDS.get(bucket) {
                 Some(millis) => Duration::from_millis(*millis).as_secs_f64().to_string(),
                 None => "+Inf".to_owned(),
             };
-            let _ = writeln!(out, "{NAME}_bucket{{{labels},le=\"{bound}\"}} {below}");
+            let _ = writeln!(out, "{NAME}_bucket{{{labels},le=\"{bound}\"}} {cumulative}");
         }
         let nanos = cells().map(|cells| cells.nanos.load(Ordering::Relaxed)).sum();
         let sum = Duration::from_nanos(nanos).as_secs_f64();
-        let _ = writeln!(out, "{NAME}_sum{{{labels}}} {sum}\n{NAME}_count{{{labels}}} {below}");
+        let _ = writeln!(out, "{NAME}_sum{{{labels}}} {sum}\n{NAME}_count{{{labels}}} {cumulative}");
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_of_all_loops_are_below_their_bounds() {
+    fn buckets_are_cumulative_over_all_loops() {
         let loops = [Durations::default(), Durations::default()];
         loops[0].add(Method::Put, Duration::from_millis(5));
         loops[0].add(Method::Put, Duration::from_micros(5001));

@@ -1,4 +1,4 @@
-//! The generated tonic clients: another HTTP/2 and gRPC than ours.
+//! Interoperability with the generated tonic clients.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -11,7 +11,7 @@ use tonic::transport::Endpoint;
 use crate::client::within;
 use crate::echo::Server;
 
-/// What is sent on the channel, as tonic wants it.
+/// Adapts a channel to the stream that tonic needs.
 struct Requests(tokio::sync::mpsc::Receiver<LeaseKeepAliveRequest>);
 
 impl Stream for Requests {
@@ -29,19 +29,21 @@ async fn unary_and_streaming_calls_through_tonic() {
     let mut client = LeaseClient::new(within(endpoint.connect()).await.expect("a connection"));
     for id in 0..100 {
         let request = LeaseTimeToLiveRequest { id, ..Default::default() };
-        let answer = within(client.lease_time_to_live(request)).await.expect("an answer").into_inner();
-        assert_eq!((answer.id, answer.ttl), (id, id + 1));
+        let response = within(client.lease_time_to_live(request)).await.expect("a response").into_inner();
+        assert_eq!((response.id, response.ttl), (id, id + 1));
     }
-    let error = within(client.lease_grant(LeaseGrantRequest::default())).await.expect_err("no such thing");
+    let error = within(client.lease_grant(LeaseGrantRequest::default()))
+        .await
+        .expect_err("not implemented by the echo service");
     assert_eq!((error.code(), error.message()), (tonic::Code::Unknown, "LeaseGrant"));
 
     let (send, requests) = tokio::sync::mpsc::channel(1);
     send.send(LeaseKeepAliveRequest { id: 1 }).await.expect("open");
-    let mut answers =
+    let mut responses =
         within(client.lease_keep_alive(Requests(requests))).await.expect("headers").into_inner();
     for id in 1..50 {
-        let answer = within(answers.message()).await.expect("open").expect("a message");
-        assert_eq!((answer.id, answer.ttl), (id, 9));
+        let response = within(responses.message()).await.expect("open").expect("a message");
+        assert_eq!((response.id, response.ttl), (id, 9));
         send.send(LeaseKeepAliveRequest { id: id + 1 }).await.expect("open");
     }
 }

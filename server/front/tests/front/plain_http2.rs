@@ -1,4 +1,4 @@
-//! The plain pages over HTTP/2.
+//! Plain HTTP endpoints over HTTP/2.
 
 use bytes::BytesMut;
 use front::loops::Protocols;
@@ -7,18 +7,18 @@ use http::{Method, Request};
 use crate::client::{Client, within};
 use crate::echo::{Server, raw};
 
-/// Status, content type, length as told, body.
-type Page = (u16, String, String, String);
+/// Status, content type, `Content-Length` and body.
+type PlainResponse = (u16, String, String, String);
 
-async fn ask(client: &mut Client, method: Method, path: &str, body: &str) -> Page {
+async fn send_request(client: &mut Client, method: Method, path: &str, body: &str) -> PlainResponse {
     let uri = format!("http://localhost{path}");
     let request = Request::builder().method(method).uri(uri).body(()).expect("a request");
     let (response, mut sending) = client.begin(request).await;
     sending.send_data(body.to_owned().into(), true).expect("open");
-    page(response).await
+    read_response(response).await
 }
 
-async fn page(response: h2::client::ResponseFuture) -> Page {
+async fn read_response(response: h2::client::ResponseFuture) -> PlainResponse {
     let response = within(response).await.expect("headers");
     let header = |name: &str| {
         let value = response.headers().get(name);
@@ -38,7 +38,7 @@ async fn page(response: h2::client::ResponseFuture) -> Page {
 }
 
 #[tokio::test]
-async fn pages_are_answered_over_http_2_as_over_http_1() {
+async fn serves_endpoints_over_http_2_as_over_http_1() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
     let health = r#"{"health":"true","reason":""}"#;
@@ -52,20 +52,20 @@ async fn pages_are_answered_over_http_2_as_over_http_1() {
         (Method::GET, "/nothing", "", 404, plain, 19, "404 page not found\n"),
     ] {
         let expected = (status, kind.to_owned(), length.to_string(), body.to_owned());
-        assert_eq!(ask(&mut client, method.clone(), path, sent).await, expected, "{method} {path}");
+        assert_eq!(send_request(&mut client, method.clone(), path, sent).await, expected, "{method} {path}");
     }
     let request = Request::get("http://localhost/later").body(()).expect("a request");
     client.ready().await;
     let (response, _) = client.send.send_request(request, true).expect("a stream");
     let id = server.held().await;
     server.completions.complete(id, Ok(raw(b"at last", &mut BytesMut::new())));
-    assert_eq!(page(response).await.3, "at last");
-    // Calls go on beside them.
+    assert_eq!(read_response(response).await.3, "at last");
+    // gRPC still works on the same connection.
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);
 }
 
 #[tokio::test]
-async fn a_listener_for_grpc_has_no_pages() {
+async fn a_grpc_listener_serves_no_http_endpoints() {
     let server = Server::with(|_| {}, Protocols::GRPC);
     let mut client = Client::open(server.address).await;
     let request = Request::get("http://localhost/health").body(()).expect("a request");

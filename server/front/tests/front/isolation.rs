@@ -1,4 +1,4 @@
-//! Many callers on one connection: what one of them does is felt by nobody else.
+//! Calls that share a connection or a server must not affect each other.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use crate::echo::{FLOOD_MESSAGE, Server};
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// Refused calls whose client goes on sending: far more frames than h2 would forgive on streams that it has forgotten.
+/// The client keeps sending on rejected calls, far more frames than h2 tolerates on forgotten streams.
 #[tokio::test]
-async fn refusals_touch_one_call_only() {
+async fn a_rejection_affects_only_its_call() {
     let server =
         Server::with(|options| options.max_receive_bytes = 1000, front::loops::Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
-    let piece = Bytes::from(vec![0; 2000]);
+    let chunk = Bytes::from(vec![0; 2000]);
     let cases = [
         (RANGE, "", 8, "grpc: received message larger than max (60000 vs. 1000)"),
         (WATCH, "", 8, "grpc: received message larger than max (60000 vs. 1000)"),
@@ -37,26 +37,26 @@ async fn refusals_touch_one_call_only() {
             let (response, mut body) = client.begin(request(path, headers)).await;
             body.send_data(Bytes::from_static(&[0, 0, 0, 0xea, 0x60]), false).expect("open");
             for _ in 0..30 {
-                body.send_data(piece.clone(), false).expect("open");
+                body.send_data(chunk.clone(), false).expect("open");
             }
             calls.push((response, body));
         }
         assert_eq!(client.unary(RANGE, b"small").await.messages, ["small"], "round {round}");
         for (response, body) in calls {
-            let refused = reply(response).await.expect("an answer");
-            assert_eq!((refused.code, &*refused.text), (code, text));
+            let rejected = reply(response).await.expect("a response");
+            assert_eq!((rejected.code, &*rejected.text), (code, text));
             drop(body);
         }
     }
 }
 
-/// Someone asks all the time and reads late: tens of thousands of small messages wait, each in a frame of its own.
+/// The client sends first and reads late, so tens of thousands of small frames pile up.
 #[tokio::test]
-async fn a_client_that_asks_without_pause_is_kept() {
+async fn keeps_a_client_that_sends_without_reading() {
     const MESSAGES: u32 = 80_000;
     let adjust = |options: &mut front::loops::Options| {
         options.stream_buffer = 64 << 10;
-        // On a busy machine the client takes its time to send all that before it does anything else.
+        // On a busy machine the client may send for a long time before it does anything else.
         (options.head_timeout, options.keepalive_timeout) =
             (Duration::from_secs(60), Duration::from_secs(60));
     };
@@ -69,7 +69,7 @@ async fn a_client_that_asks_without_pause_is_kept() {
     for number in 0..MESSAGES {
         body.send_data(frame(&number.to_be_bytes()), false).expect("open");
     }
-    // Somebody else on the connection is served meanwhile.
+    // Another call on the connection is served meanwhile.
     assert_eq!(client.unary(RANGE, b"small").await.messages, ["small"]);
     let mut inbound = Inbound::new(within(response).await.expect("headers"));
     for number in 0..MESSAGES {
@@ -80,31 +80,31 @@ async fn a_client_that_asks_without_pause_is_kept() {
     assert_eq!(inbound.status().await.expect("trailers").0, 0);
 }
 
-/// Somebody takes nothing of a large answer. Others get small ones and streams meanwhile, and large ones once that client was
-/// let go.
+/// One client does not read a large response. Others still get small responses and streams, and get large responses
+/// again after that client is disconnected.
 #[tokio::test]
-async fn what_nobody_reads_is_bounded_over_all_connections() {
+async fn limits_unsent_bytes_across_connections() {
     const BOUND: u64 = 1 << 20;
     const COMPACT: &str = "/etcdserverpb.KV/Compact";
     let adjust = |options: &mut front::loops::Options| {
         (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(5));
     };
     let server = Server::with(adjust, front::loops::Protocols::EVERYTHING);
-    let mut greedy = Client::with(server.address, &h2::client::Builder::new()).await;
-    let (unread, mut body) = greedy.start(COMPACT).await;
+    let mut other = Client::open(server.address).await;
+    let mut slow_reader = Client::with(server.address, &h2::client::Builder::new()).await;
+    let (unread, mut body) = slow_reader.start(COMPACT).await;
     body.send_data(frame(&(2 * BOUND as u32).to_be_bytes()), true).expect("open");
-    let end = Instant::now() + Duration::from_secs(20);
-    while server.sample("graven_unsent_bytes") < BOUND {
-        assert!(Instant::now() < end, "it is not counted");
+    let end = Instant::now() + test_support::TIMEOUT;
+    while server.metric("graven_unsent_bytes") < BOUND {
+        assert!(Instant::now() < end, "the unsent bytes are not counted");
         tokio::task::yield_now().await;
     }
 
-    let mut other = Client::open(server.address).await;
-    let refused = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
+    let rejected = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
     let text = "etcdserver: no memory for the answer, clients have yet to read others";
-    assert_eq!((refused.code, &*refused.text), (8, text));
+    assert_eq!((rejected.code, &*rejected.text), (8, text));
     assert_eq!(other.unary(RANGE, b"small").await.messages, ["small"]);
-    // One message at a time.
+    // The stream sends one message at a time.
     let (response, mut body) = other.start(WATCH).await;
     body.send_data(frame(b"#100"), false).expect("open");
     let mut inbound = Inbound::new(within(response).await.expect("headers"));
@@ -112,8 +112,8 @@ async fn what_nobody_reads_is_bounded_over_all_connections() {
         assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
     }
 
-    assert!(within(greedy.connection).await.is_ok(), "the connection ends");
-    server.until("graven_unsent_bytes", 0).await;
+    assert!(within(slow_reader.connection).await.is_ok(), "the connection ends");
+    server.wait_for_metric("graven_unsent_bytes", 0).await;
     let large = other.unary(COMPACT, &(100_u32 << 10).to_be_bytes()).await;
     assert_eq!(large.messages[0].len(), 100 << 10);
     drop(unread);

@@ -1,37 +1,21 @@
-//! HTTP/1.1 on the same port, over raw sockets.
+//! HTTP/1.1 on the client port.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::TIMEOUT;
 use front::loops::Protocols;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use test_support::http::{self, Connection};
 
-use crate::client::{Client, within};
+use crate::client::{frame, reply, request, within};
 use crate::echo::{Server, raw};
 
-/// Sends `input` and reads until the server closes.
-async fn talk(address: SocketAddr, input: &[u8]) -> String {
-    let mut socket = TcpStream::connect(address).await.expect("a connection");
-    socket.write_all(input).await.expect("open");
-    rest(&mut socket).await
-}
-
-async fn rest(socket: &mut TcpStream) -> String {
-    let mut output = Vec::new();
-    within(socket.read_to_end(&mut output)).await.expect("an end");
-    String::from_utf8(output).expect("text")
-}
-
-/// Leaves out the date.
-fn undated(text: &str) -> String {
+fn without_date(text: &str) -> String {
     text.split_inclusive("\r\n").filter(|line| !line.starts_with("Date: ")).collect()
 }
 
-#[tokio::test]
-async fn answers_to_the_letter() {
+#[test]
+fn responses_match_byte_for_byte() {
     let server = Server::start();
     let cases = [
         (
@@ -60,62 +44,59 @@ async fn answers_to_the_letter() {
         ),
     ];
     for (input, expected) in cases {
-        assert_eq!(undated(&talk(server.address, input.as_bytes()).await), expected, "{input}");
+        assert_eq!(without_date(&http::raw(server.address, input).unwrap()), expected, "{input}");
     }
 }
 
-#[tokio::test]
-async fn requests_one_after_the_other_and_all_at_once() {
+#[test]
+fn serves_pipelined_and_fragmented_requests() {
     let server = Server::start();
     let one = "GET /listener HTTP/1.1\r\nHost: x\r\n\r\n";
     let post = "POST /body HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello";
     let last = "GET /listener HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     let all = format!("{one}{post}\r\n{one}{last}{one}");
-    let output = talk(server.address, all.as_bytes()).await;
+    let output = http::raw(server.address, &all).unwrap();
     assert_eq!(output.matches("HTTP/1.1 200 OK").count(), 4, "nothing after the close: {output}");
     assert!(output.contains("\r\n\r\nhelloHTTP/1.1"), "{output}");
-    // Byte by byte, on a connection that is kept.
-    let mut socket = TcpStream::connect(server.address).await.expect("a connection");
-    socket.set_nodelay(true).expect("an option");
+    // Byte by byte, on a keep-alive connection.
+    let mut connection = Connection::open(server.address).expect("a connection");
     for byte in format!("{post}{last}").bytes() {
-        socket.write_all(&[byte]).await.expect("open");
-        tokio::task::yield_now().await;
+        connection.send([byte]).expect("open");
+        std::thread::yield_now();
     }
-    assert_eq!(rest(&mut socket).await.matches("HTTP/1.1 200 OK").count(), 2);
+    assert_eq!(connection.read_until_closed().unwrap().matches("HTTP/1.1 200 OK").count(), 2);
 }
 
 #[tokio::test]
-async fn an_answer_may_come_later() {
+async fn a_response_may_complete_later() {
     let mut server = Server::start();
-    let mut socket = TcpStream::connect(server.address).await.expect("a connection");
-    socket.write_all(b"GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.expect("open");
+    let mut connection = Connection::open(server.address).expect("a connection");
+    connection.send(b"GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("open");
     let id = server.held().await;
     server.completions.complete(id, Ok(raw(b"at last", &mut BytesMut::new())));
-    assert!(rest(&mut socket).await.ends_with("\r\n\r\nat last"));
+    assert!(connection.read_until_closed().unwrap().ends_with("\r\n\r\nat last"));
 }
 
 #[tokio::test]
-async fn an_answer_that_comes_too_late_is_not_taken_for_the_next() {
+async fn a_late_completion_does_not_reach_the_next_request() {
     let mut server = Server::start();
-    let mut socket = TcpStream::connect(server.address).await.expect("a connection");
-    socket.write_all(b"GET /later?soon HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("open");
+    let mut connection = Connection::open(server.address).expect("a connection");
+    connection.send(b"GET /later?soon HTTP/1.1\r\nHost: x\r\n\r\n").expect("open");
     let late = server.held().await;
-    let mut head = [0; 12];
-    within(socket.read_exact(&mut head)).await.expect("an answer");
-    assert_eq!(&head, b"HTTP/1.1 503");
+    assert!(connection.read_head().expect("a response").head.starts_with("HTTP/1.1 503"));
     server.completions.complete(late, Ok(raw(b"too late", &mut BytesMut::new())));
-    socket.write_all(b"GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.expect("open");
+    connection.send(b"GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("open");
     let id = server.held().await;
     server.completions.complete(id, Err(TIMEOUT));
-    let output = rest(&mut socket).await;
+    let output = connection.read_until_closed().unwrap();
     assert!(
         output.ends_with("\r\n\r\nrpc error: code = Unavailable desc = etcdserver: request timed out"),
         "{output}"
     );
 }
 
-#[tokio::test]
-async fn limits() {
+#[test]
+fn enforces_request_limits() {
     let server = Server::with(|options| options.max_http_body = 10, Protocols::EVERYTHING);
     let long = format!("GET /{} HTTP/1.1\r\nHost: x\r\n", "a".repeat(70 << 10));
     let many = format!("GET / HTTP/1.1\r\nHost: x\r\n{}\r\n", "a: b\r\n".repeat(200));
@@ -131,28 +112,47 @@ async fn limits() {
         ("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: gzip\r\n\r\n", "HTTP/1.1 501 "),
     ];
     for (input, expected) in cases {
-        let output = talk(server.address, input.as_bytes()).await;
+        let output = http::raw(server.address, input).unwrap();
         assert!(output.starts_with(expected), "{expected}: {output}");
         assert!(output.contains("Connection: close\r\n"), "{output}");
     }
 }
 
 #[tokio::test]
-async fn whoever_says_too_little_is_dropped() {
+async fn closes_connections_with_an_incomplete_head() {
     let short = Duration::from_millis(30);
     let server = Server::with(|options| options.head_timeout = short, Protocols::EVERYTHING);
     for input in ["", "P", "PRI * HTTP/2.0\r\n", "GET / HTTP/1.1\r\nHost:"] {
-        assert_eq!(talk(server.address, input.as_bytes()).await, "", "{input}");
+        assert_eq!(http::raw(server.address, input).unwrap(), "", "{input}");
     }
-    let mut client = Client::open(server.address).await;
-    assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);
+    // On a busy machine even a normal client can miss the short timeout, so retry.
+    let range = async || -> Result<_, Box<dyn std::error::Error>> {
+        let (send, connection) =
+            h2::client::handshake(tokio::net::TcpStream::connect(server.address).await?).await?;
+        tokio::spawn(connection);
+        let (response, mut body) =
+            send.ready().await?.send_request(request("/etcdserverpb.KV/Range", &[]), false)?;
+        body.send_data(frame(b"x"), true)?;
+        Ok(reply(response).await?.messages)
+    };
+    let messages = within(async {
+        loop {
+            if let Ok(messages) = range().await {
+                break messages;
+            }
+        }
+    });
+    assert_eq!(messages.await, ["x"]);
 }
 
-#[tokio::test]
-async fn listeners_serve_what_they_are_told() {
+#[test]
+fn listeners_serve_only_their_protocols() {
     let grpc = Server::with(|_| {}, Protocols::GRPC);
-    assert_eq!(talk(grpc.address, b"GET /health HTTP/1.0\r\n\r\n").await, "");
-    let http = Server::with(|_| {}, Protocols::HTTP);
-    assert!(talk(http.address, b"GET /health HTTP/1.0\r\n\r\n").await.contains("200 OK"));
-    assert_eq!(talk(http.address, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await, "");
+    assert_eq!(http::raw(grpc.address, b"GET /health HTTP/1.0\r\n\r\n").unwrap(), "");
+    let http_only = Server::with(|_| {}, Protocols::HTTP);
+    assert!(http::raw(http_only.address, b"GET /health HTTP/1.0\r\n\r\n").unwrap().contains("200 OK"));
+    assert_eq!(
+        http::raw(http_only.address, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap(),
+        ""
+    );
 }

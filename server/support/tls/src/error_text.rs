@@ -1,26 +1,26 @@
-//! What went wrong, as Go's `crypto/tls` and `crypto/x509` say it: people look for these words.
+//! The error texts of Go's `crypto/tls` and `crypto/x509`, which etcd's users search for.
 
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error};
 use time::OffsetDateTime;
 
-/// An error of a handshake in Go's words, or in rustls's where Go has none for it.
-pub fn words(error: &Error) -> String {
+/// Formats a handshake error with Go's text, or with rustls's if Go has no equivalent.
+pub fn error_text(error: &Error) -> String {
     match error {
-        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_words(*alert)),
+        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_text(*alert)),
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_owned(),
         Error::InvalidMessage(_) => "tls: first record does not look like a TLS handshake".to_owned(),
         Error::InvalidCertificate(why) => {
-            format!("tls: failed to verify certificate: x509: {}", certificate_words(why))
+            format!("tls: failed to verify certificate: x509: {}", certificate_error_text(why))
         }
         other => format!("tls: {other}"),
     }
 }
 
-fn certificate_words(error: &CertificateError) -> String {
+fn certificate_error_text(error: &CertificateError) -> String {
     let expired = "certificate has expired or is not yet valid";
     match error {
-        // A signature is only looked at below an authority of the right name: this is another one.
+        // A bad signature means a CA with the same name but another key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "certificate signed by unknown authority".to_owned()
         }
@@ -34,13 +34,15 @@ fn certificate_words(error: &CertificateError) -> String {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "certificate specifies an incompatible key usage".to_owned()
         }
-        CertificateError::NotValidForNameContext { expected, presented } => other_names(expected, presented),
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            name_mismatch_text(expected, presented)
+        }
         other => other.to_string(),
     }
 }
 
 /// `presented` has the names as `DnsName("localhost")` and `IpAddress(127.0.0.1)`.
-fn other_names(expected: &ServerName<'_>, presented: &[String]) -> String {
+fn name_mismatch_text(expected: &ServerName<'_>, presented: &[String]) -> String {
     let of = |kind: &str| {
         let names = presented.iter().filter_map(|name| name.strip_prefix(kind)?.strip_suffix(')'));
         names.map(|name| name.trim_matches(['(', '"'])).collect::<Vec<_>>().join(", ")
@@ -66,7 +68,7 @@ fn date(time: UnixTime) -> String {
     format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", time.hour(), time.minute(), time.second())
 }
 
-fn alert_words(alert: AlertDescription) -> String {
+fn alert_text(alert: AlertDescription) -> String {
     let known = match alert {
         AlertDescription::UnexpectedMessage => "unexpected message",
         AlertDescription::HandshakeFailure => "handshake failure",

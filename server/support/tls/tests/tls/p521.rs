@@ -1,8 +1,6 @@
-//! Keys on P-521, as etcd's `--auto-tls` makes them: shown by servers and by clients, and believed by both.
+//! Handshakes with P-521 keys, which etcd's `--auto-tls` generates, on both the server and the client.
 //!
-//! `keys/auto` has signed itself, as an authority; `keys/signed` is signed by it, with SHA-256.
-
-#![expect(clippy::unwrap_used, reason = "a test ends where something is not as expected")]
+//! `keys/auto` is a self-signed CA. It has signed `keys/signed` with SHA-256.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,23 +17,23 @@ fn file(name: &str) -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/keys")).join(name)
 }
 
-fn authority() -> CertificateDer<'static> {
+fn ca() -> CertificateDer<'static> {
     tls::certificates(&tls::read(&file("auto.crt")).unwrap()).unwrap().remove(0)
 }
 
-/// A server that shows this, and wants a certificate of the authority.
+/// A server that presents the certificate `name` and requires a client certificate from the CA.
 fn server(name: &str, version: &'static SupportedProtocolVersion) -> ServerConnection {
     let [certificate, key] = ["crt", "key"].map(|end| tls::read(&file(&format!("{name}.{end}"))).unwrap());
-    let pair = tls::pair(&certificate, &key).unwrap();
+    let pair = tls::parse_key_pair(&certificate, &key).unwrap();
     let provider = Arc::new(tls::provider());
     let mut roots = RootCertStore::empty();
-    roots.add(authority()).unwrap();
-    let callers =
+    roots.add(ca()).unwrap();
+    let client_verifier =
         WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build().unwrap();
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .unwrap()
-        .with_client_cert_verifier(callers)
+        .with_client_cert_verifier(client_verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
     ServerConnection::new(config.into()).unwrap()
 }
@@ -51,8 +49,8 @@ fn client(skip_verify: bool) -> ClientConnection {
     ClientConnection::new(settings.config().unwrap().into(), tls::server_name("localhost")).unwrap()
 }
 
-/// Hands over what one has to say.
-fn tell(from: &mut Connection, to: &mut Connection) -> Result<(), rustls::Error> {
+/// Delivers the pending output of `from` to `to`.
+fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), rustls::Error> {
     let mut wire = Vec::new();
     while from.wants_write() {
         from.write_tls(&mut wire).unwrap();
@@ -65,11 +63,11 @@ fn tell(from: &mut Connection, to: &mut Connection) -> Result<(), rustls::Error>
     Ok(())
 }
 
-fn shake(client: ClientConnection, server: ServerConnection) -> Result<(), rustls::Error> {
+fn handshake(client: ClientConnection, server: ServerConnection) -> Result<(), rustls::Error> {
     let (mut client, mut server) = (Connection::from(client), Connection::from(server));
     while client.is_handshaking() || server.is_handshaking() {
-        tell(&mut client, &mut server)?;
-        tell(&mut server, &mut client)?;
+        transfer(&mut client, &mut server)?;
+        transfer(&mut server, &mut client)?;
     }
     Ok(())
 }
@@ -80,7 +78,7 @@ fn both_sides_may_have_keys_on_p521() {
         for name in ["auto", "signed"] {
             for skips in [false, true] {
                 assert_eq!(
-                    shake(client(skips), server(name, version)),
+                    handshake(client(skips), server(name, version)),
                     Ok(()),
                     "{name}, {version:?}, {skips}"
                 );
@@ -89,10 +87,10 @@ fn both_sides_may_have_keys_on_p521() {
     }
 }
 
-/// The canary of the test above: what it believes is looked at.
+/// A negative control for the test above: keys are really checked.
 #[test]
-fn a_key_that_is_not_the_certificates_is_found_out() {
+fn rejects_a_key_that_does_not_match_the_certificate() {
     let [certificate, key] = ["signed.crt", "auto.key"].map(|name| tls::read(&file(name)).unwrap());
-    let wrong = tls::pair(&certificate, &key).unwrap_err();
-    assert_eq!(wrong, tls::Wrong::Key("tls: private key does not match public key".to_owned()));
+    let error = tls::parse_key_pair(&certificate, &key).unwrap_err();
+    assert_eq!(error, tls::KeyPairError::Key("tls: private key does not match public key".to_owned()));
 }

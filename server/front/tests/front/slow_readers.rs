@@ -1,4 +1,4 @@
-//! Clients of the gateway that read nothing are let go once memory for answers is short, whatever they speak.
+//! Gateway clients that do not read are disconnected when unsent bytes exceed the limit, on every transport.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use front::grpc::{Frame, Status};
 use front::http::{GatewayCodec, HttpResponse};
 use front::loops::{Options, Protocols};
 use http::Request;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
+use test_support::http::Connection;
 
 use crate::client::Client;
 use crate::echo::{Event, Server};
 
-/// Asks for more messages than all buffers on the way can hold.
+/// Requests more messages than all buffers together can hold.
 const FLOOD: &str = "#1000000\n";
 
-/// A line is a request. Responses grow, so that the first turn alone leaves megabytes unsent: who holds little may stay.
+/// Each line is a request. Responses are enlarged so that the first iteration leaves megabytes unsent, because a client
+/// with a small backlog is not disconnected.
 pub(crate) struct Lines;
 
 impl GatewayCodec for Lines {
@@ -34,7 +34,7 @@ impl GatewayCodec for Lines {
     }
 }
 
-fn short_of_memory() -> Server {
+fn server_over_unsent_limit() -> Server {
     let adjust = |options: &mut Options| {
         options.unsent_bytes = 1;
         options.head_timeout = Duration::from_secs(3);
@@ -42,38 +42,38 @@ fn short_of_memory() -> Server {
     Server::with(adjust, Protocols::EVERYTHING)
 }
 
-async fn is_let_go(mut server: Server) {
+async fn assert_disconnected(mut server: Server) {
     assert!(matches!(server.event().await, Event::Opened(_)));
     assert!(matches!(server.event().await, Event::Dropped));
 }
 
-async fn is_let_go_after(request: &[u8]) {
-    let server = short_of_memory();
-    let mut socket = TcpStream::connect(server.address).await.unwrap();
-    socket.write_all(request).await.unwrap();
-    is_let_go(server).await;
+async fn assert_disconnected_after(request: &[u8]) {
+    let server = server_over_unsent_limit();
+    let mut connection = Connection::open(server.address).unwrap();
+    connection.send(request).unwrap();
+    assert_disconnected(server).await;
 }
 
 #[tokio::test]
 async fn over_http_1() {
     let head = format!("POST /lines HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", FLOOD.len());
-    is_let_go_after((head + FLOOD).as_bytes()).await;
+    assert_disconnected_after((head + FLOOD).as_bytes()).await;
 }
 
 #[tokio::test]
 async fn over_a_websocket() {
     let head = "GET /lines HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                 Sec-WebSocket-Key: a2V5\r\nSec-WebSocket-Version: 13\r\n\r\n";
-    // Text, under a mask that changes nothing.
+    // A text frame with an all-zero mask.
     let frame = [0x81, 0x80 | FLOOD.len() as u8, 0, 0, 0, 0];
-    is_let_go_after(&[head.as_bytes(), &frame, FLOOD.as_bytes()].concat()).await;
+    assert_disconnected_after(&[head.as_bytes(), &frame, FLOOD.as_bytes()].concat()).await;
 }
 
 #[tokio::test]
 async fn over_http_2() {
-    let server = short_of_memory();
+    let server = server_over_unsent_limit();
     let mut client = Client::open(server.address).await;
     let (_unread, mut sending) = client.begin(Request::post("http://h/lines").body(()).unwrap()).await;
     sending.send_data(FLOOD.into(), true).unwrap();
-    is_let_go(server).await;
+    assert_disconnected(server).await;
 }

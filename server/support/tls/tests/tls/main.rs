@@ -1,0 +1,6 @@
+//! Tests of the crate's public interface.
+
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
+mod p521;
+mod x509;
