@@ -23,7 +23,6 @@ pub(crate) enum NextCall {
     End,
 }
 
-/// A completed call.
 pub(crate) struct CallResult<'a> {
     /// The index of the client.
     pub(crate) client: usize,

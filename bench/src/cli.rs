@@ -105,16 +105,15 @@ pub fn run() -> ExitCode {
         }
         Command::TxnMixed(load) => {
             let operations = load.own.txn.operations;
-            let kind = load::mixed_options(&load.own.mixed).map(|(reads, read_options)| Kind::TxnMixed {
+            let kind = load::mixed_options(&load.own.mixed).map(|(reads, options)| Kind::TxnMixed {
                 operations,
                 reads,
-                read_options,
+                options,
             });
             run_load(kind, &load.shared, load.own.mixed.range.read_flags.fill)
         }
         Command::Mixed(load) => {
-            let kind = load::mixed_options(&load.own)
-                .map(|(reads, read_options)| Kind::Mixed { reads, read_options });
+            let kind = load::mixed_options(&load.own).map(|(reads, options)| Kind::Mixed { reads, options });
             run_load(kind, &load.shared, load.own.range.read_flags.fill)
         }
         Command::Lease(load) => {
@@ -131,9 +130,9 @@ pub fn run() -> ExitCode {
         }
         Command::WatchGet(load) => {
             let load::WatchGetArguments { watching, history, read_flags } = &load.own;
-            let (watching, history, read_options) =
+            let (watching, history, options) =
                 (watching.clone(), *history, load::point_read_options(read_flags));
-            run_load(Ok(Kind::WatchGet { watching, history, read_options }), &load.shared, read_flags.fill)
+            run_load(Ok(Kind::WatchGet { watching, history, options }), &load.shared, read_flags.fill)
         }
         Command::Kubernetes(load) => {
             run_load(Ok(Kind::Kubernetes(load.own.cluster.clone())), &load.shared, false)

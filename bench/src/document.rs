@@ -16,10 +16,8 @@ pub(crate) const VERSION: u32 = 1;
 
 /// The results of a measurement, as stored in a JSON file.
 pub(crate) trait Document: DeserializeOwned {
-    /// Prints the results to stdout.
     fn print(&self);
 
-    /// The HTML page.
     fn page(&self) -> Page;
 
     /// The start of the measurement and the named timelines. `None` if the document has only totals.
@@ -35,16 +33,12 @@ pub(crate) fn write_json(document: &impl serde::Serialize, path: &Path) -> Resul
     Ok(write_output(path, |out| out.write_all(text.as_bytes()))?)
 }
 
-/// Writes the HTML page.
 pub(crate) fn write_page(document: &impl Document, path: &Path) -> Result<()> {
     let page = document.page().html();
     Ok(write_output(path, |out| out.write_all(page.as_bytes()))?)
 }
 
-/// Writes the histogram log.
-///
-/// # Errors
-/// [`Error::Usage`] if the document has no timelines.
+/// Writes the histogram log. Fails with [`Error::Usage`] if the document has no timelines.
 pub(crate) fn write_log(document: &impl Document, path: &Path) -> Result<()> {
     let Some((started, timelines)) = document.timelines() else {
         let path = path.display();

@@ -1,6 +1,6 @@
 //! The errors of `graven-bench`. Each message is one line with the problem and a remedy.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// Why a measurement did not start or did not finish.
@@ -18,14 +18,6 @@ pub(crate) enum Error {
         prefix: String,
         /// Formatted for `--endpoints`.
         endpoints: String,
-    },
-    /// A file operation failed during the measurement.
-    #[error("cannot {what} {}: {source}", path.display())]
-    Io {
-        /// The operation.
-        what: &'static str,
-        path: PathBuf,
-        source: std::io::Error,
     },
     #[error(transparent)]
     Measure(#[from] measure::Error),
@@ -60,14 +52,13 @@ impl Error {
         }
     }
 
-    /// Whether a stop signal caused the error.
     pub(crate) fn is_interruption(&self) -> bool {
         matches!(self, Error::Interrupted | Error::Measure(measure::Error::Interrupted))
     }
 
-    /// Builds an [`Error::Io`] in `map_err`.
+    /// Builds an [`measure::Error::Io`] in `map_err`.
     pub(crate) fn io(what: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
         let path = path.to_owned();
-        move |source| Error::Io { what, path, source }
+        move |source| measure::Error::Io { what, path, source }.into()
     }
 }

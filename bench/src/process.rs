@@ -10,9 +10,7 @@ use rustix::process::Pid;
 pub(crate) struct Usage {
     /// User and system time of all its threads.
     pub(crate) cpu_seconds: f64,
-    /// Resident anonymous memory.
     pub(crate) rss_anon_bytes: u64,
-    /// Resident pages of mapped files.
     pub(crate) rss_file_bytes: u64,
     /// Bytes written to storage. `None` if the counter is not readable.
     pub(crate) written_bytes: Option<u64>,

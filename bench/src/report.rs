@@ -22,8 +22,7 @@ pub(crate) struct Arguments {
     hdr: Option<PathBuf>,
 }
 
-/// # Errors
-/// [`Error::Usage`] if the file is not a report, has a newer version, or is corrupt.
+/// Fails with [`Error::Usage`] if the file is not a report, has a newer version, or is corrupt.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let path = &arguments.file;
     let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));

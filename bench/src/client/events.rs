@@ -31,7 +31,6 @@ enum StoredOutcome {
 /// An event on a call or stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event<'e> {
-    /// The index of the connection.
     pub(crate) connection: usize,
     /// The caller's tag for the call.
     pub(crate) tag: u64,
@@ -88,7 +87,6 @@ impl Events {
     }
 }
 
-/// Records an event of one call.
 pub(super) struct EventRecorder<'e> {
     events: &'e mut Events,
     connection: usize,

@@ -8,9 +8,7 @@ use std::sync::Arc;
 pub(crate) enum Failure {
     /// The server returned an error status.
     Status {
-        /// The gRPC status code.
         code: u32,
-        /// The server's error message.
         message: String,
     },
     /// The HTTP status was not 200.
@@ -19,7 +17,6 @@ pub(crate) enum Failure {
     Reset(u32),
     /// The response is not valid gRPC, for this reason.
     Invalid(&'static str),
-    /// The connection was lost, for this reason.
     Lost(Arc<str>),
 }
 
@@ -44,7 +41,6 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The names of the HTTP/2 error codes.
 const HTTP2_ERRORS: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",

@@ -46,10 +46,7 @@ pub(crate) fn call_unary<A: Message + Default>(
 }
 
 /// Authenticates if there are credentials, and checks that all endpoints are etcd members of one cluster. Returns the
-/// version of the first.
-///
-/// # Errors
-/// [`Error::Usage`] with the endpoint and a remedy.
+/// version of the first. Fails with [`Error::Usage`] and the endpoint and a remedy.
 pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> Result<String> {
     let endpoints = target.endpoints.len();
     if let Some(Credentials { name, password }) = credentials {

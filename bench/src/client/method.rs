@@ -1,6 +1,5 @@
 //! The RPCs that the loads use.
 
-/// A method of etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Method {
     Range,
@@ -20,7 +19,6 @@ pub(crate) enum Method {
 }
 
 impl Method {
-    /// The number of methods.
     pub(super) const COUNT: usize = Method::Authenticate as usize + 1;
 
     /// The `:path` header of a request.

@@ -42,7 +42,6 @@ pub(crate) use servers::Servers;
 pub(crate) use target::{Credentials, Endpoint, Target};
 pub(crate) use tls::TlsFiles;
 
-/// Identifies an open stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StreamId {
     connection: usize,

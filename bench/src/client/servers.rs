@@ -34,10 +34,8 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Builds the target without connecting to it.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] if an endpoint is invalid, the flags conflict, or a TLS file is unusable.
+    /// Builds the target without connecting to it. Fails with [`Error::Usage`] if an endpoint is invalid, the flags
+    /// conflict, or a TLS file is unusable.
     pub(crate) fn target(&self) -> Result<Target> {
         let endpoints = self.endpoints.iter().map(|text| text.parse()).collect::<Result<Vec<Endpoint>>>()?;
         let files = TlsFiles {
@@ -56,10 +54,7 @@ impl Servers {
         Ok(Target { endpoints, tls, server_name: None, token: None })
     }
 
-    /// The value of `--user`, if given.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] if it is not NAME:PASSWORD.
+    /// The value of `--user`, if given. Fails with [`Error::Usage`] if it is not NAME:PASSWORD.
     pub(crate) fn credentials(&self) -> Result<Option<Credentials>> {
         let Some(user) = &self.user else { return Ok(None) };
         match user.split_once(':') {

@@ -66,7 +66,6 @@ pub(crate) struct Credentials {
     pub(crate) password: String,
 }
 
-/// Everything that is needed to open connections.
 #[derive(Clone)]
 pub(crate) struct Target {
     /// Connections are assigned to them round-robin.

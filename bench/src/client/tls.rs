@@ -20,13 +20,11 @@ pub(crate) struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Whether any TLS flag was given.
     pub(crate) fn any(&self) -> bool {
         self.cacert.is_some() || self.cert.is_some() || self.key.is_some() || self.skip_verify
     }
 
-    /// # Errors
-    /// If a file is unreadable or invalid.
+    /// Fails if a file is unreadable or invalid.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>> {
         let TlsFiles { cacert, cert, key, skip_verify } = self.clone();
         if cert.is_some() != key.is_some() {

@@ -126,7 +126,7 @@ impl Workload {
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
             }
-            Workload::Mixed => Kind::Mixed { reads: 0.5, read_options: ReadOptions::default() },
+            Workload::Mixed => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
         }
     }
 }

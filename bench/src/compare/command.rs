@@ -32,7 +32,6 @@ pub(super) struct Command {
     line: String,
 }
 
-/// The values of the placeholders.
 pub(super) struct Substitutions<'a> {
     pub(super) dir: &'a Path,
     /// The directory of the certificates, which all members share.
@@ -41,8 +40,7 @@ pub(super) struct Substitutions<'a> {
 }
 
 impl Command {
-    /// # Errors
-    /// [`Error::Usage`] if the command lacks a directory or port placeholder, or turns off syncing.
+    /// Fails with [`Error::Usage`] if the command lacks a directory or port placeholder, or turns off syncing.
     pub(super) fn parse(letter: char, line: &str, name: Option<&str>) -> Result<Command> {
         let flag = format!("--{letter}");
         let wrong = |what: &str| Err(Error::Usage(format!("{flag}: {what}")));
@@ -82,12 +80,10 @@ impl Command {
         self.line.contains("{flags}") || self.line.contains("{initial-cluster}")
     }
 
-    /// The command line as given.
     pub(super) fn line(&self) -> &str {
         &self.line
     }
 
-    /// Whether its clients must use TLS.
     pub(super) fn uses_tls(&self) -> bool {
         uses_tls(&self.line)
     }

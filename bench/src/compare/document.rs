@@ -14,7 +14,6 @@ use crate::terminal::print_line;
 /// The `kind` field of these documents.
 pub(crate) const KIND: &str = "compare";
 
-/// One comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Document {
     pub(super) format: String,
@@ -37,7 +36,6 @@ pub(crate) struct Document {
     pub(super) complaint: Option<String>,
 }
 
-/// The parameters of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
     /// Members per server, if more than one.
@@ -52,7 +50,6 @@ pub(super) struct Settings {
     pub(super) seed: u64,
 }
 
-/// The results of one server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Server {
     pub(super) name: String,

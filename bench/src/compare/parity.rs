@@ -34,7 +34,6 @@ pub(super) struct ParitySample {
     pub(super) rest: Option<Counters>,
 }
 
-/// Whether a server makes puts durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Verdict {

@@ -18,7 +18,6 @@ use crate::document::{self, FORMAT, VERSION};
 /// The `kind` field of these documents.
 pub(crate) const KIND: &str = "load";
 
-/// One load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Document {
     pub(crate) format: String,
@@ -44,7 +43,6 @@ pub(crate) struct Server {
     pub(crate) tls: bool,
 }
 
-/// The parameters of a load.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// `put`, `range` and so on.
@@ -101,12 +99,10 @@ impl Settings {
     }
 }
 
-/// How a load ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Ending {
     Complete,
-    /// By Ctrl-C.
     Interrupted,
     /// The servers were lost, for this reason.
     Lost(String),
@@ -150,7 +146,6 @@ impl Results {
     }
 }
 
-/// A named counter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Count {
     pub(crate) what: String,
@@ -184,7 +179,6 @@ impl Verified {
     }
 }
 
-/// The results of one kind of request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct KindResults {
     pub(crate) name: String,
@@ -354,7 +348,6 @@ impl Document {
         self.results.latency.summary()
     }
 
-    /// The number of failed requests.
     pub(crate) fn failed(&self) -> u64 {
         self.results.failures.iter().map(|failure| failure.count).sum()
     }

@@ -43,7 +43,6 @@ pub(super) struct Clock {
     pub(super) start: Instant,
 }
 
-/// How a thread's load ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Done,
@@ -59,7 +58,6 @@ pub(super) struct ThreadResult {
     pub(super) cpu: Duration,
 }
 
-/// The state of one thread.
 pub(super) struct Driver<'a, W> {
     client: &'a mut Client,
     scenario: W,

@@ -27,7 +27,6 @@ pub(crate) enum KeyFormat {
     Kubernetes,
 }
 
-/// The prefix of Kubernetes-style keys.
 const REGISTRY: &str = "/registry/pods/";
 /// The prefix of plain keys, if they are long enough.
 const PLAIN: &str = "key-";
@@ -57,7 +56,6 @@ impl KeyFormat {
     }
 }
 
-/// Chooses keys.
 #[derive(Clone)]
 pub(crate) struct Keys {
     key_format: KeyFormat,

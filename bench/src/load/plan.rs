@@ -39,12 +39,12 @@ pub(crate) enum Kind {
         operations: u64,
         /// The fraction of reads, from 0 to 1.
         reads: f64,
-        read_options: ReadOptions,
+        options: ReadOptions,
     },
     Mixed {
         /// The fraction of reads, from 0 to 1.
         reads: f64,
-        read_options: ReadOptions,
+        options: ReadOptions,
     },
     Lease(LeaseLoad),
     Login {
@@ -59,7 +59,7 @@ pub(crate) enum Kind {
         watching: WatchOptions,
         /// The events written to each watched key before the watches start.
         history: u32,
-        read_options: ReadOptions,
+        options: ReadOptions,
     },
     Kubernetes(Cluster),
 }
@@ -102,14 +102,14 @@ impl Kind {
     pub(crate) fn details(&self) -> String {
         let reads = |reads: f64| format!("{} reads", measure::units::percent(reads));
         let operations = |count: u64| format!("{count} operation{} each", if count == 1 { "" } else { "s" });
-        let (mut parts, read_options) = match self {
+        let (mut parts, options) = match self {
             Kind::Put => (Vec::new(), None),
-            Kind::Range(read_options) => (Vec::new(), Some(read_options)),
+            Kind::Range(options) => (Vec::new(), Some(options)),
             Kind::TxnPut { operations: count } => (vec![operations(*count)], None),
-            Kind::TxnMixed { operations: count, reads: share, read_options } => {
-                (vec![operations(*count), reads(*share)], Some(read_options))
+            Kind::TxnMixed { operations: count, reads: share, options } => {
+                (vec![operations(*count), reads(*share)], Some(options))
             }
-            Kind::Mixed { reads: share, read_options } => (vec![reads(*share)], Some(read_options)),
+            Kind::Mixed { reads: share, options } => (vec![reads(*share)], Some(options)),
             Kind::Lease(load) => (load.details(), None),
             Kind::Login { wrong } => {
                 (wrong.then(|| "wrong passwords".to_owned()).into_iter().collect(), None)
@@ -117,26 +117,26 @@ impl Kind {
             Kind::Stm(load) => (load.details(), None),
             Kind::Snapshot(load) => (load.details(), None),
             Kind::Watch(watching) | Kind::WatchLatency(watching) => (vec![watching.details()], None),
-            Kind::WatchGet { watching, history, read_options } => {
+            Kind::WatchGet { watching, history, options } => {
                 let behind = (*history > 0).then(|| format!("{history} events behind"));
-                ([watching.details()].into_iter().chain(behind).collect(), Some(read_options))
+                ([watching.details()].into_iter().chain(behind).collect(), Some(options))
             }
             Kind::Kubernetes(cluster) => (vec![cluster.details()], None),
         };
-        if let Some(read_options) = read_options {
+        if let Some(options) = options {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
-            match &read_options.fixed {
+            match &options.fixed {
                 Some((key, end)) if end.is_empty() => parts.push(format!("key {}", text(key))),
                 Some((key, end)) => parts.push(format!("keys from {} to {}", text(key), text(end))),
                 None => {}
             }
-            if read_options.limit > 0 {
-                parts.push(format!("limit {}", read_options.limit));
+            if options.limit > 0 {
+                parts.push(format!("limit {}", options.limit));
             }
             let flags = [
-                (read_options.serializable, "serializable"),
-                (read_options.count_only, "count only"),
-                (read_options.keys_only, "keys only"),
+                (options.serializable, "serializable"),
+                (options.count_only, "count only"),
+                (options.keys_only, "keys only"),
             ];
             parts.extend(flags.iter().filter(|(set, _)| *set).map(|(_, word)| (*word).to_owned()));
         }
@@ -213,8 +213,7 @@ fn usage<T>(message: impl Display) -> Result<T> {
 }
 
 impl Plan {
-    /// # Errors
-    /// [`Error::Usage`] if the flags conflict.
+    /// Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn new(kind: Kind, arguments: &LoadArguments, fills: bool) -> Result<Plan> {
         let connections = arguments.connections as usize;
         let pace = match (&kind, arguments.rate) {
@@ -312,10 +311,7 @@ impl Plan {
 }
 
 impl Plan {
-    /// The plan of `stm`, which has its own, smaller key space.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] if the flags conflict.
+    /// The plan of `stm`, which has its own, smaller key space. Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn stm(own: &StmArguments, arguments: &LoadArguments) -> Result<Plan> {
         let StmArguments { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
         if arguments.key_space.is_some() {
@@ -335,9 +331,7 @@ impl Plan {
         Plan::new(Kind::Stm(StmLoad { isolation, keys, verify }), &arguments, false)
     }
 
-    /// The plan of `snapshot`. Its connections, clients and rate apply to the concurrent puts.
-    ///
-    /// # Errors
+    /// The plan of `snapshot`. Its connections, clients and rate apply to the concurrent puts. Fails with
     /// [`Error::Usage`] if the flags conflict.
     pub(crate) fn snapshot(own: &SnapshotArguments, arguments: &LoadArguments) -> Result<Plan> {
         if arguments.rate.is_some() {

@@ -11,8 +11,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// # Errors
-    /// [`Error::Usage`] if the process does not exist or cannot be inspected.
+    /// Fails with [`Error::Usage`] if the process does not exist or cannot be inspected.
     pub(crate) fn find(pid: u32) -> Result<Process> {
         let process = Process { pid };
         match process.usage() {
@@ -23,9 +22,7 @@ impl Process {
         }
     }
 
-    /// Checks that the process can be the server, because `pidof` may have returned another one.
-    ///
-    /// # Errors
+    /// Checks that the process can be the server, because `pidof` may have returned another one. Fails with
     /// [`Error::Usage`] if it listens on no port. A different port is only a warning, because there may be a proxy.
     pub(crate) fn check_listens(self, ports: &[u16]) -> Result<()> {
         let Some(own) = process::listening_ports(self.pid) else { return Ok(()) };

@@ -56,10 +56,8 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     }
 }
 
-/// Runs the load and returns its results. The caller sets the stage of `progress`.
-///
-/// # Errors
-/// [`Error::Usage`] if the load cannot start. An early end is not an error: the document records it.
+/// Runs the load and returns its results. The caller sets the stage of `progress`. Fails with [`Error::Usage`] if the
+/// load cannot start. An early end is not an error: the document records it.
 pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
     measure_as(None, plan, stop, progress)
 }
@@ -284,8 +282,8 @@ fn thread(
             let monitor = Watch::new(plan, number, watching, WatchMode::Latency);
             return prepared(client, monitor, part, ready, stop, shown);
         }
-        Kind::WatchGet { watching, history, read_options } => {
-            let watches = WatchGet::new(plan, number, watching, *history, read_options.clone(), counter);
+        Kind::WatchGet { watching, history, options } => {
+            let watches = WatchGet::new(plan, number, watching, *history, options.clone(), counter);
             return prepared(client, watches, part, ready, stop, shown);
         }
         Kind::Kubernetes(cluster) => {

@@ -44,7 +44,7 @@ pub(super) trait Scenario {
     }
 
     /// Called after the load: removes its data from the server and adds its own counters to `stats`.
-    fn close(&mut self, _wire: &mut Client, _tally: &mut Stats) {}
+    fn close(&mut self, _grpc: &mut Client, _stats: &mut Stats) {}
 }
 
 /// A scenario in which each operation is one call of a [`Workload`].

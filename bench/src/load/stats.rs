@@ -161,7 +161,6 @@ impl Stats {
         self.primary().map(|timeline| timeline.total().count()).sum()
     }
 
-    /// The number of failures.
     pub(crate) fn failed(&self) -> u64 {
         self.failures.values().sum()
     }

@@ -15,10 +15,8 @@ pub(super) const STREAM_TAG: u64 = 1 << 63;
 
 /// The streams of a [`Scenario`](super::scenario::Scenario), which itself receives their events.
 pub(super) trait Streams {
-    /// Writes the initial data and opens the streams, before the measurement.
-    ///
-    /// # Errors
-    /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, or Ctrl-C.
+    /// Writes the initial data and opens the streams, before the measurement. Fails with
+    /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, and on Ctrl-C.
     fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()>;
 
     /// Called when the load starts.
@@ -44,7 +42,6 @@ pub(super) trait Streams {
 /// Buffers the results from streams until they are moved into [`Stats`].
 #[derive(Debug)]
 pub(super) struct StreamSamples {
-    /// The start of the measurement.
     start: Instant,
     successes: Vec<Sample>,
     wrong: Vec<(Violation, Instant)>,

@@ -8,9 +8,7 @@ pub(crate) struct CheckConfig<'a> {
     pub(crate) size: Size,
     /// The prefix of the check's keys.
     pub(crate) prefix: &'a str,
-    /// Compact the history after the check.
     pub(crate) auto_compact: bool,
-    /// Defragment every endpoint after the check.
     pub(crate) auto_defrag: bool,
     pub(crate) target: Target,
     /// The version that the first endpoint reports.

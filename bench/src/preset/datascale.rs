@@ -20,10 +20,7 @@ const SIZES: (usize, usize) = (512, 512);
 /// Excludes the prefix, as etcd's output does.
 const PAIR_BYTES: usize = SIZES.0 + SIZES.1;
 
-/// Runs the check and prints etcd's output lines.
-///
-/// # Errors
-/// [`Error::CheckFailed`] if a line says FAIL.
+/// Runs the check and prints etcd's output lines. Fails with [`Error::CheckFailed`] if a line says FAIL.
 pub(crate) fn run(arguments: &DatascaleArguments) -> Result<()> {
     check_prefix(&arguments.prefix)?;
     let stop = Stop::listen()?;
@@ -33,10 +30,8 @@ pub(crate) fn run(arguments: &DatascaleArguments) -> Result<()> {
     ending
 }
 
-/// Runs the check with `keys` keys, by default those of the cluster size. Returns the results and the outcome.
-///
-/// # Errors
-/// If the check stopped before it had results.
+/// Runs the check with `keys` keys, by default those of the cluster size. Returns the results and the outcome. Fails if
+/// the check stopped before it had results.
 pub(crate) fn check(
     config: &CheckConfig<'_>,
     keys: Option<u64>,

@@ -15,7 +15,6 @@ use crate::terminal::print_line;
 pub(crate) const PERF: &str = "perf";
 pub(crate) const DATASCALE: &str = "datascale";
 
-/// One check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Document {
     pub(super) format: String,
@@ -34,7 +33,6 @@ pub(crate) struct Document {
     pub(super) passed: bool,
 }
 
-/// The parameters of a check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Settings {
     /// `s`, `m`, `l` or `xl`.

@@ -23,10 +23,7 @@ pub(super) const MAX_LATENCY: f64 = 0.5;
 /// In seconds.
 const MAX_DEVIATION: f64 = 0.1;
 
-/// Runs the check and prints etcd's output lines.
-///
-/// # Errors
-/// [`Error::CheckFailed`] if a line says FAIL.
+/// Runs the check and prints etcd's output lines. Fails with [`Error::CheckFailed`] if a line says FAIL.
 pub(crate) fn run(arguments: &PerfArguments) -> Result<()> {
     check_prefix(&arguments.prefix)?;
     let stop = Stop::listen()?;
@@ -36,10 +33,7 @@ pub(crate) fn run(arguments: &PerfArguments) -> Result<()> {
     ending
 }
 
-/// Runs the check. Returns the results and the outcome.
-///
-/// # Errors
-/// If the check stopped before it had results.
+/// Runs the check. Returns the results and the outcome. Fails if the check stopped before it had results.
 pub(crate) fn check(config: &CheckConfig<'_>, time: Duration, stop: &Stop) -> Result<(Document, Result<()>)> {
     let Perf { per_second, clients } = config.size.perf();
     let (target, prefix) = (&config.target, config.prefix);

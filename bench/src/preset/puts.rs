@@ -23,7 +23,6 @@ pub(super) enum Pace {
     Total(u64),
 }
 
-/// Generates the puts and records their results.
 pub(super) struct Puts<'a> {
     request: PutRequest,
     prefix: &'a str,

@@ -31,23 +31,11 @@ impl MemberAddresses {
             held.push(listener);
             Ok::<_, Error>(port)
         };
-        let addresses = |number| {
-            Ok(MemberAddresses {
-                name: format!("m{number}"),
-                client: port()?,
-                peer: port()?,
-                all: String::new(),
-            })
-        };
-        let members_addresses = (1..=members).map(addresses).collect::<Result<Vec<_>>>()?;
-        let all: Vec<_> = members_addresses
-            .iter()
-            .map(|addresses| format!("{}={}", addresses.name, url(addresses.peer)))
-            .collect();
-        Ok(members_addresses
-            .into_iter()
-            .map(|addresses| MemberAddresses { all: all.join(","), ..addresses })
-            .collect())
+        let member =
+            |n| Ok(Self { name: format!("m{n}"), client: port()?, peer: port()?, all: String::new() });
+        let members = (1..=members).map(member).collect::<Result<Vec<_>>>()?;
+        let all: Vec<_> = members.iter().map(|one| format!("{}={}", one.name, url(one.peer))).collect();
+        Ok(members.into_iter().map(|member| Self { all: all.join(","), ..member }).collect())
     }
 
     /// All etcd flags that a member without TLS needs, with its data below `dir`.
@@ -127,7 +115,6 @@ impl Cluster {
         }
     }
 
-    /// The running processes of all members.
     pub(crate) fn processes(&self) -> Vec<u32> {
         self.members.iter().flat_map(Server::processes).collect()
     }

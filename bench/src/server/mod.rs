@@ -122,7 +122,6 @@ impl Server {
         self.child.id()
     }
 
-    /// The running processes of its group.
     pub(crate) fn processes(&self) -> Vec<u32> {
         process::members(self.group)
     }

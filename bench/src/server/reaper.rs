@@ -63,7 +63,6 @@ impl Drop for Reaper {
     }
 }
 
-/// The main function of the reaper process.
 pub(crate) fn run_reaper() {
     for group in groups(io::stdin().lock()) {
         // The group may have just exited.

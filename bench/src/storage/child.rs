@@ -66,7 +66,6 @@ pub(crate) struct RecoveryStats {
     pub(crate) revision: i64,
 }
 
-/// The main function of the child process.
 pub(crate) fn run_child(arguments: &ChildArguments) -> Result<()> {
     // Exit with the parent, because no other process would kill this one.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));

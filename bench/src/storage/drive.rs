@@ -11,7 +11,6 @@ use crate::error::Result;
 use measure::Stop;
 use measure::cpu;
 
-/// How requests arrive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pace {
     /// Closed loop with this many callers. Each batch has one request from each.
@@ -131,11 +130,9 @@ pub(crate) fn wait_for_capacity(member: &mut Member, stop: &Stop) -> Result<()> 
     Ok(())
 }
 
-/// The progress of a load.
 pub(crate) struct Progress<'m> {
     pub(crate) member: &'m Member,
     pub(crate) elapsed: Duration,
-    /// The number of completed requests.
     pub(crate) requests: u64,
 }
 

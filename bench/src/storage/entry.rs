@@ -36,7 +36,6 @@ impl Batch {
         self.push(DELETE, key, b"");
     }
 
-    /// The number of changes.
     pub(crate) fn len(&self) -> usize {
         self.count as usize
     }

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// The prefix of every key.
 pub(crate) const PREFIX: &[u8] = b"/registry/pods/";
 
 /// Replaces the contents of `into` with key `number`. Keys have 48 bytes and are spread over namespaces.

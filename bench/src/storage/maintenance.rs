@@ -15,7 +15,6 @@ const NICENESS: i32 = 5;
 /// The records per slice when compaction runs without concurrent requests.
 const SLICE_RECORDS: usize = 1024;
 
-/// The maintenance statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) checkpoints: u64,
@@ -42,7 +41,6 @@ impl MaxSliceTime {
     }
 }
 
-/// Maintains one store.
 pub(crate) struct Maintenance {
     keeper: Keeper,
     writer: Writer,
@@ -50,7 +48,6 @@ pub(crate) struct Maintenance {
     counters: Counters,
 }
 
-/// The result of one maintenance iteration.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Iteration {
     /// More work is ready to run.
@@ -154,7 +151,6 @@ impl Maintenance {
         self.count_taken(taken).map(drop)
     }
 
-    /// Starts a defragmentation.
     pub(crate) fn defragment(&mut self) {
         self.keeper.defragment();
     }

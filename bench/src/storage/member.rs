@@ -155,7 +155,6 @@ impl Member {
         self.store.compact(revision).map_err(|error| Error::Runtime(format!("compaction: {error}")))
     }
 
-    /// Whether compaction has slices left.
     pub(crate) fn is_compacting(&self) -> bool {
         self.store.compaction_pending()
     }
@@ -195,7 +194,6 @@ impl Member {
         self.store.reader()
     }
 
-    /// The latest revision.
     pub(crate) fn revision(&self) -> i64 {
         self.store.revision()
     }
@@ -225,13 +223,11 @@ impl Member {
         self.wal.stats().bytes
     }
 
-    /// The maintenance counters.
     pub(crate) fn counters(&self) -> Counters {
         self.maintenance.counters()
     }
 }
 
-/// The path of a member's engine file.
 pub(crate) fn engine_file(dir: &Path) -> PathBuf {
     dir.join("db")
 }

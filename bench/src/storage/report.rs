@@ -14,7 +14,6 @@ use measure::{Probe, median};
 /// The version of the JSON format. Readers reject newer versions.
 pub(crate) const FORMAT: u32 = 1;
 
-/// All results of one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// [`FORMAT`].
@@ -56,7 +55,6 @@ pub(crate) struct BaselineProbes {
     pub(crate) moved: bool,
 }
 
-/// The round counts of a row.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rounds {
     pub(crate) kept: usize,
@@ -88,7 +86,6 @@ pub(crate) enum Goal {
     AtMost(f64),
 }
 
-/// Whether a goal was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Verdict {
@@ -96,7 +93,6 @@ pub(crate) enum Verdict {
     Missed,
     /// The measure has no goal.
     Shown,
-    /// There is no value.
     NotMeasured,
 }
 
@@ -109,7 +105,6 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    /// A measure without a goal.
     pub(crate) const fn shown(what: &'static str, unit: &'static str) -> Spec {
         Spec { what, unit, goal: None }
     }

@@ -16,7 +16,6 @@ use measure::Latencies;
 use crate::error::{Error, Result};
 use measure::Stop;
 
-/// The writers' results.
 pub(crate) struct Written {
     pub(crate) latencies: Latencies,
     pub(crate) took: Duration,

@@ -103,7 +103,8 @@ fn does_not_touch_existing_keys() {
 #[test]
 fn reports_a_lost_server() {
     let fake = Fake::start(Faults { die_after: Some(600), ..Faults::default() });
-    let (document, output) = measured(load(&fake, &[&CLUSTER[..], &["--duration", "60s"]].concat()), 2);
+    let (document, output) =
+        measured(load(&fake, &[&CLUSTER[..], &["--duration", "60s", "--clients", "256"]].concat()), 2);
     assert!(document["ending"]["lost"].as_str().unwrap().starts_with("connection lost"));
     assert!(text(&output.stderr).contains("the load ended early: connection lost"));
 }

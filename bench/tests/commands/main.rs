@@ -27,7 +27,6 @@ use test_support::{Port, poll};
 
 use fake::Fake;
 
-/// `graven-bench` with these arguments.
 fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
     command.args(arguments).stdin(Stdio::null());
@@ -146,4 +145,16 @@ fn retry_if_delayed(mut run: impl FnMut() -> Result<(), String>) {
         last.as_ref().ok().copied()
     });
     last.unwrap();
+}
+
+/// Repeats a test whose server did not start. `graven-bench` releases the ports that it picks before the server binds
+/// them, so another test can take one.
+fn retry_on_port_conflict(test: impl Fn() + std::panic::RefUnwindSafe) {
+    for _ in 0..3 {
+        let Err(panic) = std::panic::catch_unwind(&test) else { return };
+        if !panic.downcast_ref::<String>().is_some_and(|message| message.contains("does not start")) {
+            std::panic::resume_unwind(panic);
+        }
+    }
+    test();
 }

@@ -39,7 +39,6 @@ impl Page {
     }
 }
 
-/// An HTML builder.
 #[derive(Default)]
 struct Html {
     text: String,

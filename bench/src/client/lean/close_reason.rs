@@ -20,7 +20,6 @@ pub(crate) enum CloseReason {
     Http1,
     #[error("the server sent GOAWAY with {}{}", reset_name(*code), debug_suffix(text))]
     GoAway {
-        /// The HTTP/2 error code.
         code: u32,
         /// The debug data.
         text: String,

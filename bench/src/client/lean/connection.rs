@@ -11,7 +11,6 @@ use super::frame::{self, flag, kind, setting};
 use super::hpack::{Decoder, Encoder};
 use super::stream::{self, CallKind, Stream};
 
-/// The receive window of a stream.
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
 /// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.
 pub(super) const CONNECTION_WINDOW: i64 = 1 << 30;
@@ -64,7 +63,7 @@ struct CachedHeaderBlock {
 pub(super) struct Connection {
     /// The index of this connection in the client.
     pub(super) index: usize,
-    request_headers: RequestHeaders,
+    headers: RequestHeaders,
     /// The bytes to send.
     pub(super) out: Vec<u8>,
     /// The received start of an incomplete frame.
@@ -93,7 +92,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(index: usize, request_headers: RequestHeaders) -> Connection {
+    pub(super) fn new(index: usize, headers: RequestHeaders) -> Connection {
         let mut out = frame::PREFACE.to_vec();
         let settings = [
             (setting::ENABLE_PUSH, 0),
@@ -104,7 +103,7 @@ impl Connection {
         frame::write_u32(kind::WINDOW_UPDATE, 0, (CONNECTION_WINDOW - DEFAULT_WINDOW) as u32, &mut out);
         Connection {
             index,
-            request_headers,
+            headers,
             out,
             partial_frame: Vec::new(),
             streams: HashMap::default(),
@@ -183,7 +182,6 @@ impl Connection {
         id
     }
 
-    /// Sends a message on a stream.
     pub(super) fn send(&mut self, id: u32, message: &[u8]) {
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.end_stream) {
             stream::frame(message, &mut stream.unsent);
@@ -199,7 +197,6 @@ impl Connection {
         }
     }
 
-    /// Cancels a stream.
     pub(super) fn cancel(&mut self, id: u32) {
         if self.streams.contains_key(&id) {
             self.remove(id);
@@ -329,18 +326,18 @@ impl Connection {
             || block.bytes.is_empty()
             || block.generation != self.encoder.generation()
         {
-            let request_headers = &self.request_headers;
+            let headers = &self.headers;
             // The order follows the gRPC specification.
             let fields = [
                 (":method", "POST"),
-                (":scheme", request_headers.scheme),
+                (":scheme", headers.scheme),
                 (":path", method.path()),
-                (":authority", &request_headers.authority),
+                (":authority", &headers.authority),
                 ("te", "trailers"),
                 ("content-type", "application/grpc"),
                 ("user-agent", concat!("graven-bench/", env!("CARGO_PKG_VERSION"))),
             ];
-            let token = request_headers.token.as_deref().map(|token| ("token", token));
+            let token = headers.token.as_deref().map(|token| ("token", token));
             // The block can be reused only if encoding it did not change the dynamic table.
             let before = self.encoder.generation();
             block.bytes.clear();

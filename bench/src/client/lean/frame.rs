@@ -3,12 +3,9 @@
 pub(super) const HEADER_BYTES: usize = 9;
 /// The default maximum frame size. This client does not raise it for incoming frames.
 pub(super) const MAX_PAYLOAD_BYTES: usize = 16_384;
-/// The client connection preface.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The largest flow-control window.
 pub(super) const MAX_WINDOW: i64 = (1 << 31) - 1;
 
-/// Frame types.
 pub(super) mod kind {
     pub(crate) const DATA: u8 = 0;
     pub(crate) const HEADERS: u8 = 1;
@@ -22,7 +19,6 @@ pub(super) mod kind {
     pub(crate) const CONTINUATION: u8 = 9;
 }
 
-/// Frame flags.
 pub(super) mod flag {
     pub(crate) const ACK: u8 = 1;
     pub(crate) const END_STREAM: u8 = 1;
@@ -31,7 +27,6 @@ pub(super) mod flag {
     pub(crate) const PRIORITY: u8 = 0x20;
 }
 
-/// Setting identifiers.
 pub(super) mod setting {
     pub(crate) const HEADER_TABLE_SIZE: u16 = 1;
     pub(crate) const ENABLE_PUSH: u16 = 2;
@@ -84,7 +79,6 @@ impl<'b> Frame<'b> {
     }
 }
 
-/// Appends a frame header.
 pub(super) fn write_header(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
     debug_assert!(length < 1 << 24, "the caller respects the server's frame size limit");
     let length = (length as u32).to_be_bytes();
@@ -92,7 +86,6 @@ pub(super) fn write_header(length: usize, kind: u8, flags: u8, stream: u32, out:
     out.extend_from_slice(&[length[1], length[2], length[3], kind, flags, a, b, c, d]);
 }
 
-/// Appends a SETTINGS frame.
 pub(super) fn settings(values: &[(u16, u32)], out: &mut Vec<u8>) {
     write_header(values.len() * 6, kind::SETTINGS, 0, 0, out);
     for (name, value) in values {

@@ -34,7 +34,6 @@ use super::target::CONNECT_TIMEOUT;
 use super::{Events, Failure, Method, StreamId, Target, Until};
 use crate::error::{Error, Result};
 
-/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 /// How far epoll may overshoot its timeout.
 const EPOLL_SLACK: Duration = Duration::from_millis(2);
@@ -67,8 +66,8 @@ struct Link {
 /// Feeds server bytes to a connection without a socket, for fuzzing.
 #[cfg(feature = "testing")]
 pub(crate) fn feed<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) {
-    let request_headers = RequestHeaders { scheme: "http", authority: "x".to_owned(), token: None };
-    let (mut connection, mut events) = (Connection::new(0, request_headers), Events::new());
+    let headers = RequestHeaders { scheme: "http", authority: "x".to_owned(), token: None };
+    let (mut connection, mut events) = (Connection::new(0, headers), Events::new());
     for (tag, call_kind) in [(1, CallKind::Unary), (2, CallKind::Streaming), (3, CallKind::Unary)] {
         connection.start(Method::Put, call_kind, Some(b"m"), tag);
     }
@@ -76,10 +75,8 @@ pub(crate) fn feed<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) {
 }
 
 impl Client {
-    /// Connects to the endpoints round-robin, and waits for each server's SETTINGS.
-    ///
-    /// # Errors
-    /// [`Error::Usage`] with the endpoint that is unreachable or does not speak gRPC.
+    /// Connects to the endpoints round-robin, and waits for each server's SETTINGS. Fails with [`Error::Usage`] and the
+    /// endpoint that is unreachable or does not speak gRPC.
     pub(crate) fn connect(target: &Target, connections: usize) -> Result<Client> {
         let system = |error: Errno| Error::Runtime(format!("cannot wait for sockets: {error}"));
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(system)?;
@@ -239,10 +236,8 @@ impl Client {
     }
 
     /// Sends the queued requests, waits, and replaces the contents of `events`. They may be empty before the deadline,
-    /// because a control frame also ends the wait.
-    ///
-    /// # Errors
-    /// If the wait itself fails. A failed connection is not an error here: its calls fail instead.
+    /// because a control frame also ends the wait. Fails if the wait itself fails. A failed connection is not an error
+    /// here: its calls fail instead.
     pub(crate) fn poll(&mut self, until: Until, events: &mut Events) -> io::Result<()> {
         events.clear();
         self.send_all(events);
@@ -278,12 +273,12 @@ impl Link {
         let tls = target.tls.clone().map(|config| (config, target.server_name(index)));
         let socket = Socket::open(stream, tls, CONNECT_TIMEOUT)
             .map_err(|error| failed(format!("the TLS handshake failed: {}", tls_error_text(&error))))?;
-        let request_headers = RequestHeaders {
+        let headers = RequestHeaders {
             scheme: target.scheme(),
             authority: endpoint.authority(),
             token: target.token.as_deref().map(str::to_owned),
         };
-        let connection = Connection::new(index, request_headers);
+        let connection = Connection::new(index, headers);
         let mut link = Link { socket: Some(socket), connection, is_dirty: true, is_write_blocked: false };
         link.handshake(buffer).map_err(|reason| failed(handshake_advice(&reason, target.tls.is_some())))?;
         Ok(link)

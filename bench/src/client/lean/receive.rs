@@ -12,7 +12,6 @@ use super::stream::ResponseHeaders;
 
 /// The limit on an encoded header block that spans CONTINUATION frames. The decoded size has the same limit.
 const MAX_BLOCK_BYTES: usize = 64 << 10;
-/// The valid range of SETTINGS_MAX_FRAME_SIZE.
 const FRAME_SIZES: std::ops::RangeInclusive<u32> = 16_384..=16_777_215;
 
 impl Connection {

@@ -23,7 +23,6 @@ pub(super) struct Tls {
     is_peer_closed: bool,
 }
 
-/// How much of the output was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sent {
     All,

@@ -34,7 +34,6 @@ pub(super) struct Stream {
     pub(super) end_stream: bool,
     /// END_STREAM has been sent.
     pub(super) end_sent: bool,
-    /// The response headers have arrived.
     pub(super) has_headers: bool,
     /// Response bytes that have not been delivered yet.
     pub(super) body: Vec<u8>,

@@ -111,7 +111,7 @@ async fn handle(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, 
     assert!(body.trailers().await.unwrap().is_none());
     let length = u32::from_be_bytes(bytes[1..5].try_into().unwrap()) as usize;
     assert!(bytes[0] == 0 && bytes.len() == 5 + length, "one uncompressed message");
-    match bytes.get(5) {
+    match bytes.get(5).copied() {
         Some(b's') => {
             let only =
                 head().header("grpc-status", "8").header("grpc-message", "no%20room").body(()).unwrap();
@@ -129,28 +129,21 @@ async fn handle(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, 
                 )
                 .unwrap();
         }
-        Some(b'n') => {
+        first => {
+            let (data, has_trailers) = match first {
+                Some(b'n') => (Bytes::new(), true),
+                Some(b'2') => (Bytes::from_static(&[0; 10]), true),
+                Some(b'e') => (Bytes::from_static(&[0; 5]), false),
+                Some(b'c') => (Bytes::from_static(&[1, 0, 0, 0, 0]), true),
+                _ => (bytes.freeze(), true),
+            };
             let mut send = respond.send_response(head().body(()).unwrap(), false).unwrap();
-            send.send_trailers(status("0")).unwrap();
-        }
-        Some(b'2') => {
-            let mut send = respond.send_response(head().body(()).unwrap(), false).unwrap();
-            send.send_data(Bytes::from_static(&[0; 10]), false).unwrap();
-            send.send_trailers(status("0")).unwrap();
-        }
-        Some(b'e') => {
-            let mut send = respond.send_response(head().body(()).unwrap(), false).unwrap();
-            send.send_data(Bytes::from_static(&[0; 5]), true).unwrap();
-        }
-        Some(b'c') => {
-            let mut send = respond.send_response(head().body(()).unwrap(), false).unwrap();
-            send.send_data(Bytes::from_static(&[1, 0, 0, 0, 0]), false).unwrap();
-            send.send_trailers(status("0")).unwrap();
-        }
-        _ => {
-            let mut send = respond.send_response(head().body(()).unwrap(), false).unwrap();
-            send.send_data(bytes.freeze(), false).unwrap();
-            send.send_trailers(status("0")).unwrap();
+            if !data.is_empty() {
+                send.send_data(data, !has_trailers).unwrap();
+            }
+            if has_trailers {
+                send.send_trailers(status("0")).unwrap();
+            }
         }
     }
 }

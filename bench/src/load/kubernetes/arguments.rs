@@ -90,8 +90,7 @@ impl Cluster {
         format!("{} nodes, {pods} pods, speed {}", units::number(f64::from(*nodes)), units::number(*speed))
     }
 
-    /// # Errors
-    /// [`Error::Usage`] if the other flags conflict with this load.
+    /// Fails with [`Error::Usage`] if the other flags conflict with this load.
     pub(crate) fn check(&self, plan: &Plan, arguments: &LoadArguments) -> Result<()> {
         let complaint = if arguments.rate.is_some() {
             "--rate does not go with kubernetes, whose rates follow from --nodes: give --speed"

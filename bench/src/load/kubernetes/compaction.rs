@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::response_op::Response;
-use api::etcdserverpb::{CompactionRequest, TxnResponse};
+use api::etcdserverpb::CompactionRequest;
 use bytes::Bytes;
 use prost::Message;
 
@@ -66,7 +65,7 @@ impl Compactor {
     pub(super) fn marked(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, Violation> {
         let txn = response::txn(response).map_err(|_| MALFORMED)?;
         if !txn.succeeded && std::mem::take(&mut self.is_unknown) {
-            self.version = version_in_failure_branch(response).ok_or(MALFORMED)?;
+            self.version = requests::failure_read(response).ok_or(MALFORMED)?.version;
             return Ok(None);
         }
         self.is_unknown = false;
@@ -78,13 +77,11 @@ impl Compactor {
         Ok(Some(CompactionRequest { revision, physical: false }.encode_to_vec()))
     }
 
-    /// The marker key.
     pub(super) fn key(&self) -> &Bytes {
         &self.key
     }
 }
 
-/// How a compaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     Marked,
@@ -92,18 +89,10 @@ pub(super) enum Ended {
     NotMarked,
 }
 
-/// The version of the key that a transaction's failure branch read, or 0 if the key does not exist.
-fn version_in_failure_branch(response: &[u8]) -> Option<i64> {
-    let TxnResponse { responses, .. } = TxnResponse::decode(response).ok()?;
-    match responses.into_iter().next()?.response? {
-        Response::ResponseRange(range) => Some(range.kvs.first().map_or(0, |kv| kv.version)),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use api::etcdserverpb::{RangeResponse, ResponseHeader, ResponseOp};
+    use api::etcdserverpb::response_op::Response;
+    use api::etcdserverpb::{RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
     use api::mvccpb::KeyValue;
 
     use super::*;

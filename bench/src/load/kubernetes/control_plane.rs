@@ -3,11 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use api::etcdserverpb::response_op::Response as OpResponse;
-use api::etcdserverpb::{TxnResponse, WatchCreateRequest};
+use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
 use measure::Stop;
-use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -18,7 +16,7 @@ use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::watching::{Response, WatchMessage, create, parse_event};
-use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write_revision};
+use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write};
 use super::arguments::Cluster;
 use super::compaction::{Compactor, Ended};
 use super::events::Leases;
@@ -73,7 +71,6 @@ struct Operation {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// The operation has not started.
     Waiting,
     /// A transaction on an object whose `mod_revision` is known or guessed.
     Write {
@@ -89,7 +86,6 @@ enum Step {
     Compact,
 }
 
-/// What an operation does after a response.
 enum NextStep {
     Call(Method, Vec<u8>),
     /// Start the operation, or start it again.
@@ -261,7 +257,7 @@ impl ControlPlane {
                 let (resource, number, is_known) = (*resource, *number, *is_known);
                 let txn = response::txn(response).map_err(malformed)?;
                 if txn.succeeded {
-                    let revision = check_write_revision(txn.revision, max_revision)?;
+                    let revision = check_write(txn.revision, max_revision)?;
                     self.max_revision = self.max_revision.max(revision);
                     self.of(resource).acknowledged(number, revision)?;
                     return Ok(NextStep::End);
@@ -269,7 +265,7 @@ impl ControlPlane {
                 if is_known {
                     return Err(CONFLICT);
                 }
-                let mod_revision = mod_revision_in_failure_branch(response).ok_or(MALFORMED)?;
+                let mod_revision = requests::failure_read(response).ok_or(MALFORMED)?.mod_revision;
                 self.of(resource).set_mod_revision(number, mod_revision);
                 if mod_revision == 0 {
                     return Ok(NextStep::End);
@@ -364,15 +360,6 @@ enum Change {
     Delete,
 }
 
-/// The `mod_revision` that a transaction's failure branch read, or 0 if the key does not exist.
-fn mod_revision_in_failure_branch(response: &[u8]) -> Option<i64> {
-    let TxnResponse { responses, .. } = TxnResponse::decode(response).ok()?;
-    match responses.into_iter().next()?.response? {
-        OpResponse::ResponseRange(range) => Some(range.kvs.first().map_or(0, |kv| kv.mod_revision)),
-        _ => None,
-    }
-}
-
 impl Scenario for ControlPlane {
     fn kinds(&self) -> &'static [&'static str] {
         kind::NAMES
@@ -440,11 +427,7 @@ impl Scenario for ControlPlane {
 
     fn close(&mut self, _: &mut Client, stats: &mut Stats) {
         for (resource, revision, count) in std::mem::take(&mut self.observed_counts) {
-            if self
-                .of(resource)
-                .count_at(revision)
-                .is_some_and(|check_write_revision| check_write_revision != count)
-            {
+            if self.of(resource).count_at(revision).is_some_and(|check_write| check_write != count) {
                 self.samples.wrong(WRONG_COUNT, Instant::now());
             }
         }

@@ -13,7 +13,6 @@ const WRONG_KEYS: Violation = "wrong answer: a list's keys are not the ones aske
 pub(super) const WRONG_COUNT: Violation =
     "wrong answer: a list or count found more or fewer objects than were written up to its revision";
 
-/// A list in progress.
 #[derive(Clone, Debug)]
 pub(super) struct List {
     prefix: String,
@@ -42,7 +41,6 @@ impl List {
         List { prefix, limit, from, revision: 0, left: 0, count: 0 }
     }
 
-    /// The request for the next page.
     pub(super) fn request(&self) -> Vec<u8> {
         requests::page(self.from.clone(), end_of(&self.prefix), self.limit, self.revision)
     }

@@ -4,13 +4,9 @@
 //!
 //! - A create is a transaction on `mod_revision == 0`. An update or delete compares the last known `mod_revision` and
 //!   reads the object in the failure branch.
-//!
 //! - Lists use pages of 500, at the revision of the first page.
-//!
 //! - Each resource has one watch, with prev_kv and progress notifications.
-//!
 //! - Events share a lease for a minute or up to 1,000 objects.
-//!
 //! - The compactor marks a revision every five minutes and compacts to the previous mark.
 //!
 //! The rates per node at `--speed 1`:

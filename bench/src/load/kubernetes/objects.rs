@@ -29,7 +29,6 @@ pub(super) struct Objects {
     cursor: usize,
     /// The objects are attached to leases, so they may be deleted without a write.
     may_expire: bool,
-    /// The revision of the last event.
     last_revision: i64,
     /// (revision, object count) at the start and after each create or delete.
     counts: Vec<(i64, i64)>,

@@ -20,10 +20,8 @@ const CLIENTS: usize = 64;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// Checks that the prefix has no keys, because the cleanup would delete them.
-///
-/// # Errors
-/// [`Error::Usage`] if it has any.
+/// Checks that the prefix has no keys, because the cleanup would delete them. Fails with [`Error::Usage`] if it has
+/// any.
 pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
     let prefix = format!("{root}/");
     let request = RangeRequest {
@@ -44,10 +42,8 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
     )))
 }
 
-/// Creates the objects. Returns their `mod_revision`s by resource, and the highest revision.
-///
-/// # Errors
-/// [`Error::Usage`] if the server rejects a request, or Ctrl-C.
+/// Creates the objects. Returns their `mod_revision`s by resource, and the highest revision. Fails with
+/// [`Error::Usage`] if the server rejects a request, and on Ctrl-C.
 pub(super) fn create(
     grpc: &mut Client,
     cluster: &Cluster,

@@ -37,12 +37,10 @@ impl Resource {
         }
     }
 
-    /// The key prefix of this resource.
     pub(super) fn prefix(self, root: &str) -> String {
         format!("{root}/{}/", self.key_segment())
     }
 
-    /// The key of object `number`.
     pub(super) fn key(self, root: &str, number: usize) -> Bytes {
         let prefix = self.prefix(root);
         let namespace = number % NAMESPACES;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::response::{self, Field, Fields, Malformed};
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::stats::Stats;
-use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write_revision, encode};
+use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write, encode};
 use crate::client::{Client, Event, Failure, Method, Outcome};
 
 pub(crate) use arguments::LeaseArguments;
@@ -86,7 +86,7 @@ pub(super) struct Leases {
 struct ClientState {
     lease: Option<Lease>,
     /// An index into [`KINDS`].
-    request_kind: usize,
+    kind: usize,
     /// The lease id in the request. `lease` is set only after the grant succeeds.
     id: i64,
     sent: Instant,
@@ -120,7 +120,7 @@ impl Leases {
         thread: usize,
     ) -> Leases {
         let now = Instant::now();
-        let state = || ClientState { lease: None, request_kind: GRANT, id: 0, sent: now, max_revision: 0 };
+        let state = || ClientState { lease: None, kind: GRANT, id: 0, sent: now, max_revision: 0 };
         Leases {
             load,
             source,
@@ -154,8 +154,8 @@ impl Leases {
 
     /// Checks a unary response and returns its revision.
     fn check(&mut self, client: usize, response: &[u8]) -> Result<i64, Violation> {
-        let ClientState { request_kind, id, sent, max_revision, ref mut lease } = self.clients[client];
-        match request_kind {
+        let ClientState { kind, id, sent, max_revision, ref mut lease } = self.clients[client];
+        match kind {
             GRANT => {
                 let granted = granted(response)?;
                 if granted.id != id {
@@ -180,7 +180,7 @@ impl Leases {
                 *lease = None;
                 revision(response)
             }
-            _ => check_write_revision(response::revision(response).map_err(|_| MALFORMED)?, max_revision),
+            _ => check_write(response::revision(response).map_err(|_| MALFORMED)?, max_revision),
         }
     }
 
@@ -208,7 +208,7 @@ impl Leases {
 
     /// Classifies a failed call.
     fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> OpResult {
-        let ClientState { request_kind, id, lease, .. } = &mut self.clients[client];
+        let ClientState { kind, id, lease, .. } = &mut self.clients[client];
         match (&lease, failure) {
             (Some(held), Failure::Status { code: NOT_FOUND, .. }) => {
                 let result = lease_not_found(held, at);
@@ -218,7 +218,7 @@ impl Leases {
             _ => {
                 let is_certain =
                     matches!(failure, Failure::Status { code, .. } if !INDETERMINATE_CODES.contains(code));
-                if *request_kind == GRANT && !is_certain {
+                if *kind == GRANT && !is_certain {
                     self.orphans.push(*id);
                 }
                 OpResult::Failed(failure.clone())
@@ -243,17 +243,16 @@ impl Scenario for Leases {
 
     fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
         let now = Instant::now();
-        let request_kind = self.choose(client, now);
-        if request_kind == GRANT {
+        let kind = self.choose(client, now);
+        if kind == GRANT {
             self.next += 1;
         }
         let state = &mut self.clients[client];
         let id = state.lease.map_or(self.next, |lease| lease.id);
-        *state =
-            ClientState { lease: state.lease, request_kind, id, sent: now, max_revision: self.max_revision };
+        *state = ClientState { lease: state.lease, kind, id, sent: now, max_revision: self.max_revision };
         let (message, number) = (&mut self.message, id.cast_unsigned());
         message.clear();
-        let method = match request_kind {
+        let method = match kind {
             GRANT => {
                 encode::number(1, self.load.ttl.cast_unsigned(), message);
                 encode::number(2, number, message);
@@ -287,7 +286,7 @@ impl Scenario for Leases {
             Outcome::Response(response) => match self.check(client, response) {
                 Ok(revision) => {
                     self.max_revision = self.max_revision.max(revision);
-                    OpResult::Success(self.clients[client].request_kind)
+                    OpResult::Success(self.clients[client].kind)
                 }
                 Err(why) => OpResult::Wrong(why),
             },
@@ -305,10 +304,7 @@ impl Scenario for Leases {
         self.streams.finish(grpc);
         let own = self.clients.iter().filter_map(|state| {
             // A grant without a response may have succeeded.
-            state
-                .lease
-                .map(|lease| lease.id)
-                .or((state.request_kind == GRANT && state.id != 0).then_some(state.id))
+            state.lease.map(|lease| lease.id).or((state.kind == GRANT && state.id != 0).then_some(state.id))
         });
         let mut left: Vec<i64> = own.chain(self.orphans.iter().copied()).collect();
         left.sort_unstable();

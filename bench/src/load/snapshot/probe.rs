@@ -8,10 +8,8 @@ use crate::error::{Error, Result};
 /// How long to wait for the first bytes. After that, the load starts anyway.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Requests the first bytes of a snapshot from each endpoint.
-///
-/// # Errors
-/// [`Error::Usage`] with the server's message if the request fails.
+/// Requests the first bytes of a snapshot from each endpoint. Fails with [`Error::Usage`] and the server's message if
+/// the request fails.
 pub(in crate::load) fn probe(target: &Target) -> Result<()> {
     let mut client = Client::connect(target, target.endpoints.len())?;
     let mut events = Events::new();

@@ -13,7 +13,6 @@ const EQUAL: u64 = 0;
 const LESS: u64 = 2;
 const MOD: u64 = 2;
 
-/// The current transaction of one client.
 #[derive(Default)]
 pub(super) struct Attempt {
     pub(super) keys: Vec<Vec<u8>>,
@@ -26,7 +25,6 @@ pub(super) struct Attempt {
     scratch: Scratch,
 }
 
-/// The result of reading one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Read {
     /// The revision in the response header.

@@ -26,7 +26,7 @@ use std::time::Instant;
 
 use super::scenario::{FinishedOp, OpResult, Scenario};
 use super::stats::Stats;
-use super::workload::{RequestSource, STALE_REVISION, Violation, check_write_revision};
+use super::workload::{RequestSource, STALE_REVISION, Violation, check_write};
 use crate::client::{Client, Event, Method, Outcome};
 
 pub(crate) use arguments::{Isolation, StmArguments};
@@ -38,7 +38,6 @@ const CONFLICTS: &str = "conflicts, after each of which the transaction was made
 const COMMITTED: &str = "transactions committed, with those of the warm-up";
 const UNKNOWN: &str = "transactions of which it is not known whether they were committed";
 
-/// The parameters of the `stm` load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StmLoad {
     pub(crate) isolation: Isolation,
@@ -59,7 +58,6 @@ impl StmLoad {
     }
 }
 
-/// The transactions of one thread.
 pub(super) struct Stm {
     load: StmLoad,
     source: RequestSource,
@@ -76,7 +74,6 @@ pub(super) struct Stm {
     unknown: u64,
 }
 
-/// What a transaction does after a response.
 enum Next {
     Call,
     Finished,
@@ -146,8 +143,7 @@ impl Stm {
             if commit.responses != attempt.keys.len() {
                 return Err("wrong answer: a transaction has fewer or more answers than operations");
             }
-            self.max_revision =
-                check_write_revision(commit.revision, attempt.max_revision)?.max(self.max_revision);
+            self.max_revision = check_write(commit.revision, attempt.max_revision)?.max(self.max_revision);
             attempt.is_committing = false;
             self.committed += 1;
             return Ok(Next::Finished);

@@ -1,6 +1,6 @@
 //! Decodes responses that contain values, without copying.
 
-use super::super::response::{Field, Fields, Malformed};
+use super::super::response::{Field, Fields, Malformed, header_revision};
 use super::super::workload::{MALFORMED, NO_REVISION, Violation};
 
 /// The state of one key in a response.
@@ -22,7 +22,7 @@ fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Viol
     let mut fields = Fields(response);
     while let Some(field) = fields.next().map_err(malformed)? {
         match field {
-            (1, Field::Bytes(header)) => revision = header_revision(header)?,
+            (1, Field::Bytes(header)) => revision = header_revision(header).map_err(malformed)?,
             (2, Field::Bytes(kv)) => {
                 let named;
                 (named, found) = key_value(kv)?;
@@ -35,17 +35,6 @@ fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Viol
         }
     }
     Ok((revision, found))
-}
-
-fn header_revision(header: &[u8]) -> Result<i64, Violation> {
-    let mut fields = Fields(header);
-    let mut revision = 0;
-    while let Some(field) = fields.next().map_err(malformed)? {
-        if let (3, Field::Number(number)) = field {
-            revision = number.cast_signed();
-        }
-    }
-    Ok(revision)
 }
 
 fn key_value(kv: &[u8]) -> Result<(&[u8], KeyState<'_>), Violation> {
@@ -81,7 +70,7 @@ pub(super) fn commit<'b>(response: &'b [u8], keys: &[Vec<u8>]) -> Result<Commit<
     let mut fields = Fields(response);
     while let Some(field) = fields.next().map_err(malformed)? {
         match field {
-            (1, Field::Bytes(header)) => commit.revision = header_revision(header)?,
+            (1, Field::Bytes(header)) => commit.revision = header_revision(header).map_err(malformed)?,
             (2, Field::Number(succeeded)) => commit.succeeded = succeeded != 0,
             (3, Field::Bytes(response)) => {
                 let key = keys.get(commit.responses);

@@ -20,19 +20,13 @@ const MAX_REJECTIONS: u32 = 1_000;
 /// How often an idle client checks for a request to retry.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Sets all counters to zero.
-///
-/// # Errors
-/// If a counter cannot be set, or Ctrl-C.
+/// Sets all counters to zero. Fails if a counter cannot be set, and on Ctrl-C.
 pub(in crate::load) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     Counters::drive(plan, stop, Kind::Fill)?;
     Ok(())
 }
 
-/// Reads the sum of the counters and pairs it with the committed increments.
-///
-/// # Errors
-/// If the counters cannot be read.
+/// Reads the sum of the counters and pairs it with the committed increments. Fails if the counters cannot be read.
 pub(in crate::load) fn verify(plan: &Plan, load: StmLoad, stats: &Stats) -> Result<Verified> {
     // This is quick, so it also runs after Ctrl-C.
     let found = Counters::drive(plan, &Stop::default(), Kind::Sum)?;
@@ -51,7 +45,6 @@ struct Counters<'a> {
     kind: Kind,
     /// The next counter that has not been requested.
     next: u64,
-    /// The counters whose requests were rejected.
     retries: Vec<u64>,
     rejected: u32,
     /// The number and key of each client's current counter.

@@ -81,8 +81,7 @@ impl WatchOptions {
         format!("{watchers} on {streams}, {}{prev_kv}", some(*watched_keys, "watched key"))
     }
 
-    /// # Errors
-    /// [`Error::Usage`] if the flags conflict with each other or with the plan.
+    /// Fails with [`Error::Usage`] if the flags conflict with each other or with the plan.
     pub(crate) fn check(&self, plan: &Plan) -> Result<()> {
         let WatchOptions { streams, watchers, watched_keys, .. } = *self;
         let threads = plan.threads as u32;

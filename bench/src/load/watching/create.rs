@@ -20,7 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The server counts as failed if it creates no watch for this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The open watch streams.
 #[derive(Debug, Default)]
 pub(crate) struct Created {
     pub(super) streams: Vec<StreamId>,
@@ -39,7 +38,6 @@ impl Created {
 pub(crate) enum WatchMessage<'e> {
     /// A response, possibly with events.
     Watch(Response<'e>),
-    /// A watch was canceled.
     Canceled(Response<'e>),
     /// The message is malformed.
     Wrong(Violation),

@@ -70,7 +70,7 @@ impl WatchGet {
         thread: usize,
         watching: &WatchOptions,
         history: u32,
-        read_options: ReadOptions,
+        options: ReadOptions,
         counter: &Arc<AtomicU64>,
     ) -> WatchGet {
         let share = |all: u32| plan.share(thread, all as usize) as u32;
@@ -78,7 +78,7 @@ impl WatchGet {
         let run = run_number();
         let name = |key: u32| format!("{PREFIX}-{run:016x}-{thread}-{key:08}").into();
         let RequestSource { random, values, .. } = RequestSource::new(plan, thread, counter);
-        let range = Range::new(RequestSource::new(plan, thread, counter), read_options);
+        let range = Range::new(RequestSource::new(plan, thread, counter), options);
         WatchGet {
             reads: SingleCalls::new(Box::new(range), plan.share(thread, plan.clients)),
             watching: WatchOptions {

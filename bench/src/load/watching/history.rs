@@ -14,10 +14,8 @@ use crate::error::{Error, Result};
 /// The number of requests in flight.
 const CLIENTS: usize = 256;
 
-/// Puts each key `events` times. Returns the sorted revisions of each key.
-///
-/// # Errors
-/// [`Error::Usage`] if the server rejects a put, or Ctrl-C.
+/// Puts each key `events` times. Returns the sorted revisions of each key. Fails with [`Error::Usage`] if the server
+/// rejects a put, and on Ctrl-C.
 pub(super) fn put(
     client: &mut Client,
     keys: &[Bytes],

@@ -21,7 +21,6 @@ pub(crate) struct Event<'b> {
     pub(crate) prev_kv: Option<Kv<'b>>,
 }
 
-/// A `KeyValue`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kv<'b> {
     pub(crate) key: &'b [u8],

@@ -16,7 +16,7 @@ use super::super::scenario::{FinishedOp, OpResult, Scenario};
 use super::super::stats::Stats;
 use super::super::streams::{STREAM_TAG, StreamSamples, Streams};
 use super::super::values::Values;
-use super::super::workload::{MALFORMED, RequestSource, Violation, check_write_revision, encode};
+use super::super::workload::{MALFORMED, RequestSource, Violation, check_write, encode};
 use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use super::{Created, Event, WatchMessage, WatchOptions, create, parse_event, run_number, stamp};
 use crate::client::{self, Client, Method, Outcome};
@@ -25,7 +25,6 @@ use crate::error::Result;
 const NO_PREV_KV: Violation = "wrong answer: an event does not bring what the key held before";
 const WRONG_PREV_KV: Violation = "wrong answer: an event brings something else than what the key held before";
 
-/// What the load measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WatchMode {
     /// The rates of watch creations, puts and events.
@@ -64,7 +63,6 @@ const AFTER_RESPONSE: usize = 2;
 pub(crate) struct Watch {
     mode: WatchMode,
     watching: WatchOptions,
-    /// The keys.
     names: Vec<Bytes>,
     random: ChaCha8Rng,
     values: Values,
@@ -212,9 +210,7 @@ impl Scenario for Watch {
         };
         let revision = response.and_then(|response| {
             let revision = response::revision(response).map_err(|_| MALFORMED);
-            revision
-                .and_then(|revision| check_write_revision(revision, max_revision))
-                .map_err(OpResult::Wrong)
+            revision.and_then(|revision| check_write(revision, max_revision)).map_err(OpResult::Wrong)
         });
         let result = match revision {
             Ok(revision) => {

@@ -8,7 +8,6 @@ fn varint(mut value: u64, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
-/// Appends a bytes or message field.
 pub(in crate::load) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
     out.push(field << 3 | 2);
     varint(value.len() as u64, out);
@@ -29,7 +28,6 @@ pub(in crate::load) fn choice(field: u8, value: u64, out: &mut Vec<u8>) {
     varint(value, out);
 }
 
-/// Appends a `PutRequest`.
 pub(in crate::load) fn put(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
     bytes(1, key, out);
     if !value.is_empty() {

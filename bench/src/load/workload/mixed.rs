@@ -5,8 +5,7 @@ use rand::RngExt;
 use super::super::response;
 use super::range::ReadOptions;
 use super::{
-    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write_revision,
-    encode,
+    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write, encode,
 };
 use crate::client::Method;
 
@@ -14,7 +13,7 @@ pub(crate) struct Mixed {
     source: RequestSource,
     /// The fraction of reads, from 0 to 1.
     reads: f64,
-    read_options: ReadOptions,
+    options: ReadOptions,
     name: Vec<u8>,
 }
 
@@ -22,8 +21,8 @@ const READ: usize = 0;
 const WRITE: usize = 1;
 
 impl Mixed {
-    pub(crate) fn new(source: RequestSource, reads: f64, read_options: ReadOptions) -> Mixed {
-        Mixed { source, reads, read_options, name: Vec::new() }
+    pub(crate) fn new(source: RequestSource, reads: f64, options: ReadOptions) -> Mixed {
+        Mixed { source, reads, options, name: Vec::new() }
     }
 }
 
@@ -34,7 +33,7 @@ impl Workload for Mixed {
 
     fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
         if self.source.random.random::<f64>() < self.reads {
-            self.read_options.encode(&mut self.source, key, message);
+            self.options.encode(&mut self.source, key, message);
             return RequestInfo { method: Method::Range, kind: READ };
         }
         let RequestSource { random, keys, values } = &mut self.source;
@@ -45,12 +44,9 @@ impl Workload for Mixed {
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         match expected.kind {
-            READ => self.read_options.check(expected, response),
-            _ => check_write_revision(
-                response::revision(response).map_err(|_| MALFORMED)?,
-                expected.max_revision,
-            )
-            .map(Success::of),
+            READ => self.options.check(expected, response),
+            _ => check_write(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
+                .map(Success::of),
         }
     }
 }

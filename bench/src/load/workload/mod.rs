@@ -71,7 +71,6 @@ pub(crate) trait Workload {
     /// Encodes the next request into `message`, and stores in `key` what the check needs. Both are empty on entry.
     fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo;
 
-    /// Checks a response.
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation>;
 }
 
@@ -99,12 +98,12 @@ pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<
     let source = RequestSource::new(plan, thread, counter);
     match &plan.kind {
         Kind::Put => Box::new(Put::new(source)),
-        Kind::Range(read_options) => Box::new(Range::new(source, read_options.clone())),
+        Kind::Range(options) => Box::new(Range::new(source, options.clone())),
         Kind::TxnPut { operations } => Box::new(TxnPut::new(source, *operations)),
-        Kind::TxnMixed { operations, reads, read_options } => {
-            Box::new(TxnMixed::new(source, *operations, *reads, read_options.clone()))
+        Kind::TxnMixed { operations, reads, options } => {
+            Box::new(TxnMixed::new(source, *operations, *reads, options.clone()))
         }
-        Kind::Mixed { reads, read_options } => Box::new(Mixed::new(source, *reads, read_options.clone())),
+        Kind::Mixed { reads, options } => Box::new(Mixed::new(source, *reads, options.clone())),
         Kind::Lease(_) | Kind::Login { .. } | Kind::Stm(_) | Kind::Snapshot(_) => {
             unreachable!("these loads have their own scenario")
         }
@@ -115,7 +114,7 @@ pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<
 }
 
 /// Checks that a write's revision is higher than any that was received before the write was sent.
-pub(super) fn check_write_revision(revision: i64, max_revision: i64) -> Result<i64, Violation> {
+pub(super) fn check_write(revision: i64, max_revision: i64) -> Result<i64, Violation> {
     match revision {
         ..=0 => Err(NO_REVISION),
         revision if revision <= max_revision => Err(STALE_REVISION),

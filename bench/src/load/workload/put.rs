@@ -2,8 +2,7 @@
 
 use super::super::response;
 use super::{
-    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write_revision,
-    encode,
+    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write, encode,
 };
 use crate::client::Method;
 
@@ -31,7 +30,7 @@ impl Workload for Put {
     }
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        check_write_revision(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
+        check_write(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
             .map(Success::of)
     }
 }

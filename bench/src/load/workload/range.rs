@@ -78,12 +78,12 @@ impl ReadOptions {
 
 pub(crate) struct Range {
     source: RequestSource,
-    read_options: ReadOptions,
+    options: ReadOptions,
 }
 
 impl Range {
-    pub(crate) fn new(source: RequestSource, read_options: ReadOptions) -> Range {
-        Range { source, read_options }
+    pub(crate) fn new(source: RequestSource, options: ReadOptions) -> Range {
+        Range { source, options }
     }
 }
 
@@ -93,12 +93,12 @@ impl Workload for Range {
     }
 
     fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
-        self.read_options.encode(&mut self.source, key, message);
+        self.options.encode(&mut self.source, key, message);
         RequestInfo { method: Method::Range, kind: 0 }
     }
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        self.read_options.check(expected, response)
+        self.options.check(expected, response)
     }
 }
 
@@ -122,12 +122,11 @@ mod tests {
         let many =
             ReadOptions { fixed: Some((b"b".to_vec(), b"z".to_vec())), limit: 2, ..ReadOptions::default() };
         let count = ReadOptions { count_only: true, ..many.clone() };
-        let check = |read_options: &ReadOptions, response: &[u8]| {
-            read_options.check(Expected { kind: 0, key: b"b", max_revision: 5 }, response)
+        let check = |options: &ReadOptions, response: &[u8]| {
+            options.check(Expected { kind: 0, key: b"b", max_revision: 5 }, response)
         };
-        let revision_of = |read_options: &ReadOptions, response: &[u8]| {
-            check(read_options, response).map(|right| right.revision)
-        };
+        let revision_of =
+            |options: &ReadOptions, response: &[u8]| check(options, response).map(|right| right.revision);
         let is_empty = |response: &[u8]| check(&one, response).unwrap().is_empty;
         assert!(is_empty(&response(5, &[], 0, false)) && !is_empty(&response(5, &["b"], 1, false)));
         assert_eq!(revision_of(&one, &response(5, &["b"], 1, false)), Ok(5));
@@ -148,11 +147,11 @@ mod tests {
             (&count, response(5, &["b"], 1, false), "contradict"),
             (&one, vec![0xff], "not the message"),
         ];
-        for (read_options, violation, why) in violations {
+        for (options, violation, why) in violations {
             assert!(
-                revision_of(read_options, violation).is_err_and(|text| text.contains(why)),
+                revision_of(options, violation).is_err_and(|text| text.contains(why)),
                 "{why}: {:?}",
-                revision_of(read_options, violation)
+                revision_of(options, violation)
             );
         }
         let lagging = ReadOptions { serializable: true, ..ReadOptions::default() };

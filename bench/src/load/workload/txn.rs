@@ -6,7 +6,7 @@ use super::super::response;
 use super::range::ReadOptions;
 use super::{
     Expected, MALFORMED, NO_REVISION, RequestInfo, RequestSource, STALE_REVISION, Success, Violation,
-    Workload, check_write_revision, encode,
+    Workload, check_write, encode,
 };
 use crate::client::Method;
 
@@ -42,8 +42,7 @@ impl Workload for TxnPut {
     }
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        check_write_revision(complete(response, self.operations)?.revision, expected.max_revision)
-            .map(Success::of)
+        check_write(complete(response, self.operations)?.revision, expected.max_revision).map(Success::of)
     }
 }
 
@@ -65,13 +64,13 @@ impl Scratch {
         &mut self,
         source: &mut RequestSource,
         operations: u64,
-        read_options: &ReadOptions,
+        options: &ReadOptions,
         message: &mut Vec<u8>,
     ) {
         for _ in 0..operations {
             self.name.clear();
             self.request.clear();
-            read_options.encode(source, &mut self.name, &mut self.request);
+            options.encode(source, &mut self.name, &mut self.request);
             self.add(1, message);
         }
     }
@@ -105,7 +104,7 @@ pub(crate) struct TxnMixed {
     operations: u64,
     /// The fraction of reads, from 0 to 1.
     reads: f64,
-    read_options: ReadOptions,
+    options: ReadOptions,
     scratch: Scratch,
 }
 
@@ -113,13 +112,8 @@ const READ: usize = 0;
 const WRITE: usize = 1;
 
 impl TxnMixed {
-    pub(crate) fn new(
-        source: RequestSource,
-        operations: u64,
-        reads: f64,
-        read_options: ReadOptions,
-    ) -> TxnMixed {
-        TxnMixed { source, operations, reads, read_options, scratch: Scratch::default() }
+    pub(crate) fn new(source: RequestSource, operations: u64, reads: f64, options: ReadOptions) -> TxnMixed {
+        TxnMixed { source, operations, reads, options, scratch: Scratch::default() }
     }
 }
 
@@ -131,7 +125,7 @@ impl Workload for TxnMixed {
     fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
         let kind = if self.source.random.random::<f64>() < self.reads { READ } else { WRITE };
         match kind {
-            READ => self.scratch.ranges(&mut self.source, self.operations, &self.read_options, message),
+            READ => self.scratch.ranges(&mut self.source, self.operations, &self.options, message),
             _ => self.scratch.puts(&mut self.source, self.operations, message),
         }
         RequestInfo { method: Method::Txn, kind }
@@ -140,8 +134,8 @@ impl Workload for TxnMixed {
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         let response::Txn { revision, has_found, .. } = complete(response, self.operations)?;
         match expected.kind {
-            WRITE => check_write_revision(revision, expected.max_revision).map(Success::of),
-            _ if !self.read_options.serializable && revision < expected.max_revision => Err(STALE_REVISION),
+            WRITE => check_write(revision, expected.max_revision).map(Success::of),
+            _ if !self.options.serializable && revision < expected.max_revision => Err(STALE_REVISION),
             _ => Ok(Success { revision, is_empty: !has_found }),
         }
     }
@@ -190,9 +184,8 @@ mod tests {
             .collect();
         let expected: Vec<_> = (0..5).map(|number| (3, format!("{number:08}"))).collect();
         assert_eq!(keys, expected, "five different keys");
-        let read_options =
-            ReadOptions { limit: 7, serializable: true, keys_only: true, ..ReadOptions::default() };
-        let mut mixed = TxnMixed::new(source(), 2, 1.0, read_options);
+        let options = ReadOptions { limit: 7, serializable: true, keys_only: true, ..ReadOptions::default() };
+        let mut mixed = TxnMixed::new(source(), 2, 1.0, options);
         message.clear();
         assert_eq!(mixed.next(&mut message, &mut Vec::new()).kind, READ);
         for request in decoded(&message) {

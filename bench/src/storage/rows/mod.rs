@@ -18,7 +18,6 @@ use super::arguments::Sizes;
 use super::report::Row;
 use crate::error::Result;
 
-/// The definition of a row.
 pub(crate) struct RowKind {
     /// The name for `--only`.
     pub(crate) name: &'static str,

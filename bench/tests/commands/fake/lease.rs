@@ -8,7 +8,7 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseRevokeResponse,
 };
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Response;
@@ -18,7 +18,6 @@ use super::{Rejection, State, framed, success};
 
 pub(super) const NOT_FOUND: Rejection = ("5", "etcdserver: requested lease not found");
 
-/// A fault in a lease response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The grant returns a different id.
@@ -31,7 +30,6 @@ pub(crate) enum Fault {
     OtherLease,
     /// The keep-alive reports an early expiry.
     Expired,
-    /// The keep-alive stream is closed.
     StreamEnds,
 }
 
@@ -85,33 +83,23 @@ pub(super) async fn keep_alive(mut body: RecvStream, mut respond: SendResponse<B
     let head = Response::builder().header("content-type", "application/grpc").body(()).unwrap();
     let Ok(mut send) = respond.send_response(head, false) else { return };
     let mut bytes = BytesMut::new();
-    while let Some(chunk) = body.data().await {
-        let Ok(chunk) = chunk else { return };
-        let _ = body.flow_control().release_capacity(chunk.len());
-        bytes.extend_from_slice(&chunk);
-        while bytes.len() >= 5 {
-            let length = u32::from_be_bytes(bytes[1..5].try_into().unwrap()) as usize;
-            if bytes.len() < 5 + length {
-                break;
-            }
-            bytes.advance(5);
-            let LeaseKeepAliveRequest { id } = LeaseKeepAliveRequest::decode(bytes.split_to(length)).unwrap();
-            let kept = state.leases.kept.fetch_add(1, Ordering::Relaxed) + 1;
-            let ttl = state.leases.live.lock().unwrap().get(&id).copied().unwrap_or(0);
-            let (id, ttl) = match state.lease_fault(kept) {
-                Some(Fault::OtherTtl) => (id, ttl + 1),
-                Some(Fault::OtherLease) => (id ^ 1 << 60, ttl),
-                Some(Fault::Expired) => (id, 0),
-                Some(Fault::StreamEnds) => {
-                    let _ = send.send_trailers(success());
-                    return;
-                }
-                _ => (id, ttl),
-            };
-            let response = LeaseKeepAliveResponse { header: state.now(), id, ttl };
-            if send.send_data(framed(&response.encode_to_vec()), false).is_err() {
+    while let Some(message) = super::next_message(&mut body, &mut bytes).await {
+        let LeaseKeepAliveRequest { id } = LeaseKeepAliveRequest::decode(message).unwrap();
+        let kept = state.leases.kept.fetch_add(1, Ordering::Relaxed) + 1;
+        let ttl = state.leases.live.lock().unwrap().get(&id).copied().unwrap_or(0);
+        let (id, ttl) = match state.lease_fault(kept) {
+            Some(Fault::OtherTtl) => (id, ttl + 1),
+            Some(Fault::OtherLease) => (id ^ 1 << 60, ttl),
+            Some(Fault::Expired) => (id, 0),
+            Some(Fault::StreamEnds) => {
+                let _ = send.send_trailers(success());
                 return;
             }
+            _ => (id, ttl),
+        };
+        let response = LeaseKeepAliveResponse { header: state.now(), id, ttl };
+        if send.send_data(framed(&response.encode_to_vec()), false).is_err() {
+            return;
         }
     }
     let _ = send.send_trailers(success());

@@ -31,7 +31,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// The faults to inject.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Faults {
     /// Stalls for one second at this request.
@@ -54,20 +53,17 @@ pub(crate) struct Faults {
     pub(crate) watch: Option<(watch::Fault, u64)>,
     /// Omits the first key of a range from the keys and from the count.
     pub(crate) hides_key: bool,
-    /// Requires an auth token.
     pub(crate) requires_token: bool,
     /// Does not implement `Authenticate`.
     pub(crate) no_auth: bool,
     /// Lists different members under the same cluster id.
     pub(crate) other_members: bool,
-    /// Serves TLS.
     pub(crate) tls: bool,
 }
 
 const STALL: Duration = Duration::from_secs(1);
 const TOKEN: &str = "abcdefgh.12";
 
-/// A fake etcd.
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
     state: Arc<State>,
@@ -174,7 +170,6 @@ impl Fake {
         self.state.pause.lock().unwrap()
     }
 
-    /// The stored keys.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         self.state.keys.lock().unwrap().keys().cloned().collect()
     }
@@ -255,6 +250,19 @@ async fn call(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, st
             let head = head.header("grpc-status", code).header("grpc-message", message);
             let _ = respond.send_response(head.body(()).unwrap(), true);
         }
+    }
+}
+
+/// Reads the next gRPC message of a request. Returns `None` at its end or after an error.
+async fn next_message(body: &mut RecvStream, buffer: &mut BytesMut) -> Option<BytesMut> {
+    loop {
+        let end = buffer.get(1..5).map(|length| 5 + u32::from_be_bytes(length.try_into().unwrap()) as usize);
+        if let Some(end) = end.filter(|end| *end <= buffer.len()) {
+            return Some(buffer.split_to(end).split_off(5));
+        }
+        let chunk = body.data().await?.ok()?;
+        let _ = body.flow_control().release_capacity(chunk.len());
+        buffer.extend_from_slice(&chunk);
     }
 }
 

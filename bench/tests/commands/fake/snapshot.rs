@@ -11,7 +11,6 @@ use sha2::{Digest, Sha256};
 
 use super::{State, framed, success};
 
-/// A fault in a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// One bit is flipped.
@@ -28,7 +27,6 @@ pub(crate) enum Fault {
 pub(crate) const SNAPSHOT_BYTES: usize = 300_000;
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// Streams one snapshot.
 pub(super) async fn stream(mut respond: SendResponse<Bytes>, state: &State) {
     let head = Response::builder().header("content-type", "application/grpc");
     let number = state.snapshots.fetch_add(1, Ordering::Relaxed);

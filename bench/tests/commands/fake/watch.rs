@@ -9,7 +9,7 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use api::mvccpb::{Event, KeyValue};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Response;
@@ -28,11 +28,9 @@ pub(crate) enum Fault {
     Late,
     /// The event has a different mod revision than its put.
     OtherRevision,
-    /// The event lacks `prev_kv`.
     NoPrevKv,
     /// The watch is canceled as compacted.
     Canceled,
-    /// The stream is closed.
     StreamEnds,
 }
 
@@ -154,7 +152,6 @@ impl State {
 }
 
 impl super::Fake {
-    /// The last compacted revision.
     pub(crate) fn compacted(&self) -> u64 {
         self.state.watches.compacted.load(Ordering::Relaxed)
     }
@@ -180,30 +177,17 @@ pub(super) async fn stream(mut body: RecvStream, mut respond: SendResponse<Bytes
         }
     });
     let mut bytes = BytesMut::new();
-    while let Some(chunk) = body.data().await {
-        let Ok(chunk) = chunk else { break };
-        let _ = body.flow_control().release_capacity(chunk.len());
-        bytes.extend_from_slice(&chunk);
-        while bytes.len() >= 5 {
-            let length = u32::from_be_bytes(bytes[1..5].try_into().unwrap()) as usize;
-            if bytes.len() < 5 + length {
-                break;
+    while let Some(message) = super::next_message(&mut body, &mut bytes).await {
+        match WatchRequest::decode(message).unwrap().request_union.unwrap() {
+            RequestUnion::CreateRequest(request) => state.create(request, &out),
+            RequestUnion::CancelRequest(cancel) => {
+                let mut list = state.watches.list.lock().unwrap();
+                let mine = |watch: &Watch| watch.id == cancel.watch_id && watch.out.same_channel(&out);
+                let at = list.iter().position(mine).expect("the watch exists");
+                let removed = list.remove(at);
+                state.send_response(&removed, WatchResponse { canceled: true, ..WatchResponse::default() });
             }
-            bytes.advance(5);
-            match WatchRequest::decode(bytes.split_to(length)).unwrap().request_union.unwrap() {
-                RequestUnion::CreateRequest(request) => state.create(request, &out),
-                RequestUnion::CancelRequest(cancel) => {
-                    let mut list = state.watches.list.lock().unwrap();
-                    let mine = |watch: &Watch| watch.id == cancel.watch_id && watch.out.same_channel(&out);
-                    let at = list.iter().position(mine).expect("the watch exists");
-                    let removed = list.remove(at);
-                    state.send_response(
-                        &removed,
-                        WatchResponse { canceled: true, ..WatchResponse::default() },
-                    );
-                }
-                RequestUnion::ProgressRequest(_) => panic!("no load requests progress"),
-            }
+            RequestUnion::ProgressRequest(_) => panic!("no load requests progress"),
         }
     }
     state.watches.list.lock().unwrap().retain(|watch| !watch.out.same_channel(&out));

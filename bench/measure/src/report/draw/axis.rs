@@ -36,7 +36,6 @@ impl Axis {
         Axis { scale, low, high, from, to }
     }
 
-    /// An axis with exactly these bounds.
     pub(super) fn exact(scale: Scale, low: f64, high: f64, from: f64, to: f64) -> Axis {
         assert!(low < high, "an axis must not be empty: {low} to {high}");
         Axis { scale, low, high, from, to }

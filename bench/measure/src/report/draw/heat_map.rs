@@ -11,7 +11,6 @@ use crate::latencies::Latencies;
 
 /// The number of colors.
 const LEVELS: usize = 6;
-/// The number of latency buckets.
 const ROWS: usize = 44;
 
 pub(super) fn draw(picture: &HeatMap, viewport: Viewport) -> Svg {

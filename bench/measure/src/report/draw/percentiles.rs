@@ -7,7 +7,6 @@ use super::plot::{Area, EndLabel, Plot};
 use super::svg::Svg;
 use crate::latencies::Latencies;
 
-/// The number of points in a curve.
 const STEPS: u32 = 160;
 /// No run has enough samples for more nines.
 const MAX_NINES: f64 = 6.0;

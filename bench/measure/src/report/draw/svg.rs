@@ -10,7 +10,6 @@ const CHAR: f64 = 6.9;
 /// The width of the widest letters, which matters in a short label such as "max".
 const WIDE_CHAR: f64 = 12.5;
 
-/// The height of a line of text.
 pub(super) const LINE: f64 = 14.0;
 
 /// The alignment of text relative to its position.

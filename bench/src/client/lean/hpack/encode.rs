@@ -36,7 +36,6 @@ impl Encoder {
         self.shrunk
     }
 
-    /// Appends a block with these fields.
     pub(in super::super) fn encode<'f>(
         &mut self,
         fields: impl Iterator<Item = (&'f str, &'f str)>,

@@ -15,14 +15,12 @@ pub(super) use encode::Encoder;
 /// The size of both dynamic tables, unless SETTINGS change it.
 const DEFAULT_TABLE_BYTES: usize = 4096;
 
-/// Why a block could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DecodeError {
     #[error("a header block ends within a field")]
     Short,
     #[error("a number in a header block is too large")]
     Number,
-    /// An unknown Huffman code, or bad padding.
     #[error("a header holds an invalid Huffman code")]
     Huffman,
     #[error("a header block names an entry that does not exist")]

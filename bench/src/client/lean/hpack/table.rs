@@ -142,7 +142,6 @@ impl DynamicTable {
     }
 }
 
-/// The result of [`DynamicTable::find`].
 pub(super) enum Lookup {
     /// The name and the value match.
     Field(usize),
