@@ -94,6 +94,7 @@ pub(crate) struct GrpcShard {
     durations: Option<Box<Durations>>,
 }
 
+#[derive(Default)]
 struct MethodCells {
     started: AtomicU64,
     received: AtomicU64,
@@ -101,21 +102,9 @@ struct MethodCells {
     handled: [AtomicU64; CODES],
 }
 
-impl Default for MethodCells {
-    fn default() -> MethodCells {
-        MethodCells {
-            started: AtomicU64::new(0),
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
-            handled: std::array::from_fn(|_| AtomicU64::new(0)),
-        }
-    }
-}
-
 impl Default for GrpcShard {
     fn default() -> GrpcShard {
-        let methods: Vec<MethodCells> = (0..METHODS).map(|_| MethodCells::default()).collect();
-        let methods = methods.try_into().unwrap_or_else(|_| unreachable!("the vector has that length"));
+        let methods = Box::new(std::array::from_fn(|_| MethodCells::default()));
         let (received_bytes, sent_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
         GrpcShard { methods, received_bytes, sent_bytes, durations: None }
     }

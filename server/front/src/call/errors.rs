@@ -4,35 +4,6 @@
 
 use super::status::{Code, Status};
 
-/// `ErrGRPCEmptyKey`.
-pub const EMPTY_KEY: Status = Status::fixed(Code::InvalidArgument, "etcdserver: key is not provided");
-/// `ErrGRPCKeyNotFound`.
-pub const KEY_NOT_FOUND: Status = Status::fixed(Code::InvalidArgument, "etcdserver: key not found");
-/// `ErrGRPCValueProvided`.
-pub const VALUE_PROVIDED: Status = Status::fixed(Code::InvalidArgument, "etcdserver: value is provided");
-/// `ErrGRPCLeaseProvided`.
-pub const LEASE_PROVIDED: Status = Status::fixed(Code::InvalidArgument, "etcdserver: lease is provided");
-/// `ErrGRPCTooManyOps`.
-pub const TOO_MANY_OPS: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: too many operations in txn request");
-/// `ErrGRPCDuplicateKey`.
-pub const DUPLICATE_KEY: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
-/// `ErrGRPCInvalidClientAPIVersion`.
-pub const INVALID_CLIENT_API_VERSION: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: invalid client api version");
-/// `ErrGRPCInvalidSortOption`.
-pub const INVALID_SORT_OPTION: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: invalid sort option");
-/// `ErrGRPCCompacted`.
-pub const COMPACTED: Status =
-    Status::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
-/// `ErrGRPCFutureRev`.
-pub const FUTURE_REV: Status =
-    Status::fixed(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
-/// `ErrGRPCNoSpace`.
-pub const NO_SPACE: Status =
-    Status::fixed(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
 /// Graven only: the log is corrupt. Writes are rejected until the state is checkpointed and a new log is started.
 pub const LOG_CORRUPT: Status =
     Status::fixed(Code::Unavailable, "etcdserver: the log is damaged, it is being replaced");
@@ -41,126 +12,71 @@ pub const TOO_MANY_UNSENT_BYTES: Status = Status::fixed(
     Code::ResourceExhausted,
     "etcdserver: no memory for the answer, clients have yet to read others",
 );
-/// `ErrGRPCLeaseNotFound`.
-pub const LEASE_NOT_FOUND: Status = Status::fixed(Code::NotFound, "etcdserver: requested lease not found");
-/// `ErrGRPCLeaseExist`.
-pub const LEASE_EXIST: Status = Status::fixed(Code::FailedPrecondition, "etcdserver: lease already exists");
-/// `ErrGRPCLeaseTTLTooLarge`.
-pub const LEASE_TTL_TOO_LARGE: Status = Status::fixed(Code::OutOfRange, "etcdserver: too large lease TTL");
-/// `ErrGRPCMemberExist`.
-pub const MEMBER_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: member ID already exist");
-/// `ErrGRPCPeerURLExist`.
-pub const PEER_URL_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-/// `ErrGRPCMemberNotEnoughStarted`.
-pub const MEMBER_NOT_ENOUGH_STARTED: Status =
-    Status::fixed(Code::Unknown, "etcdserver: re-configuration failed due to not enough started members");
-/// `ErrGRPCMemberBadURLs`.
-pub const MEMBER_BAD_URLS: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
-/// `ErrGRPCMemberNotFound`.
-pub const MEMBER_NOT_FOUND: Status = Status::fixed(Code::NotFound, "etcdserver: member not found");
-/// `ErrGRPCMemberNotLearner`.
-pub const MEMBER_NOT_LEARNER: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: can only promote a learner member");
-/// `ErrGRPCLearnerNotReady`.
-pub const LEARNER_NOT_READY: Status = Status::fixed(
-    Code::FailedPrecondition,
-    "etcdserver: can only promote a learner member which is in sync with leader",
-);
-/// `ErrGRPCTooManyLearners`.
-pub const TOO_MANY_LEARNERS: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
-/// `ErrGRPCRequestTooLarge`.
-pub const REQUEST_TOO_LARGE: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: request is too large");
-/// `ErrGRPCRequestTooManyRequests`.
-pub const REQUEST_TOO_MANY_REQUESTS: Status = Status::fixed(Code::Unknown, "etcdserver: too many requests");
-/// `ErrGRPCRootUserNotExist`.
-pub const ROOT_USER_NOT_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: root user does not exist");
-/// `ErrGRPCRootRoleNotExist`.
-pub const ROOT_ROLE_NOT_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: root user does not have root role");
-/// `ErrGRPCUserAlreadyExist`.
-pub const USER_ALREADY_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: user name already exists");
-/// `ErrGRPCUserEmpty`.
-pub const USER_EMPTY: Status = Status::fixed(Code::InvalidArgument, "etcdserver: user name is empty");
-/// `ErrGRPCUserNotFound`.
-pub const USER_NOT_FOUND: Status = Status::fixed(Code::FailedPrecondition, "etcdserver: user name not found");
-/// `ErrGRPCRoleAlreadyExist`.
-pub const ROLE_ALREADY_EXIST: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: role name already exists");
-/// `ErrGRPCRoleNotFound`.
-pub const ROLE_NOT_FOUND: Status = Status::fixed(Code::FailedPrecondition, "etcdserver: role name not found");
-/// `ErrGRPCRoleEmpty`.
-pub const ROLE_EMPTY: Status = Status::fixed(Code::InvalidArgument, "etcdserver: role name is empty");
-/// `ErrGRPCAuthFailed`.
-pub const AUTH_FAILED: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
-/// `ErrGRPCPermissionNotGiven`.
-pub const PERMISSION_NOT_GIVEN: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: permission not given");
-/// `ErrGRPCPermissionDenied`.
-pub const PERMISSION_DENIED: Status = Status::fixed(Code::PermissionDenied, "etcdserver: permission denied");
-/// `ErrGRPCRoleNotGranted`.
-pub const ROLE_NOT_GRANTED: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: role is not granted to the user");
-/// `ErrGRPCPermissionNotGranted`.
-pub const PERMISSION_NOT_GRANTED: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: permission is not granted to the role");
-/// `ErrGRPCAuthNotEnabled`.
-pub const AUTH_NOT_ENABLED: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: authentication is not enabled");
-/// `ErrGRPCInvalidAuthToken`.
-pub const INVALID_AUTH_TOKEN: Status = Status::fixed(Code::Unauthenticated, "etcdserver: invalid auth token");
-/// `ErrGRPCInvalidAuthMgmt`.
-pub const INVALID_AUTH_MGMT: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: invalid auth management");
-/// `ErrGRPCAuthOldRevision`.
-pub const AUTH_OLD_REVISION: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: revision of auth store is old");
-/// `ErrGRPCNoLeader`.
-pub const NO_LEADER: Status = Status::fixed(Code::Unavailable, "etcdserver: no leader");
-/// `ErrGRPCNotLeader`.
-pub const NOT_LEADER: Status = Status::fixed(Code::FailedPrecondition, "etcdserver: not leader");
-/// `ErrGRPCLeaderChanged`.
-pub const LEADER_CHANGED: Status = Status::fixed(Code::Unavailable, "etcdserver: leader changed");
-/// `ErrGRPCStopped`.
-pub const STOPPED: Status = Status::fixed(Code::Unavailable, "etcdserver: server stopped");
-/// `ErrGRPCTimeout`.
-pub const TIMEOUT: Status = Status::fixed(Code::Unavailable, "etcdserver: request timed out");
-/// `ErrGRPCTimeoutDueToLeaderFail`.
-pub const TIMEOUT_DUE_TO_LEADER_FAIL: Status = Status::fixed(
-    Code::Unavailable,
-    "etcdserver: request timed out, possibly due to previous leader failure",
-);
-/// `ErrGRPCUnhealthy`.
-pub const UNHEALTHY: Status = Status::fixed(Code::Unavailable, "etcdserver: unhealthy cluster");
-/// `ErrGRPCCorrupt`.
-pub const CORRUPT: Status = Status::fixed(Code::DataLoss, "etcdserver: corrupt cluster");
-/// `ErrGRPCNotSupportedForLearner`.
-pub const NOT_SUPPORTED_FOR_LEARNER: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
-/// `ErrGRPCBadLeaderTransferee`.
-pub const BAD_LEADER_TRANSFEREE: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: bad leader transferee");
-/// `ErrGRPCWrongDowngradeVersionFormat`.
-pub const WRONG_DOWNGRADE_VERSION_FORMAT: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
-/// `ErrGRPCInvalidDowngradeTargetVersion`.
-pub const INVALID_DOWNGRADE_TARGET_VERSION: Status =
-    Status::fixed(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
-/// `ErrGRPCClusterVersionUnavailable`.
-pub const CLUSTER_VERSION_UNAVAILABLE: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: cluster version not found during downgrade");
-/// `ErrGRPCDowngradeInProcess`.
-pub const DOWNGRADE_IN_PROCESS: Status =
-    Status::fixed(Code::FailedPrecondition, "etcdserver: cluster has a downgrade job in progress");
-/// `ErrGRPCCanceled`.
-pub const CANCELED: Status = Status::fixed(Code::Canceled, "etcdserver: request canceled");
-/// `ErrGRPCDeadlineExceeded`.
-pub const DEADLINE_EXCEEDED: Status =
-    Status::fixed(Code::DeadlineExceeded, "etcdserver: context deadline exceeded");
+
+/// Defines one constant per row: etcd's name, Graven's name, the code and the message.
+macro_rules! etcd_errors {
+    ($($etcd:ident: $name:ident = $code:ident, $message:literal;)+) => {$(
+        #[doc = concat!("`", stringify!($etcd), "`: ", $message)]
+        pub const $name: Status = Status::fixed(Code::$code, $message);
+    )+};
+}
+
+etcd_errors! {
+    ErrGRPCEmptyKey: EMPTY_KEY = InvalidArgument, "etcdserver: key is not provided";
+    ErrGRPCKeyNotFound: KEY_NOT_FOUND = InvalidArgument, "etcdserver: key not found";
+    ErrGRPCValueProvided: VALUE_PROVIDED = InvalidArgument, "etcdserver: value is provided";
+    ErrGRPCLeaseProvided: LEASE_PROVIDED = InvalidArgument, "etcdserver: lease is provided";
+    ErrGRPCTooManyOps: TOO_MANY_OPS = InvalidArgument, "etcdserver: too many operations in txn request";
+    ErrGRPCDuplicateKey: DUPLICATE_KEY = InvalidArgument, "etcdserver: duplicate key given in txn request";
+    ErrGRPCInvalidClientAPIVersion: INVALID_CLIENT_API_VERSION = InvalidArgument, "etcdserver: invalid client api version";
+    ErrGRPCInvalidSortOption: INVALID_SORT_OPTION = InvalidArgument, "etcdserver: invalid sort option";
+    ErrGRPCCompacted: COMPACTED = OutOfRange, "etcdserver: mvcc: required revision has been compacted";
+    ErrGRPCFutureRev: FUTURE_REV = OutOfRange, "etcdserver: mvcc: required revision is a future revision";
+    ErrGRPCNoSpace: NO_SPACE = ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    ErrGRPCLeaseNotFound: LEASE_NOT_FOUND = NotFound, "etcdserver: requested lease not found";
+    ErrGRPCLeaseExist: LEASE_EXIST = FailedPrecondition, "etcdserver: lease already exists";
+    ErrGRPCLeaseTTLTooLarge: LEASE_TTL_TOO_LARGE = OutOfRange, "etcdserver: too large lease TTL";
+    ErrGRPCMemberExist: MEMBER_EXIST = FailedPrecondition, "etcdserver: member ID already exist";
+    ErrGRPCPeerURLExist: PEER_URL_EXIST = FailedPrecondition, "etcdserver: Peer URLs already exists";
+    ErrGRPCMemberNotEnoughStarted: MEMBER_NOT_ENOUGH_STARTED = Unknown, "etcdserver: re-configuration failed due to not enough started members";
+    ErrGRPCMemberBadURLs: MEMBER_BAD_URLS = InvalidArgument, "etcdserver: given member URLs are invalid";
+    ErrGRPCMemberNotFound: MEMBER_NOT_FOUND = NotFound, "etcdserver: member not found";
+    ErrGRPCMemberNotLearner: MEMBER_NOT_LEARNER = FailedPrecondition, "etcdserver: can only promote a learner member";
+    ErrGRPCLearnerNotReady: LEARNER_NOT_READY = FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader";
+    ErrGRPCTooManyLearners: TOO_MANY_LEARNERS = FailedPrecondition, "etcdserver: too many learner members in cluster";
+    ErrGRPCRequestTooLarge: REQUEST_TOO_LARGE = InvalidArgument, "etcdserver: request is too large";
+    ErrGRPCRequestTooManyRequests: REQUEST_TOO_MANY_REQUESTS = Unknown, "etcdserver: too many requests";
+    ErrGRPCRootUserNotExist: ROOT_USER_NOT_EXIST = FailedPrecondition, "etcdserver: root user does not exist";
+    ErrGRPCRootRoleNotExist: ROOT_ROLE_NOT_EXIST = FailedPrecondition, "etcdserver: root user does not have root role";
+    ErrGRPCUserAlreadyExist: USER_ALREADY_EXIST = FailedPrecondition, "etcdserver: user name already exists";
+    ErrGRPCUserEmpty: USER_EMPTY = InvalidArgument, "etcdserver: user name is empty";
+    ErrGRPCUserNotFound: USER_NOT_FOUND = FailedPrecondition, "etcdserver: user name not found";
+    ErrGRPCRoleAlreadyExist: ROLE_ALREADY_EXIST = FailedPrecondition, "etcdserver: role name already exists";
+    ErrGRPCRoleNotFound: ROLE_NOT_FOUND = FailedPrecondition, "etcdserver: role name not found";
+    ErrGRPCRoleEmpty: ROLE_EMPTY = InvalidArgument, "etcdserver: role name is empty";
+    ErrGRPCAuthFailed: AUTH_FAILED = InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
+    ErrGRPCPermissionNotGiven: PERMISSION_NOT_GIVEN = InvalidArgument, "etcdserver: permission not given";
+    ErrGRPCPermissionDenied: PERMISSION_DENIED = PermissionDenied, "etcdserver: permission denied";
+    ErrGRPCRoleNotGranted: ROLE_NOT_GRANTED = FailedPrecondition, "etcdserver: role is not granted to the user";
+    ErrGRPCPermissionNotGranted: PERMISSION_NOT_GRANTED = FailedPrecondition, "etcdserver: permission is not granted to the role";
+    ErrGRPCAuthNotEnabled: AUTH_NOT_ENABLED = FailedPrecondition, "etcdserver: authentication is not enabled";
+    ErrGRPCInvalidAuthToken: INVALID_AUTH_TOKEN = Unauthenticated, "etcdserver: invalid auth token";
+    ErrGRPCInvalidAuthMgmt: INVALID_AUTH_MGMT = InvalidArgument, "etcdserver: invalid auth management";
+    ErrGRPCAuthOldRevision: AUTH_OLD_REVISION = InvalidArgument, "etcdserver: revision of auth store is old";
+    ErrGRPCNoLeader: NO_LEADER = Unavailable, "etcdserver: no leader";
+    ErrGRPCNotLeader: NOT_LEADER = FailedPrecondition, "etcdserver: not leader";
+    ErrGRPCLeaderChanged: LEADER_CHANGED = Unavailable, "etcdserver: leader changed";
+    ErrGRPCStopped: STOPPED = Unavailable, "etcdserver: server stopped";
+    ErrGRPCTimeout: TIMEOUT = Unavailable, "etcdserver: request timed out";
+    ErrGRPCTimeoutDueToLeaderFail: TIMEOUT_DUE_TO_LEADER_FAIL = Unavailable, "etcdserver: request timed out, possibly due to previous leader failure";
+    ErrGRPCUnhealthy: UNHEALTHY = Unavailable, "etcdserver: unhealthy cluster";
+    ErrGRPCCorrupt: CORRUPT = DataLoss, "etcdserver: corrupt cluster";
+    ErrGRPCNotSupportedForLearner: NOT_SUPPORTED_FOR_LEARNER = FailedPrecondition, "etcdserver: rpc not supported for learner";
+    ErrGRPCBadLeaderTransferee: BAD_LEADER_TRANSFEREE = FailedPrecondition, "etcdserver: bad leader transferee";
+    ErrGRPCWrongDowngradeVersionFormat: WRONG_DOWNGRADE_VERSION_FORMAT = InvalidArgument, "etcdserver: wrong downgrade target version format";
+    ErrGRPCInvalidDowngradeTargetVersion: INVALID_DOWNGRADE_TARGET_VERSION = InvalidArgument, "etcdserver: invalid downgrade target version";
+    ErrGRPCClusterVersionUnavailable: CLUSTER_VERSION_UNAVAILABLE = FailedPrecondition, "etcdserver: cluster version not found during downgrade";
+    ErrGRPCDowngradeInProcess: DOWNGRADE_IN_PROCESS = FailedPrecondition, "etcdserver: cluster has a downgrade job in progress";
+    ErrGRPCCanceled: CANCELED = Canceled, "etcdserver: request canceled";
+    ErrGRPCDeadlineExceeded: DEADLINE_EXCEEDED = DeadlineExceeded, "etcdserver: context deadline exceeded";
+}

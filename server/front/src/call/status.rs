@@ -3,104 +3,49 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// The seventeen codes of gRPC, with their numbers on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(u8)]
-#[expect(missing_docs, reason = "gRPC's names")]
-pub enum Code {
-    Ok = 0,
-    Canceled = 1,
-    Unknown = 2,
-    InvalidArgument = 3,
-    DeadlineExceeded = 4,
-    NotFound = 5,
-    AlreadyExists = 6,
-    PermissionDenied = 7,
-    ResourceExhausted = 8,
-    FailedPrecondition = 9,
-    Aborted = 10,
-    OutOfRange = 11,
-    Unimplemented = 12,
-    Internal = 13,
-    Unavailable = 14,
-    DataLoss = 15,
-    Unauthenticated = 16,
+/// Defines [`Code`] from rows of: variant, number on the wire, grpc-go's name, name in the gRPC specification.
+macro_rules! codes {
+    ($($variant:ident $number:literal $name:literal $canonical:literal,)+) => {
+        /// The status codes of gRPC, with their numbers on the wire.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[repr(u8)]
+        #[expect(missing_docs, reason = "gRPC's names")]
+        pub enum Code { $($variant = $number,)+ }
+
+        impl Code {
+            /// Every code in the order of its number.
+            pub const ALL: [Code; 17] = [$(Code::$variant,)+];
+
+            /// grpc-go's name, used in the metric label `grpc_code`.
+            pub fn name(self) -> &'static str { [$($name,)+][self as usize] }
+
+            /// The name in the gRPC specification, used in traces.
+            pub(crate) fn canonical_name(self) -> &'static str { [$($canonical,)+][self as usize] }
+
+            /// The number in decimal, as `grpc-status` carries it.
+            pub fn digits(self) -> &'static str { [$(stringify!($number),)+][self as usize] }
+        }
+    };
 }
 
-impl Code {
-    /// Every code in the order of its number.
-    pub const ALL: [Code; 17] = [
-        Code::Ok,
-        Code::Canceled,
-        Code::Unknown,
-        Code::InvalidArgument,
-        Code::DeadlineExceeded,
-        Code::NotFound,
-        Code::AlreadyExists,
-        Code::PermissionDenied,
-        Code::ResourceExhausted,
-        Code::FailedPrecondition,
-        Code::Aborted,
-        Code::OutOfRange,
-        Code::Unimplemented,
-        Code::Internal,
-        Code::Unavailable,
-        Code::DataLoss,
-        Code::Unauthenticated,
-    ];
-
-    /// grpc-go's name, used in the metric label `grpc_code`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Code::Ok => "OK",
-            Code::Canceled => "Canceled",
-            Code::Unknown => "Unknown",
-            Code::InvalidArgument => "InvalidArgument",
-            Code::DeadlineExceeded => "DeadlineExceeded",
-            Code::NotFound => "NotFound",
-            Code::AlreadyExists => "AlreadyExists",
-            Code::PermissionDenied => "PermissionDenied",
-            Code::ResourceExhausted => "ResourceExhausted",
-            Code::FailedPrecondition => "FailedPrecondition",
-            Code::Aborted => "Aborted",
-            Code::OutOfRange => "OutOfRange",
-            Code::Unimplemented => "Unimplemented",
-            Code::Internal => "Internal",
-            Code::Unavailable => "Unavailable",
-            Code::DataLoss => "DataLoss",
-            Code::Unauthenticated => "Unauthenticated",
-        }
-    }
-
-    /// The name in the gRPC specification, used in traces.
-    pub(crate) fn canonical_name(self) -> &'static str {
-        match self {
-            Code::Ok => "OK",
-            Code::Canceled => "CANCELLED",
-            Code::Unknown => "UNKNOWN",
-            Code::InvalidArgument => "INVALID_ARGUMENT",
-            Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
-            Code::NotFound => "NOT_FOUND",
-            Code::AlreadyExists => "ALREADY_EXISTS",
-            Code::PermissionDenied => "PERMISSION_DENIED",
-            Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
-            Code::FailedPrecondition => "FAILED_PRECONDITION",
-            Code::Aborted => "ABORTED",
-            Code::OutOfRange => "OUT_OF_RANGE",
-            Code::Unimplemented => "UNIMPLEMENTED",
-            Code::Internal => "INTERNAL",
-            Code::Unavailable => "UNAVAILABLE",
-            Code::DataLoss => "DATA_LOSS",
-            Code::Unauthenticated => "UNAUTHENTICATED",
-        }
-    }
-
-    /// The number in decimal, as `grpc-status` carries it.
-    pub fn digits(self) -> &'static str {
-        const DIGITS: [&str; 17] =
-            ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"];
-        DIGITS[self as usize]
-    }
+codes! {
+    Ok 0 "OK" "OK",
+    Canceled 1 "Canceled" "CANCELLED",
+    Unknown 2 "Unknown" "UNKNOWN",
+    InvalidArgument 3 "InvalidArgument" "INVALID_ARGUMENT",
+    DeadlineExceeded 4 "DeadlineExceeded" "DEADLINE_EXCEEDED",
+    NotFound 5 "NotFound" "NOT_FOUND",
+    AlreadyExists 6 "AlreadyExists" "ALREADY_EXISTS",
+    PermissionDenied 7 "PermissionDenied" "PERMISSION_DENIED",
+    ResourceExhausted 8 "ResourceExhausted" "RESOURCE_EXHAUSTED",
+    FailedPrecondition 9 "FailedPrecondition" "FAILED_PRECONDITION",
+    Aborted 10 "Aborted" "ABORTED",
+    OutOfRange 11 "OutOfRange" "OUT_OF_RANGE",
+    Unimplemented 12 "Unimplemented" "UNIMPLEMENTED",
+    Internal 13 "Internal" "INTERNAL",
+    Unavailable 14 "Unavailable" "UNAVAILABLE",
+    DataLoss 15 "DataLoss" "DATA_LOSS",
+    Unauthenticated 16 "Unauthenticated" "UNAUTHENTICATED",
 }
 
 /// The final status of a call. `Code::Ok` with an empty message is success.

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use front::grpc::CallId;
 use front::loops::LoopId;
+use front::loops::Protocols;
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{Event, MOVE_LEADER, Server, raw};
@@ -23,8 +24,7 @@ async fn a_thousand_calls_at_once_on_one_connection() {
     let mut client = Client::open(server.address).await;
     let mut waiting = Vec::new();
     for number in 0..1000u32 {
-        let (response, mut body) = client.start(PUT).await;
-        body.send_data(frame(&number.to_be_bytes()), true).expect("open");
+        let (response, _body) = client.call(PUT, &number.to_be_bytes(), true).await;
         waiting.push((number, tokio::spawn(reply(response))));
     }
     for (number, reply) in waiting {
@@ -49,8 +49,7 @@ async fn accepts_end_of_stream_after_the_response() {
     for round in 0..20u32 {
         let mut calls = Vec::new();
         for _ in 0..100 {
-            let (response, mut body) = client.start(PUT).await;
-            body.send_data(frame(&round.to_be_bytes()), false).expect("open");
+            let (response, body) = client.call(PUT, &round.to_be_bytes(), false).await;
             calls.push((response, body));
         }
         let mut bodies = Vec::new();
@@ -101,9 +100,7 @@ async fn work_runs_inline_only_for_a_single_client() {
     let mut client = Client::open(server.address).await;
     assert!(count_inline_puts(&server, &mut client).await > 0);
     // An idle stream.
-    let (watch, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"one"), false).expect("open");
-    let watch = Inbound::new(within(watch).await.expect("headers"));
+    let (watch, mut body) = client.stream(WATCH, b"one").await;
     assert_eq!(count_inline_puts(&server, &mut client).await, 0, "beside a stream");
     body.send_data(Default::default(), true).expect("open");
     read_to_end(watch).await;
@@ -131,15 +128,13 @@ async fn read_to_end(mut watch: Inbound) {
 async fn a_completion_never_reaches_another_call() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (first, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (first, mut body) = client.call(HOLD, b"", true).await;
     let old = server.held().await;
     body.send_reset(h2::Reason::CANCEL);
     drop(first);
     server.wait_for_metric(CANCELED, 1).await;
     // The next call reuses the slot.
-    let (second, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (second, _body) = client.call(HOLD, b"", true).await;
     let new = server.held().await;
     complete(&server, old, b"too late");
     complete(&server, new, b"right");
@@ -177,8 +172,7 @@ async fn deadlines_end_calls() {
 async fn a_lost_connection_ends_its_calls() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (_response, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (_response, _body) = client.call(HOLD, b"", true).await;
     let id = server.held().await;
     client.connection.abort();
     server.wait_for_metric(CANCELED, 1).await;
@@ -189,13 +183,11 @@ async fn a_lost_connection_ends_its_calls() {
 
 #[tokio::test]
 async fn large_messages_both_ways() {
-    let server =
-        Server::with(|options| options.max_receive_bytes = 20 << 20, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(|options| options.max_receive_bytes = 20 << 20, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     // Larger than both windows, so the server must release capacity while it reads.
     let message = vec![b'q'; 19 << 20];
-    let (response, mut body) = client.start("/etcdserverpb.KV/Range").await;
-    body.send_data(frame(&message), true).expect("open");
+    let (response, _body) = client.call("/etcdserverpb.KV/Range", &message, true).await;
     let reply = reply(response).await.expect("a response");
     assert_eq!(reply.messages.len(), 1);
     assert!(reply.messages[0] == message, "the message has changed");
@@ -239,16 +231,14 @@ async fn backpressure_stops_dispatch_for_a_client_that_does_not_read() {
     use std::sync::atomic::Ordering;
 
     let buffer = 256 << 10;
-    let server =
-        Server::with(|options| options.connection_buffer = buffer, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(|options| options.connection_buffer = buffer, Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(65_535).initial_connection_window_size(8 << 20);
     let mut client = Client::with(server.address, &builder).await;
     let size = 128u32 << 10;
     let mut responses = Vec::new();
     for _ in 0..40 {
-        let (response, mut body) = client.start("/etcdserverpb.KV/Compact").await;
-        body.send_data(frame(&size.to_be_bytes()), true).expect("open");
+        let (response, _body) = client.call("/etcdserverpb.KV/Compact", &size.to_be_bytes(), true).await;
         responses.push(response);
     }
     // The first responses have filled their flow-control windows.
@@ -290,7 +280,7 @@ async fn a_method_may_be_served_on_one_listener_only() {
         (MOVE_LEADER, (2, "MoveLeader")),
         (MOVE_LEADER + 1, (12, "unknown method MoveLeader for service etcdserverpb.Maintenance")),
     ] {
-        let server = Server::with(|_| {}, front::loops::Protocols::EVERYTHING.tagged(listener));
+        let server = Server::with(|_| {}, Protocols::EVERYTHING.tagged(listener));
         let reply = Client::open(server.address).await.unary(path, b"").await;
         assert_eq!((reply.code, reply.text.as_str()), expected);
     }

@@ -65,10 +65,27 @@ impl Client {
         self.send.send_request(request, false).expect("a stream")
     }
 
+    /// Opens a call and sends one message. `end` ends the client's side with it.
+    pub(crate) async fn call(
+        &mut self,
+        path: &str,
+        message: &[u8],
+        end: bool,
+    ) -> (ResponseFuture, SendStream<Bytes>) {
+        let (response, mut body) = self.start(path).await;
+        body.send_data(frame(message), end).expect("open");
+        (response, body)
+    }
+
+    /// Opens a stream with one message and waits for the response headers.
+    pub(crate) async fn stream(&mut self, path: &str, message: &[u8]) -> (Inbound, SendStream<Bytes>) {
+        let (response, body) = self.call(path, message, false).await;
+        (Inbound::new(within(response).await.expect("headers")), body)
+    }
+
     /// Makes a unary call.
     pub(crate) async fn unary(&mut self, path: &str, message: &[u8]) -> Reply {
-        let (response, mut body) = self.start(path).await;
-        body.send_data(frame(message), true).expect("open");
+        let (response, _body) = self.call(path, message, true).await;
         reply(response).await.expect("a response")
     }
 }

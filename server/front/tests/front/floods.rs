@@ -85,9 +85,7 @@ async fn keeps_a_client_that_acknowledges_pings() {
         Protocols::GRPC,
     );
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start("/etcdserverpb.Watch/Watch").await;
-    body.send_data(frame(b"x"), false).expect("open");
-    let mut inbound = Inbound::new(within(response).await.expect("headers"));
+    let (mut inbound, mut body) = client.stream("/etcdserverpb.Watch/Watch", b"x").await;
     // Ten consecutive stream timers take longer than several ping intervals.
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
     for _ in 0..10 {
@@ -118,8 +116,7 @@ async fn a_thousand_keep_alive_streams_with_tiny_messages() {
     let mut client = Client::open(server.address).await;
     let mut open = Vec::new();
     for _ in 0..1000 {
-        let (response, mut body) = client.start("/etcdserverpb.Watch/Watch").await;
-        body.send_data(frame(b"0"), false).expect("open");
+        let (response, body) = client.call("/etcdserverpb.Watch/Watch", b"0", false).await;
         open.push((response, body));
     }
     let mut streams = Vec::new();
@@ -191,8 +188,7 @@ async fn enforces_max_concurrent_streams() {
     assert_eq!(client.unary("/etcdserverpb.KV/Range", b"x").await.messages, ["x"]);
     let mut held = Vec::new();
     for _ in 0..3 {
-        let (response, mut body) = client.start("/etcdserverpb.Cluster/MemberList").await;
-        body.send_data(frame(b""), true).expect("open");
+        let (response, _body) = client.call("/etcdserverpb.Cluster/MemberList", b"", true).await;
         held.push((server.held().await, response));
     }
     let fourth = tokio::spawn({

@@ -1,6 +1,7 @@
 //! Unusual frames and headers. The expected responses are those of grpc-go's server.
 
 use bytes::Bytes;
+use front::loops::Protocols;
 
 use crate::client::{Client, Reply, frame, reply, request};
 use crate::echo::Server;
@@ -9,7 +10,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const MAX: usize = 1000;
 
 fn server() -> Server {
-    Server::with(|options| options.max_receive_bytes = MAX, front::loops::Protocols::EVERYTHING)
+    Server::with(|options| options.max_receive_bytes = MAX, Protocols::EVERYTHING)
 }
 
 /// How the client's side ends.

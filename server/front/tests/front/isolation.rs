@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use front::loops::Protocols;
 
 use crate::client::{Client, Inbound, frame, reply, request, within};
 use crate::echo::{FLOOD_MESSAGE, Server};
@@ -13,8 +14,7 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// The client keeps sending on rejected calls, far more frames than h2 tolerates on forgotten streams.
 #[tokio::test]
 async fn a_rejection_affects_only_its_call() {
-    let server =
-        Server::with(|options| options.max_receive_bytes = 1000, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(|options| options.max_receive_bytes = 1000, Protocols::EVERYTHING);
     let mut client = Client::open(server.address).await;
     let chunk = Bytes::from(vec![0; 2000]);
     let cases = [
@@ -60,7 +60,7 @@ async fn keeps_a_client_that_sends_without_reading() {
         (options.head_timeout, options.keepalive_timeout) =
             (Duration::from_secs(60), Duration::from_secs(60));
     };
-    let server = Server::with(adjust, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(adjust, Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(65_535).initial_connection_window_size(16 << 20);
     builder.max_send_buffer_size(1 << 20);
@@ -89,11 +89,10 @@ async fn limits_unsent_bytes_across_connections() {
     let adjust = |options: &mut front::loops::Options| {
         (options.unsent_bytes, options.head_timeout) = (BOUND as usize, Duration::from_secs(5));
     };
-    let server = Server::with(adjust, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(adjust, Protocols::EVERYTHING);
     let mut other = Client::open(server.address).await;
     let mut slow_reader = Client::with(server.address, &h2::client::Builder::new()).await;
-    let (unread, mut body) = slow_reader.start(COMPACT).await;
-    body.send_data(frame(&(2 * BOUND as u32).to_be_bytes()), true).expect("open");
+    let (unread, _body) = slow_reader.call(COMPACT, &(2 * BOUND as u32).to_be_bytes(), true).await;
     let end = Instant::now() + test_support::TIMEOUT;
     while server.metric("graven_unsent_bytes") < BOUND {
         assert!(Instant::now() < end, "the unsent bytes are not counted");
@@ -105,9 +104,7 @@ async fn limits_unsent_bytes_across_connections() {
     assert_eq!((rejected.code, &*rejected.text), (8, text));
     assert_eq!(other.unary(RANGE, b"small").await.messages, ["small"]);
     // The stream sends one message at a time.
-    let (response, mut body) = other.start(WATCH).await;
-    body.send_data(frame(b"#100"), false).expect("open");
-    let mut inbound = Inbound::new(within(response).await.expect("headers"));
+    let (mut inbound, _body) = other.stream(WATCH, b"#100").await;
     for _ in 0..100 {
         assert_eq!(inbound.next().await.expect("open").expect("a message").len(), FLOOD_MESSAGE);
     }

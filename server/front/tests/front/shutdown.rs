@@ -6,7 +6,7 @@ use test_support::http::Connection;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use crate::client::{Client, Inbound, frame, reply, within};
+use crate::client::{Client, reply, within};
 use crate::echo::{Server, raw};
 
 const HOLD: &str = "/etcdserverpb.Cluster/MemberList";
@@ -21,8 +21,7 @@ async fn calls_in_flight_may_finish() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
     let mut idle = TcpStream::connect(server.address).await.expect("a connection");
-    let (response, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (response, _body) = client.call(HOLD, b"", true).await;
     let id = server.held().await;
     let stopped = stop(&mut server, Duration::from_secs(600));
     // Wait until the client has received GOAWAY.
@@ -42,20 +41,15 @@ async fn calls_in_flight_may_finish() {
 async fn ends_long_lived_streams_at_once_and_waits_for_other_calls() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (response, _body) = client.call(HOLD, b"", true).await;
     let id = server.held().await;
     let mut long_lived = Vec::new();
     for path in ["/etcdserverpb.Watch/Watch", "/grpc.health.v1.Health/Watch"] {
-        let (stream, mut body) = client.start(path).await;
-        body.send_data(frame(b"x"), false).expect("open");
-        let mut inbound = Inbound::new(within(stream).await.expect("headers"));
+        let (mut inbound, body) = client.stream(path, b"x").await;
         assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
         long_lived.push((inbound, body));
     }
-    let (stream, mut reading) = client.start("/etcdserverpb.KV/RangeStream").await;
-    reading.send_data(frame(b"part"), false).expect("open");
-    let mut range = Inbound::new(within(stream).await.expect("headers"));
+    let (mut range, mut reading) = client.stream("/etcdserverpb.KV/RangeStream", b"part").await;
     assert_eq!(range.next().await.expect("open").expect("a message"), "part");
     let stopped = stop(&mut server, Duration::from_secs(600));
     for (inbound, _body) in long_lived {
@@ -74,12 +68,9 @@ async fn ends_long_lived_streams_at_once_and_waits_for_other_calls() {
 async fn calls_fail_with_server_stopped_without_a_grace_period() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(HOLD).await;
-    body.send_data(frame(b""), true).expect("open");
+    let (response, _body) = client.call(HOLD, b"", true).await;
     server.held().await;
-    let (stream, mut watch) = client.start("/etcdserverpb.Watch/Watch").await;
-    watch.send_data(frame(b"x"), false).expect("open");
-    let mut inbound = Inbound::new(within(stream).await.expect("headers"));
+    let (mut inbound, _watch) = client.stream("/etcdserverpb.Watch/Watch", b"x").await;
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "x");
     let stopped = stop(&mut server, Duration::ZERO);
     let reply = reply(response).await.expect("a response");

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use front::grpc::{Code, Status};
+use front::loops::Protocols;
 
 use crate::client::{Client, Inbound, frame, reply, within};
 use crate::echo::{Event, FLOOD_MESSAGE, Server, raw};
@@ -22,9 +23,7 @@ async fn next_drop(server: &mut Server) {
 async fn messages_go_both_ways_until_the_client_is_done() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"one"), false).expect("open");
-    let mut inbound = Inbound::new(within(response).await.expect("headers"));
+    let (mut inbound, mut body) = client.stream(WATCH, b"one").await;
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "one");
     // Two messages in one DATA frame, the second one incomplete.
     let both = [frame(b"two"), frame(b"three")].concat();
@@ -45,8 +44,7 @@ async fn messages_go_both_ways_until_the_client_is_done() {
 async fn a_stream_receives_the_completions_for_its_id() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"hold"), false).expect("open");
+    let (response, _body) = client.call(WATCH, b"hold", false).await;
     let Event::Opened(_) = server.event().await else { panic!("not opened") };
     let id = server.held().await;
     server.completions.complete(id, Ok(raw(b"now", &mut BytesMut::new())));
@@ -60,9 +58,7 @@ async fn a_stream_receives_the_completions_for_its_id() {
 async fn timers_and_wakers() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"timer"), false).expect("open");
-    let mut inbound = Inbound::new(within(response).await.expect("headers"));
+    let (mut inbound, mut body) = client.stream(WATCH, b"timer").await;
     assert_eq!(inbound.next().await.expect("open").expect("a message"), "woken");
     let Event::Opened(waker) = server.event().await else { panic!("not opened") };
     for _ in 0..3 {
@@ -76,8 +72,7 @@ async fn timers_and_wakers() {
     next_drop(&mut server).await;
     // Waking an ended stream does nothing, even if another stream reuses its slot.
     waker.wake();
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"next"), true).expect("open");
+    let (response, _body) = client.call(WATCH, b"next", true).await;
     waker.wake();
     assert_eq!(reply(response).await.expect("a response").messages, ["next", "bye"]);
 }
@@ -86,16 +81,14 @@ async fn timers_and_wakers() {
 async fn a_reset_or_a_lost_connection_drops_the_stream() {
     let mut server = Server::start();
     let mut client = Client::open(server.address).await;
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"x"), false).expect("open");
+    let (response, mut body) = client.call(WATCH, b"x", false).await;
     let _open = within(response).await.expect("headers");
     body.send_reset(h2::Reason::CANCEL);
     next_drop(&mut server).await;
     let canceled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Watch\",grpc_service=\"etcdserverpb.Watch\",grpc_type=\"bidi_stream\"}";
     server.wait_for_metric(canceled, 1).await;
 
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(b"x"), false).expect("open");
+    let (response, _body) = client.call(WATCH, b"x", false).await;
     let _open = within(response).await.expect("headers");
     client.connection.abort();
     next_drop(&mut server).await;
@@ -116,15 +109,13 @@ async fn a_server_stream_rejects_a_second_request() {
 #[tokio::test]
 async fn a_slow_reader_blocks_only_its_own_stream() {
     let bound = 64 << 10;
-    let server = Server::with(|options| options.stream_buffer = bound, front::loops::Protocols::EVERYTHING);
+    let server = Server::with(|options| options.stream_buffer = bound, Protocols::EVERYTHING);
     let mut builder = h2::client::Builder::new();
     let window = 65_535;
     builder.initial_window_size(window).initial_connection_window_size(8 << 20);
     let mut client = Client::with(server.address, &builder).await;
     let messages = 200;
-    let (response, mut body) = client.start(WATCH).await;
-    body.send_data(frame(format!("#{messages}").as_bytes()), false).expect("open");
-    let mut inbound = Inbound::new(within(response).await.expect("headers"));
+    let (mut inbound, mut body) = client.stream(WATCH, format!("#{messages}").as_bytes()).await;
     inbound.release = false;
     while inbound.buffer.len() < window as usize {
         let chunk = within(inbound.body.data()).await.expect("open").expect("data");
