@@ -1,4 +1,4 @@
-//! What a driver is started with.
+//! The driver's configuration.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,67 +10,66 @@ use bytes::Bytes;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::error::Error;
 
-/// Called once when storage has failed, on the driver's thread, as the last thing that thread does.
+/// Called once after a storage failure, as the last action of the driver thread.
 pub type FailStop = Arc<dyn Fn(&Error) + Send + Sync>;
 
-/// Whose log this is. Stored in the log when it is created, compared whenever it is opened.
+/// The owner of a log. Stored when the log is created, and checked whenever it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// Cluster ID.
     pub cluster_id: u64,
-    /// This member; never 0.
+    /// Member ID; never 0.
     pub member_id: u64,
 }
 
-/// A member a new cluster starts with.
+/// A member of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// Member id; never 0.
+    /// Member ID; never 0.
     pub id: u64,
-    /// Handed to `StateMachine::apply_membership` as it is (etcd: the member's attributes).
+    /// Passed unchanged to `Apply::apply_conf_change` (etcd: the member's attributes).
     pub context: Bytes,
 }
 
-/// How a log that does not exist yet comes about.
+/// How to create the log if none exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// A new cluster of these members: one membership entry each at term 1, committed. Every member must be
-    /// given the same list in the same order.
+    /// A new cluster: one committed membership entry per member, at term 1. Every member must get the same list in the
+    /// same order.
     New(Vec<InitialMember>),
-    /// The same, made of what another log has agreed on: proposals that its state machine had not applied follow,
-    /// committed.
+    /// Like `New`, followed by proposals that another log had committed but its state machine had not applied.
     Restored {
-        /// As for a new cluster.
+        /// As in `New`.
         members: Vec<InitialMember>,
-        /// In their order.
+        /// The proposals, in log order.
         requests: Vec<Bytes>,
     },
     /// An empty log that a leader will fill.
     Join,
-    /// In place of a log that was damaged, or that belonged to a damaged state. It begins where the state ends, which may be
-    /// empty. The member does not vote until it has all that it may have acknowledged, so the others must be a quorum
-    /// without it. See [`Status::is_recovering`](crate::Status::is_recovering).
+    /// Replaces a corrupt log, or the log of a corrupt state. The new log starts where the state, which may be empty,
+    /// ends. The member does not vote until it has everything it may have acknowledged, so the others must form a
+    /// quorum without it. See [`Status::is_recovering`](crate::Status::is_recovering).
     Recover,
 }
 
-/// Bounds on what is kept and taken. Every one of them is checked before memory is used.
+/// Memory limits. Each is checked before the memory is allocated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Largest proposal in bytes.
+    /// Maximum size of a proposal.
     pub proposal_bytes: usize,
-    /// Bytes of the proposals that one turn takes; a larger one has a turn of its own.
+    /// Maximum bytes of proposals in one iteration. A larger proposal gets its own iteration.
     pub batch_bytes: usize,
-    /// Proposals not answered yet.
+    /// Maximum number of pending proposals.
     pub pending: usize,
-    /// Their bytes.
+    /// Maximum bytes of pending proposals.
     pub pending_bytes: usize,
-    /// Entries kept in memory behind the applied index, for members that lag.
+    /// Applied entries kept in memory for slow followers.
     pub catch_up_entries: u64,
-    /// Bytes of such entries; the older ones go first.
+    /// Maximum bytes of those entries. The oldest are released first.
     pub catch_up_bytes: u64,
-    /// Bytes of entries that a leader keeps all the same for a follower that is catching up or gets a snapshot.
+    /// Maximum bytes that a leader keeps beyond that, for a follower that is catching up or receiving a snapshot.
     pub lag_bytes: u64,
-    /// Committed entries applied in one turn, in bytes.
+    /// Bytes of committed entries applied in one iteration.
     pub committed_bytes_per_turn: u64,
 }
 
@@ -89,39 +88,39 @@ impl Default for Limits {
     }
 }
 
-/// Bytes around an entry in the log, more than there are.
+/// Upper bound on the log's framing around an entry.
 const MAX_FRAMING_BYTES: usize = 4096;
 
-/// Everything `start` needs to know.
+/// The configuration for [`start`](crate::start).
 #[derive(Clone)]
 pub struct Config {
-    /// Whose log this is.
+    /// The member that owns the log.
     pub identity: Identity,
-    /// How to begin if there is no log yet.
+    /// How to create the log if none exists.
     pub bootstrap: Bootstrap,
-    /// Directory of the log. It exists, if only empty.
+    /// The log's directory. Must exist, but may be empty.
     pub wal_dir: PathBuf,
-    /// How the log behaves.
+    /// Options of the write-ahead log.
     pub wal: wal::Options,
-    /// Length of a tick: the heartbeat interval.
+    /// The heartbeat interval.
     pub tick: Duration,
-    /// Ticks without a leader until a member campaigns.
+    /// The election timeout, in ticks.
     pub election_ticks: usize,
-    /// The first wait for a leader is shortened by all but two of these ticks.
+    /// Shortens the first election timeout by all but two ticks (etcd: `--initial-election-tick-advance`).
     pub advance_election: bool,
-    /// Commits the whole log and removes all other members. The bytes are the context of the change that makes this one a
-    /// voter, should it be none.
+    /// Commits the whole log and removes all other members. The bytes are the context of the change that promotes this
+    /// member if it is not a voter.
     pub force_new_cluster: Option<Bytes>,
-    /// See [`Limits`].
+    /// Memory limits.
     pub limits: Limits,
-    /// Different at every start of every member: election jitter and read contexts come from it.
+    /// Seeds election timeouts and ReadIndex contexts. Must differ for every start of every member.
     pub seed: u64,
-    /// What to do when storage has failed. In a server: log and end the process.
+    /// Handles a storage failure. A server logs it and exits.
     pub fail_stop: FailStop,
 }
 
 impl Config {
-    /// etcd's defaults: 100 ms heartbeats, elections after 10 of them.
+    /// etcd's defaults: 100 ms heartbeats and an election timeout of 10 ticks.
     pub fn new(
         identity: Identity,
         bootstrap: Bootstrap,
@@ -144,16 +143,18 @@ impl Config {
         }
     }
 
-    /// Refuses what makes no sense; asked before the log is touched.
+    /// Rejects invalid values. Runs before the log is opened.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.election_ticks < 2 || self.tick.is_zero() {
             return Err(Error::Config(
-                "an election takes at least two ticks, and a tick some time".to_owned(),
+                "the election timeout must be at least two ticks, and a tick must not be zero".to_owned(),
             ));
         }
         let limits = &self.limits;
         if limits.pending == 0 || limits.batch_bytes == 0 {
-            return Err(Error::Config("no proposal could ever be taken".to_owned()));
+            return Err(Error::Config(
+                "the limits on pending proposals and batch size must not be zero".to_owned(),
+            ));
         }
         let max_entry_bytes =
             limits.proposal_bytes.max(limits.batch_bytes) + ENTRY_OVERHEAD + MAX_FRAMING_BYTES;
@@ -164,12 +165,12 @@ impl Config {
         Ok(())
     }
 
-    /// Ticks in so much time, rounded up.
+    /// Converts a duration to ticks, rounding up.
     pub(crate) fn ticks_in(&self, time: Duration) -> u64 {
         time.as_millis().div_ceil(self.tick.as_millis().max(1)) as u64
     }
 
-    /// Most bytes of entries in one append: half a segment.
+    /// Maximum bytes of entries in one append: half a segment.
     pub(crate) fn append_bytes(&self) -> usize {
         usize::try_from(self.wal.segment_bytes / 2).unwrap_or(usize::MAX)
     }

@@ -1,14 +1,14 @@
-//! Whether a log and a state belong together. Asked at every start, and by tools about a member that is stopped.
+//! Consistency checks between a log and a state. They run at every start, and in tools that inspect a stopped member.
 
 use crate::entry::{EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::{self, BatchV1};
 use crate::membership::MembershipChange;
 
-/// What a log covers, and how much of it it calls committed.
+/// The index range of a log, and its commit index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRange {
-    /// The place before the first entry.
+    /// The position before the first entry.
     pub before: Position,
     /// Index of the last entry.
     pub last: u64,
@@ -17,8 +17,8 @@ pub struct LogRange {
 }
 
 impl LogRange {
-    /// Refuses a log that ends before the state, begins after it, or has another entry where the state says it was.
-    /// `term_at` is asked for indexes of this range only.
+    /// Rejects a log that ends before the state, starts after it, or has another term at the applied index. Calls
+    /// `term_at` only for indexes in this range.
     pub fn check_state(&self, applied: Position, term_at: impl FnOnce(u64) -> u64) -> Result<(), Error> {
         let LogRange { before, last, commit } = *self;
         if applied.index > last {
@@ -38,8 +38,7 @@ impl LogRange {
     }
 }
 
-/// Whether an entry of the log can be taken apart as far as this crate knows it: what a proposal says is for the state
-/// machine.
+/// Checks that a log entry can be decoded. The content of a proposal is left to the state machine.
 pub fn check_entry(entry: wal::Entry) -> Result<(), Error> {
     let entry = from_wal(entry)?;
     match entry.kind {
@@ -58,19 +57,19 @@ mod tests {
     const RANGE: LogRange = LogRange { before: Position { index: 10, term: 1 }, last: 20, commit: 18 };
 
     #[test]
-    fn every_disagreement_has_its_name() {
+    fn each_inconsistency_has_its_own_error() {
         let at = |index, term| RANGE.check_state(Position { index, term }, |_| 2);
         assert!(at(10, 2).is_ok() && at(20, 2).is_ok());
         assert!(matches!(at(21, 2), Err(Error::LogBehindState { applied: 21, last: 20 })));
         assert!(matches!(at(9, 2), Err(Error::StateBehindLog { applied: 9, first: 11 })));
         assert!(matches!(at(15, 3), Err(Error::TermMismatch { index: 15, state_term: 3, log_term: 2 })));
-        let promised = LogRange { commit: 21, ..RANGE };
-        let found = promised.check_state(Position { index: 15, term: 2 }, |_| 2);
+        let overcommitted = LogRange { commit: 21, ..RANGE };
+        let found = overcommitted.check_state(Position { index: 15, term: 2 }, |_| 2);
         assert!(matches!(found, Err(Error::LogBehindCommit { commit: 21, last: 20 })));
     }
 
     #[test]
-    fn entries_that_nobody_can_apply_are_found() {
+    fn rejects_undecodable_entries() {
         let entry =
             |kind, data: &'static [u8]| wal::Entry { index: 1, term: 1, kind, data: Bytes::from(data) };
         assert!(check_entry(entry(EntryKind::Proposal as u8, b"")).is_ok());

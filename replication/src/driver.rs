@@ -1,7 +1,7 @@
-//! The thread that drives one member: it owns the node, the log and the state machine.
+//! The driver thread, which runs the raft core of one member.
 //!
-//! It takes everything that has queued up, makes it durable in one write, applies and answers it, and looks again.
-//! While the disk is busy the next batch gathers by itself; there is no timer for it.
+//! Each iteration takes everything queued, makes it durable in one write, applies it and responds. The next batch
+//! accumulates while the disk is busy; there is no batching timer.
 
 use std::fmt;
 use std::sync::{Arc, mpsc};
@@ -21,8 +21,7 @@ use crate::status::Status;
 use crate::stepper::Stepper;
 use crate::transport::Transport;
 
-/// A running member. Dropped without `stop`, it ends as if the process had been killed: nothing is answered or written
-/// any more.
+/// A running member. Dropping it without `stop` acts like a kill: nothing more is written, and no response is sent.
 pub struct Driver<S: ReplicatedState> {
     proposer: Proposer<S::Ticket>,
     reads: Reads,
@@ -32,9 +31,10 @@ pub struct Driver<S: ReplicatedState> {
     thread: Option<JoinHandle<(S, Result<(), Error>)>>,
 }
 
-/// Opens or makes the log, applies what it calls committed up to the next change of the membership, checks it against
-/// the state, and starts the driver, which applies the rest. What can be wrong with the configuration is found first,
-/// and what can be wrong with the log before this returns. A sole voter leads as soon as the rest is applied.
+/// Opens or creates the log, replays committed entries up to the next membership change, and starts the driver, which
+/// applies the rest. The only voter becomes leader as soon as the rest is applied.
+///
+/// The configuration is validated first. Any problem with the log is reported before this returns.
 pub fn start<S: ReplicatedState>(
     config: Config,
     io: Arc<dyn wal::Io>,
@@ -47,7 +47,7 @@ pub fn start<S: ReplicatedState>(
     start_with(config, log, state, transport)
 }
 
-/// As `start`, with a log that was opened before. The log knows best whose it is.
+/// Like [`start`], with a log that is already open. The log's identity overrides `config.identity`.
 pub fn start_with<S: ReplicatedState>(
     config: Config,
     log: Log,
@@ -69,36 +69,36 @@ pub fn start_with<S: ReplicatedState>(
     let thread = thread::Builder::new()
         .name("replication".to_owned())
         .spawn(move || driver_loop.run())
-        .map_err(|error| Error::Config(format!("no thread for the driver: {error}")))?;
+        .map_err(|error| Error::Config(format!("cannot start the driver thread: {error}")))?;
     Ok(Driver { proposer, reads, peers, status, queue, thread: Some(thread) })
 }
 
 impl<S: ReplicatedState> Driver<S> {
-    /// Hands in proposals.
+    /// The handle for submitting proposals.
     pub fn proposer(&self) -> &Proposer<S::Ticket> {
         &self.proposer
     }
 
-    /// Gates linearizable reads.
+    /// The handle for linearizable reads.
     pub fn reads(&self) -> &Reads {
         &self.reads
     }
 
-    /// Hands in what peers sent.
+    /// The handle for delivering messages from peers.
     pub fn peers(&self) -> &PeerInbox<S::Received> {
         &self.peers
     }
 
-    /// Tells how it stands.
+    /// The current status and counters.
     pub fn status(&self) -> &Status {
         &self.status
     }
 
-    /// Answers everything that was queued (applied, or refused as stopped), closes the log, ends the thread and hands
-    /// the state machine back. An error means that storage had failed.
+    /// Applies or rejects everything queued, closes the log, joins the thread and returns the state machine. An error
+    /// means that storage had failed.
     pub fn stop(mut self) -> Result<S, Error> {
         self.queue.stop(Stop::Graceful);
-        let thread = self.thread.take().expect("only stop and drop take it");
+        let thread = self.thread.take().expect("only `stop` and `drop` take the thread");
         let (state, result) = thread.join().map_err(|_| Error::DriverEnded)?;
         result.map(|()| state)
     }
@@ -108,7 +108,7 @@ impl<S: ReplicatedState> Drop for Driver<S> {
     fn drop(&mut self) {
         if let Some(thread) = self.thread.take() {
             self.queue.stop(Stop::Immediate);
-            // It has panicked, or it has nothing to say.
+            // Drop cannot report a panic or an error.
             let _ = thread.join();
         }
     }
@@ -128,7 +128,7 @@ struct DriverLoop<S: ReplicatedState> {
     fail_stop: FailStop,
 }
 
-/// Callers that come later, or that the driver leaves behind when it panics, are told.
+/// Closes the queue and drops its contents when the driver exits, even by a panic.
 struct CloseOnDrop<T>(Arc<Queue<T>>);
 
 impl<T> Drop for CloseOnDrop<T> {
@@ -143,7 +143,8 @@ impl<S: ReplicatedState> DriverLoop<S> {
         let _close = CloseOnDrop(Arc::clone(&self.queue));
         self.queue.attach();
         let result = self.run_until_stopped();
-        let mut worker = self.queue.lock_worker().worker.core.take().expect("nobody else takes it");
+        let mut worker =
+            self.queue.lock_worker().worker.core.take().expect("only the driver removes the core");
         if let Err(error) = &result {
             self.queue.close(RejectReason::Stopped);
             self.queue.clear();
@@ -165,7 +166,7 @@ impl<S: ReplicatedState> DriverLoop<S> {
             self.queue.take(&mut slot);
             let ticked = clock.poll(Instant::now(), &self.status);
             let WorkerSlot { worker: DriverState { core, failed }, taken } = &mut *slot;
-            let worker = core.as_mut().expect("it sits until the end");
+            let worker = core.as_mut().expect("the core is present until the driver exits");
             match taken.stop.take() {
                 Some(Stop::Immediate) => return Ok(()),
                 _ if failed.is_some() => return failed.take().map_or(Ok(()), Err),
@@ -175,25 +176,30 @@ impl<S: ReplicatedState> DriverLoop<S> {
         }
     }
 
-    /// What has come in until now still gets its turn; what comes later is refused.
+    /// Processes the inputs already queued, and rejects later ones.
     fn stop(&self, slot: &mut DriverSlot<S::Ticket>) -> Result<(), Error> {
         self.queue.close(RejectReason::Stopped);
         loop {
-            let worker = slot.worker.core.as_mut().expect("it sits until the end");
+            let worker = slot.worker.core.as_mut().expect("the core is present until the driver exits");
             let next = worker.step(&mut slot.taken, false)?;
             if next == Next::Wait || worker.is_idle() {
                 self.queue.take(slot);
                 slot.taken.stop = None;
                 if slot.taken.is_empty() {
-                    return slot.worker.core.as_mut().expect("as before").finish();
+                    return slot
+                        .worker
+                        .core
+                        .as_mut()
+                        .expect("the core is present until the driver exits")
+                        .finish();
                 }
             }
         }
     }
 }
 
-/// When the next tick is due. Ticks that were missed are not made up for: the node would see an election timeout pass
-/// in which it had no chance to hear anybody.
+/// Schedules ticks. Missed ticks are skipped: otherwise the node would see an election timeout during which it could
+/// not receive anything.
 struct Ticker {
     interval: Duration,
     due: Instant,
@@ -205,11 +211,11 @@ impl Ticker {
     }
 
     fn until_next(&self, now: Instant) -> Duration {
-        // Zero would mean not to look at the clock again.
+        // With a zero timeout the driver would not park.
         self.due.saturating_duration_since(now).max(Duration::from_micros(1))
     }
 
-    /// Whether a tick is due; at most one at a time.
+    /// Whether a tick is due. Returns at most one tick per call.
     fn poll(&mut self, now: Instant, status: &Status) -> bool {
         let Some(late) = now.checked_duration_since(self.due) else { return false };
         if late > self.interval {
@@ -227,11 +233,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_ticks_are_counted_and_not_made_up_for() {
+    fn late_ticks_are_counted_and_skipped() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let status = Status::default();
-        let follower = |id| crate::PeerProgress {
+        let follower = |id| crate::status::PeerProgress {
             id,
             matched: 0,
             is_learner: false,

@@ -4,49 +4,49 @@ use bytes::Bytes;
 
 use crate::error::Error;
 
-/// What the log keeps beside an entry's data.
+/// Bytes that the log stores per entry besides its data.
 pub(crate) const ENTRY_OVERHEAD: usize = 16;
 
-/// A place in the log.
+/// The index and term of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// Index of the entry.
     pub index: u64,
-    /// Term in which a leader made it.
+    /// Term of the leader that created the entry.
     pub term: u64,
 }
 
-/// Kinds of entries in the log; the numbers are those that the write-ahead log has for them.
+/// The kind of a log entry. The numbers are stored in the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Many proposals, as the first format had them. Never sent to a peer: it gets a snapshot.
+    /// A batch of proposals in log format 1. Never sent: the peer gets a snapshot instead.
     FormerProposals = 0,
-    /// A membership change of the first format. Never sent either.
+    /// A membership change in log format 1. Never sent.
     FormerMembership = 1,
-    /// One proposal as it was made, or nothing at all (a new leader's first entry).
+    /// One proposal, or the empty entry of a new leader.
     Proposal = 2,
     /// A membership change: etcd's `raftpb.ConfChange`.
     Membership = 3,
 }
 
 impl EntryKind {
-    /// Whether only this member's own log may have it.
+    /// Whether this kind belongs to log format 1, and so is never sent.
     pub fn is_format_v1(self) -> bool {
         matches!(self, EntryKind::FormerProposals | EntryKind::FormerMembership)
     }
 }
 
-/// An entry on its way between members.
+/// A raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its place in the log.
+    /// The entry's index.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: u64,
-    /// What the data is.
+    /// The kind of data.
     pub kind: EntryKind,
-    /// Opaque to a transport.
+    /// Opaque to the transport.
     pub data: Bytes,
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn from_wal(entry: wal::Entry) -> Result<Entry, Error> {
     let kinds =
         [EntryKind::FormerProposals, EntryKind::FormerMembership, EntryKind::Proposal, EntryKind::Membership];
     let kind = match kinds.into_iter().find(|kind| *kind as u8 == entry.kind) {
-        // Nothing at all is the same in both formats.
+        // An empty entry is the same in both formats.
         Some(EntryKind::FormerProposals) if entry.data.is_empty() => EntryKind::Proposal,
         Some(kind) => kind,
         None => {

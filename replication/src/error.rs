@@ -1,13 +1,13 @@
-//! What can go wrong beyond a refusal.
+//! Fatal errors. For the failure of one request, see `RejectReason`.
 
-/// An error of the log or of what is stored in it. Each of them is final: the member can't go on.
+/// An error in the log or its contents. The member cannot continue after any of them.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The write-ahead log failed, or can't be opened as it is.
+    /// The write-ahead log failed or cannot be opened.
     #[error(transparent)]
     Wal(#[from] wal::Error),
-    /// A bound or an interval in the configuration makes no sense.
+    /// A limit or an interval in the configuration is invalid.
     #[error("bad replication configuration: {0}")]
     Config(String),
     /// The log belongs to another member or cluster.
@@ -25,8 +25,8 @@ pub enum Error {
         /// Cluster expected.
         cluster: u64,
     },
-    /// The log's own description of itself can't be understood.
-    #[error("the log's metadata is not ours: {0}")]
+    /// The log's metadata cannot be decoded.
+    #[error("invalid log metadata: {0}")]
     Metadata(String),
     /// The state is ahead of the log: acknowledged entries are missing.
     #[error("the state has index {applied} applied, but the log ends at {last}: log entries have been lost")]
@@ -36,7 +36,7 @@ pub enum Error {
         /// Last index of the log.
         last: u64,
     },
-    /// The log begins after the state ends: the entries between them are missing.
+    /// The log starts after the state ends: the entries between them are missing.
     #[error(
         "the state has index {applied} applied, but the log starts at {first}: entries between are missing"
     )]
@@ -46,7 +46,7 @@ pub enum Error {
         /// First index of the log.
         first: u64,
     },
-    /// The log ends before entries that it calls committed itself.
+    /// The log ends before its own commit index.
     #[error("the log has index {commit} committed, but ends at {last}: log entries have been lost")]
     LogBehindCommit {
         /// Commit index in the log.
@@ -54,8 +54,8 @@ pub enum Error {
         /// Last index of the log.
         last: u64,
     },
-    /// State and log disagree about the same entry.
-    #[error("the state was made from entry {index} of term {state_term}, the log has it at term {log_term}")]
+    /// The state and the log have different terms for the same entry.
+    #[error("applied entry {index} has term {state_term} in the state, but term {log_term} in the log")]
     TermMismatch {
         /// Index of the entry.
         index: u64,
@@ -64,15 +64,15 @@ pub enum Error {
         /// Term according to the log.
         log_term: u64,
     },
-    /// An entry, a stored membership or a message is not in the format expected.
+    /// An entry, a stored membership or a message cannot be decoded.
     #[error("malformed {what}: {why}")]
     Malformed {
-        /// Which kind of thing.
+        /// The kind of data.
         what: &'static str,
-        /// What is wrong with it.
+        /// The problem.
         why: String,
     },
-    /// The leader remembers this member with a log, and it has a new one.
+    /// The member has a new log, but the leader has seen acknowledgments from its old one.
     #[error(
         "member {member:x} has already been bootstrapped and has lost its data since: remove it from the cluster, \
          empty its data directory, and add it as a new member"
@@ -81,21 +81,21 @@ pub enum Error {
         /// This member.
         member: u64,
     },
-    /// A new cluster is to be forced on a member that was removed, or has never received a state.
+    /// `--force-new-cluster` was used on a member that was removed or never received a state.
     #[error(
-        "member {member:x} is no member according to its own data (removed, never caught up, or under repair): force a new cluster on another member"
+        "member {member:x} is not a member according to its own data (removed, never caught up, or under repair): force a new cluster on another member"
     )]
     NotMember {
         /// This member.
         member: u64,
     },
-    /// The state machine did not take a state that the leader sent.
+    /// The state machine failed to install the leader's snapshot.
     #[error("the leader's snapshot at index {index} could not be installed")]
     NotInstalled {
-        /// Its index.
+        /// Index of the snapshot.
         index: u64,
     },
-    /// The driver's thread ended without a result.
+    /// The driver thread exited without a result.
     #[error("the replication driver ended unexpectedly")]
     DriverEnded,
 }

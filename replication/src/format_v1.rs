@@ -1,4 +1,4 @@
-//! Entries as the first format of the log had them: they are read and applied, never written and never sent.
+//! Entries of log format 1. They are decoded and applied, but never written or sent.
 //!
 //! ```text
 //! proposals:   version u8 = 1 | 24 bytes | count u32 | count x (length u32 | bytes)
@@ -6,7 +6,8 @@
 //!              version u8 = 1 | 24 bytes | kind u8 | member id u64 | bytes
 //! ```
 //!
-//! All numbers are little-endian. The 24 bytes named the entry to the callers of a process that is gone.
+//! Numbers are little-endian. The 24 bytes matched the entry to callers in the process that wrote it, and are now
+//! ignored.
 
 use bytes::{Buf, Bytes};
 
@@ -29,14 +30,13 @@ fn skip_header(data: &mut Bytes, what: &'static str) -> Result<(), Error> {
     }
     let version = data.get_u8();
     if version != VERSION {
-        return Err(malformed(what, format!("version {version}, it had only {VERSION}")));
+        return Err(malformed(what, format!("version {version}, expected {VERSION}")));
     }
     data.advance(ENTRY_ID_BYTES);
     Ok(())
 }
 
-/// A decoded batch: iterates over its proposals, which share the entry's memory. Whether every length fits has been
-/// checked before the first is handed out.
+/// An iterator over the proposals of one entry, sharing its memory. `decode` validates all lengths first.
 #[derive(Debug)]
 pub(crate) struct BatchV1 {
     rest: Bytes,
@@ -52,7 +52,7 @@ impl BatchV1 {
             let length = rest.try_get_u32_le().map(|length| length as usize);
             match length {
                 Ok(length) if length <= rest.len() => rest.advance(length),
-                _ => return Err(malformed(BATCH, format!("proposal {number} of {count} is cut off"))),
+                _ => return Err(malformed(BATCH, format!("proposal {number} of {count} is truncated"))),
             }
         }
         if !rest.is_empty() {
@@ -78,7 +78,7 @@ impl Iterator for BatchV1 {
 
 impl ExactSizeIterator for BatchV1 {}
 
-/// The change that a membership entry holds. What stands beside its context was for raft and says the same.
+/// Decodes a membership entry. The fields outside the context repeat the same information for raft.
 pub(crate) fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
     let mut context = ConfChange::read(data)?.context.unwrap_or_default();
     skip_header(&mut context, CHANGE)?;
@@ -99,7 +99,7 @@ pub(crate) fn decode_change(data: &[u8]) -> Result<MembershipChange, Error> {
     Ok(MembershipChange { id: 0, kind, member_id, context })
 }
 
-/// What wrote such entries, for tests.
+/// The encoder of format 1, for tests.
 #[cfg(test)]
 pub(crate) mod writer {
     use bytes::{BufMut, BytesMut};
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proposals_come_back() {
+    fn proposals_round_trip() {
         let proposals: [&[u8]; 3] = [b"one", b"", b"three"];
         let batch = BatchV1::decode(writer::batch(proposals)).unwrap();
         assert_eq!(batch.len(), 3);
@@ -158,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_or_surplus_is_refused() {
+    fn rejects_truncated_data_and_trailing_bytes() {
         let good = writer::batch([&b"one"[..], b"two"]);
         for length in 0..good.len() {
-            assert!(BatchV1::decode(good.slice(..length)).is_err(), "cut to {length}");
+            assert!(BatchV1::decode(good.slice(..length)).is_err(), "truncated to {length}");
         }
         let mut long = good.to_vec();
         long.push(0);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused() {
+    fn rejects_an_unknown_version() {
         let mut data = writer::batch([&b"one"[..]]).to_vec();
         data[0] = 2;
         let error = BatchV1::decode(data.into()).unwrap_err();
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_back() {
+    fn membership_changes_round_trip() {
         for kind in [
             MembershipKind::AddVoter,
             MembershipKind::AddLearner,
@@ -189,7 +189,7 @@ mod tests {
             let data = writer::change(&change);
             assert_eq!(decode_change(&data).unwrap(), change);
             for length in 0..data.len() {
-                assert!(decode_change(&data[..length]).is_err(), "{kind:?} cut to {length}");
+                assert!(decode_change(&data[..length]).is_err(), "{kind:?} truncated to {length}");
             }
         }
     }

@@ -1,42 +1,48 @@
 //! Raft behind a sans-I/O node and one driver thread.
 //!
-//! A proposal is opaque bytes with a ticket. [`Proposer`] queues it; the driver takes whatever has queued up, makes a log
-//! entry of each and all of them durable with one write, has them applied by the [`StateMachine`] once they are
-//! committed, and has the tickets answered. While one write is under way the next batch
-//! gathers; nobody waits for a timer. A member that alone has a vote applies a batch of some length while it is written: as
-//! soon as that is durable it is committed, and before that nobody sees anything of it.
+//! A proposal is opaque bytes plus a ticket. [`Proposer`] queues it. The driver takes everything queued, makes one
+//! entry per proposal, and persists them with one write. Once they are committed, the [`ReplicatedState`] applies them
+//! and responds to the tickets. The next batch accumulates during the write; there is no batching timer. The only voter
+//! applies a large batch while it is being written, and makes it visible once it is durable.
 //!
 //! ```text
-//! Proposer, Reads, Peers -> Queue -> Turns { Node -> Storage (wal) -> StateMachine } -> callers, Transport
-//!                                    \_ one thread, see Driver _/
+//! Proposer, Reads, PeerInbox -> Queue -> RaftCore { Node -> Storage (wal) -> ReplicatedState } -> callers, Transport
+//!                                        \_ one thread, see Driver _/
 //! ```
 //!
-//! What holds at any moment, and why a crash then is harmless:
+//! | topic | where |
+//! |---|---|
+//! | proposals | `queue/`, `raft_core/propose.rs`, `proposals/` |
+//! | forwarding to the leader | `raft_core/forward.rs` |
+//! | writing and applying entries | `raft_core/persist.rs`, `storage/`, `raft_core/apply.rs` |
+//! | linearizable reads (ReadIndex) | `read_index/` |
+//! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
+//! | bootstrap and replay | `startup/` |
 //!
-//! - A ticket is answered as applied only after its entry is durable here (and on a quorum), committed, applied and
-//!   published. A crash before that leaves the caller without an answer, never with a wrong one.
-//! - Votes, terms and acknowledgments to the leader leave only after what they promise is durable. A leader's own
-//!   appends may leave before: they promise nothing about its disk.
-//! - The commit index is written along with the next batch. After a crash it may be behind; what is missing is found
-//!   committed again by the next leader, or known from the applied index of the state.
-//! - State and log are compared at start. A log that ends before the state, begins after it, or has another entry
-//!   where the state says it was, is refused. What the log calls committed is applied while it is being read, in memory
-//!   only: a refusal after that leaves the stored state and the entries as they were.
-//! - A state from the leader replaces state and log together or not at all (`turn/snapshots.rs`).
-//! - A member that has lost what it promised does not vote before it has it back (`recovery.rs`); one whose log was
-//!   wiped is refused.
-//! - The first storage error is the last thing that happens: nothing is answered after it.
+//! Invariants, which make a crash at any point harmless:
 //!
-//! # What the log holds
+//! - A caller gets a success only after its entry is durable here and on a quorum, committed, applied and published. An
+//!   earlier crash leaves the caller without a response, never with a wrong one.
+//! - Votes, terms and acknowledgments are sent only after they are durable. A leader may send appends before its own
+//!   write completes, because they promise nothing about its disk.
+//! - The commit index is written with the next batch, so it may lag after a crash. The next leader commits the entries
+//!   again, or the state's applied index shows that they were committed.
+//! - Startup rejects a log that ends before the state, starts after it, or has another term at the applied index.
+//!   Replay changes only memory, so a rejection leaves the stored state and the entries untouched.
+//! - A snapshot replaces the state and the log atomically (`raft_core/snapshots.rs`).
+//! - A member that lost acknowledged data does not vote until it has that data again (`node/recovery.rs`). A member
+//!   whose log was wiped does not start.
+//! - The first storage error stops the member. No response is sent after it.
 //!
-//! Of [`EntryKind`]s, an entry is one proposal, as it was made, or one change of the membership. They are what etcd's
-//! members have in their logs, byte for byte, so that either can lead the other. Logs of the first format had many
-//! proposals in one entry, and changes in a form of their own (`former.rs`). Such entries are read and applied as long as
-//! a log has them, and never leave it: a peer that would need them gets a snapshot instead. So does every peer that
-//! has nothing yet: the first entries may be ones that it does not understand, and a restored state is in no log.
+//! # Log contents
 //!
-//! What this crate does not know: keys, requests, sockets, and of peers' protobuf more than a membership change. raft's own types appear in `node`,
-//! `ready`, `log` and `membership` (and `raft_logger`) only. The clock is read in `driver` only.
+//! An entry is one proposal or one membership change ([`EntryKind`]), byte for byte as in etcd's log, so that Graven
+//! and etcd can lead each other. Log format 1 had many proposals per entry and its own membership changes
+//! (`format_v1.rs`). Such entries are still applied but never sent: a peer that needs them gets a snapshot. So does a
+//! peer with an empty log, because it may not understand the first entries, and a restored state is in no log.
+//!
+//! This crate does not know keys, requests or sockets, and no peer protobuf except the membership change. raft-rs types
+//! appear only in `node` and `membership`. Only `driver` reads the clock.
 
 mod config;
 mod consistency;
@@ -46,9 +52,6 @@ mod driver;
 mod entry;
 mod error;
 mod format_v1;
-#[cfg(test)]
-#[path = "../../wal/tests/support/hooked.rs"]
-mod hooked;
 mod membership;
 mod node;
 mod proposals;

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that changes: one member at a time.
+//! The cluster's membership, and changes to it, one member at a time.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -6,34 +6,34 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 
 use crate::error::Error;
 
-/// What happens to the member.
+/// The kind of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MembershipKind {
-    /// Becomes a voter; also how a learner is promoted.
+    /// Adds a voter or promotes a learner.
     AddVoter,
-    /// Becomes a learner: receives the log, does not vote.
+    /// Adds a learner, which receives the log but does not vote.
     AddLearner,
-    /// Leaves.
+    /// Removes the member.
     Remove,
-    /// Only its attributes (in the context) change.
+    /// Changes only the member's attributes, which are in the context.
     Update,
 }
 
-/// One change of the membership.
+/// A membership change (etcd: `ConfChange`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipChange {
-    /// Names it in the whole cluster, for whoever waits for it. 0 if nobody does.
+    /// Cluster-wide request ID; 0 if no caller waits.
     pub id: u64,
-    /// What happens.
+    /// The kind of change.
     pub kind: MembershipKind,
-    /// To whom; never 0.
+    /// The affected member; never 0.
     pub member_id: u64,
-    /// Not looked at here (etcd: the member's attributes).
+    /// Opaque to this crate (etcd: the member's attributes).
     pub context: Bytes,
 }
 
-/// `raftpb.ConfChange` as etcd writes it: numbers also where they are 0. raft-rs has the same message, with other numbers
-/// for learners and updates. So inside raft-rs the whole change is the context of another one, see `log.rs`.
+/// `raftpb.ConfChange` as etcd encodes it, including zero fields. raft-rs numbers learners and updates differently, so
+/// it only sees this message as the context of another one; see `node/log.rs`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct ConfChange {
     #[prost(uint64, optional, tag = "1")]
@@ -58,7 +58,7 @@ fn malformed_change(why: impl Into<String>) -> Error {
 }
 
 impl MembershipChange {
-    /// The data of its entry.
+    /// Encodes the entry's data.
     pub(crate) fn encode(&self) -> Bytes {
         let number = match self.kind {
             MembershipKind::AddVoter => 0,
@@ -71,7 +71,7 @@ impl MembershipChange {
         ConfChange { id, change_type: Some(number), node_id, context }.encode_to_vec().into()
     }
 
-    /// Reads the data of an entry, whoever wrote it.
+    /// Decodes an entry's data, written by Graven or etcd.
     pub(crate) fn decode(data: &[u8]) -> Result<MembershipChange, Error> {
         let ConfChange { id, change_type, node_id, context } = ConfChange::read(data)?;
         let kind = match change_type.unwrap_or_default() {
@@ -90,20 +90,20 @@ impl MembershipChange {
     }
 }
 
-/// The members at one place in the log. Its encoded form is what a state machine stores:
-/// `version u8 = 1 | count u32 | voters u64.. | count u32 | learners u64..`, little-endian, ids ascending.
+/// The membership at one log position (etcd: `ConfState`). The state machine stores it as `version u8 = 1 | count u32 |
+/// voters u64.. | count u32 | learners u64..`, little-endian, with IDs ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Who votes.
+    /// IDs of the voters.
     pub voters: Vec<u64>,
-    /// Who only receives the log.
+    /// IDs of the learners.
     pub learners: Vec<u64>,
 }
 
 const VERSION: u8 = 1;
 
 impl Membership {
-    /// Reads what `encode` wrote; nothing at all is the membership before the first change.
+    /// Decodes the stored form. Empty input is the membership before the first change.
     pub fn decode(encoded: &[u8]) -> Result<Membership, Error> {
         let malformed = |why: &str| Error::Malformed { what: "stored membership", why: why.to_owned() };
         let mut rest = encoded;
@@ -133,7 +133,7 @@ impl Membership {
         Ok(Membership { voters, learners })
     }
 
-    /// See the type.
+    /// Encodes the stored form.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(9 + 8 * (self.voters.len() + self.learners.len()));
         out.put_u8(VERSION);
@@ -168,7 +168,7 @@ impl Membership {
     }
 }
 
-/// The change as raft applies it; none if raft has no part in it.
+/// Converts a change for raft. An update does not concern raft.
 pub(crate) fn to_raft_change(change: &MembershipChange) -> Option<ConfChangeV2> {
     let change_type = match change.kind {
         MembershipKind::AddVoter => ConfChangeType::AddNode,
@@ -185,14 +185,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comes_back_and_is_checked() {
+    fn membership_round_trips_and_is_validated() {
         let membership = Membership { voters: vec![3, 9], learners: vec![4] };
         let encoded = membership.encode();
         assert_eq!(Membership::decode(&encoded).unwrap(), membership);
         assert_eq!(membership.members(), [3, 4, 9]);
         assert_eq!(Membership::decode(&[]).unwrap(), Membership::default());
         for length in 1..encoded.len() {
-            assert!(Membership::decode(&encoded[..length]).is_err(), "cut to {length}");
+            assert!(Membership::decode(&encoded[..length]).is_err(), "truncated to {length}");
         }
         for wrong in [
             Membership { voters: vec![3, 3], learners: vec![] },

@@ -1,9 +1,10 @@
 //! One member's raft state, without clock, socket, file or thread.
 //!
-//! Inputs: [`Node::tick`], [`Node::propose`], [`Node::propose_membership`], [`Node::step`], [`Node::read_index`] and, for
-//! work done, [`Node::persisted`] and [`Node::applied`]. Output: [`Node::ready`], as plain values. The same inputs in
-//! the same order give the same outputs: raft draws election timeouts from the thread's random numbers, so after
-//! every input they are replaced by one drawn from the configured seed.
+//! Inputs are [`Node::tick`], [`Node::propose`], [`Node::propose_membership`], [`Node::step`] and [`Node::read_index`];
+//! [`Node::persisted`] and [`Node::applied`] report completed work. [`Node::ready`] returns the output as plain values.
+//!
+//! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
+//! every input with one drawn from its seed.
 
 mod inbound;
 mod jitter;
@@ -37,41 +38,41 @@ use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::state_machine::{Leadership, RejectReason};
 
-/// Append messages on their way to one follower, as in etcd.
+/// Append messages in flight to one follower, as in etcd.
 const MAX_INFLIGHT_MESSAGES: usize = 512;
 
-/// What a node is made with.
+/// The configuration of a [`Node`].
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// This member; never 0.
+    /// Member ID; never 0.
     pub id: u64,
-    /// Ticks without a leader until it campaigns, at least 2; the real number is drawn from [e, 5e/3).
+    /// The election timeout `e` in ticks, at least 2. The actual timeout is drawn from [e, 5e/3).
     pub election_ticks: usize,
-    /// Different at every start of every member.
+    /// Must differ for every start of every member.
     pub seed: u64,
-    /// Bytes of proposals that may be uncommitted at a time; more are refused.
+    /// Maximum bytes of uncommitted proposals. Further proposals are rejected.
     pub uncommitted_bytes: u64,
-    /// Committed entries handed out at a time, in bytes; at least one entry.
+    /// Maximum bytes of committed entries per output. An output has at least one.
     pub committed_bytes: u64,
 }
 
-/// What storage says at start.
+/// The state recovered from storage at startup.
 #[derive(Clone, Debug, Default)]
 pub struct InitialState {
-    /// The place before the first entry.
+    /// The position before the first entry.
     pub before: Position,
-    /// All entries after it.
+    /// The entries after `before`.
     pub entries: Vec<Entry>,
-    /// As last made durable.
+    /// The last durable hard state.
     pub hard_state: HardState,
-    /// The last entry whose effect the state machine has.
+    /// The last entry that the state machine has applied.
     pub applied: Position,
-    /// The membership at that place.
+    /// The membership at `applied`.
     pub membership: Membership,
 }
 
 impl InitialState {
-    /// Refuses a log with gaps, and one that does not continue the state.
+    /// Rejects a log that has gaps or does not continue the state.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let InitialState { before, ref entries, hard_state, applied, .. } = *self;
         let last = entries.last().map_or(before.index, |entry| entry.index);
@@ -95,13 +96,13 @@ impl InitialState {
 /// Where proposals went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// Into the log of this leader, from this place on. Each is applied if this very entry is committed.
+    /// Appended to this leader's log from this position on. A proposal is applied if that exact entry is committed.
     Here(Position),
-    /// To the leader. Whether it arrives is not known.
+    /// Forwarded to the leader. It may not arrive.
     Forwarded,
 }
 
-/// See the module.
+/// One member's raft state machine, without I/O.
 pub struct Node {
     raw: RawNode<MemoryLog>,
     id: u64,
@@ -109,30 +110,29 @@ pub struct Node {
     jitter: Jitter,
     leadership: Leadership,
     leadership_reported: bool,
-    /// Whether, and in which term, this member led when the last output was made.
+    /// The term in which this member led at the last output, if it led.
     last_led_term: Option<u64>,
     reads: ReadIndexTracker,
     outbox: Outbox,
     ticks: u64,
     /// The tick at which leader or term last changed.
     leadership_since: u64,
-    /// Of this leader.
+    /// Empty unless this member leads.
     followers: BTreeMap<u64, Follower>,
-    /// Messages to the leader got lost, and nothing was heard from it since.
+    /// Messages to the leader were lost, and none has arrived from it since.
     leader_unreachable: bool,
     recovery: Option<Recovery>,
-    /// To be proposed together.
+    /// Proposals for the next call of `propose`.
     staged: Vec<RaftEntry>,
-    /// Of their data.
     staged_bytes: usize,
 }
 
 impl Node {
-    /// Takes up where storage left off.
+    /// Creates a node from the recovered state.
     pub fn new(config: &NodeConfig, restored: InitialState) -> Result<Node, Error> {
         restored.check()?;
         let InitialState { before, entries, hard_state, applied, membership } = restored;
-        // What is in the state was committed, even if the log was not told in time.
+        // Applied entries were committed, even if the stored commit index lags.
         let hard_state = raft::eraftpb::HardState {
             term: hard_state.term,
             vote: hard_state.vote,
@@ -188,10 +188,10 @@ impl Node {
         Ok(node)
     }
 
-    /// A heartbeat interval has passed.
+    /// Advances time by one heartbeat interval.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        // Whoever wins an election has its log durable, and a sole voter wins at once.
+        // The only voter wins an election at once, and a leader's log must be durable when it wins.
         let is_durable = self.raw.raft.raft_log.persisted == self.last_index();
         if let Some(recovery) = &mut self.recovery {
             recovery.tick();
@@ -204,18 +204,17 @@ impl Node {
         self.tick_followers();
     }
 
-    /// As if all but two ticks of an election timeout had passed.
+    /// Advances the election timer by all but two ticks.
     pub(crate) fn advance_election(&mut self) {
         self.raw.raft.election_elapsed = self.raw.raft.election_timeout() - 2;
     }
 
-    /// Whether what is proposed now has a leader to go to. Else it had better wait.
+    /// Whether a leader can take a proposal now. If not, the caller should keep it waiting.
     pub(crate) fn accepts_proposals(&self) -> bool {
         self.leadership.leader != 0 && !self.leader_unreachable && self.raw.raft.lead_transferee.is_none()
     }
 
-    /// Whether campaigning at once can do no harm and no good is done by waiting: nobody else votes, and everything
-    /// committed is applied.
+    /// Whether this member should campaign without waiting: it is the only voter and has applied all committed entries.
     pub fn could_campaign_alone(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let caught_up = log.applied == log.committed && log.persisted == log.last_index();
@@ -226,12 +225,12 @@ impl Node {
     pub fn campaign_if_alone(&mut self) {
         if self.could_campaign_alone() {
             let campaigned = self.raw.campaign();
-            debug_assert!(campaigned.is_ok(), "a local message is always taken");
+            debug_assert!(campaigned.is_ok(), "raft accepts every local message");
             self.after_input();
         }
     }
 
-    /// Lays a proposal beside those that `propose` hands on.
+    /// Stages a proposal for the next call of `propose`.
     pub fn stage(&mut self, proposal: Bytes) {
         let kind = EntryKind::Proposal;
         self.staged_bytes += proposal.len();
@@ -242,8 +241,7 @@ impl Node {
         !self.staged.is_empty()
     }
 
-    /// Adds what was staged to the log, an entry each and one after the other, or passes it to the leader. All of it, or
-    /// nothing.
+    /// Appends the staged proposals as consecutive entries, or forwards them to the leader. All succeed or all fail.
     pub fn propose(&mut self) -> Result<Placement, RejectReason> {
         let entries = mem::take(&mut self.staged);
         self.staged_bytes = 0;
@@ -251,12 +249,12 @@ impl Node {
         self.append(entries)
     }
 
-    /// Whether a membership change proposed now would not be dropped: one is carried out at a time.
+    /// Whether raft would accept a membership change now. Only one can be in progress.
     pub fn may_change_membership(&self) -> bool {
         !self.is_leader() || !self.raw.raft.has_pending_conf()
     }
 
-    /// Adds a membership entry.
+    /// Proposes a membership change.
     pub fn propose_membership(&mut self, change: &MembershipChange) -> Result<Placement, RejectReason> {
         self.propose_encoded_change(change.encode())
     }
@@ -290,14 +288,14 @@ impl Node {
         Ok(Placement::Here(Position { index, term: self.raw.raft.term }))
     }
 
-    /// Asks for the index from which on a linearizable read may be served. Answered in an output; a round has at most
-    /// one answer, and none if leadership is never settled.
+    /// Starts a ReadIndex request, which `round` identifies. A later output has its result. There is at most one
+    /// result, and none if the leadership is never confirmed or lost.
     pub fn read_index(&mut self, round: u64) {
         self.reads.begin(round);
     }
 
-    /// A committed change takes effect; the result is the membership from here on. A change that would leave no voter
-    /// has no effect, on every member alike.
+    /// Applies a committed change and returns the new membership. Every member ignores a change that would leave no
+    /// voter.
     pub fn apply_membership(&mut self, change: &MembershipChange) -> &Membership {
         if let Some(raft_change) = to_raft_change(change) {
             match self.raw.apply_conf_change(&raft_change) {
@@ -319,12 +317,12 @@ impl Node {
         &self.membership
     }
 
-    /// Whether this member alone decides.
+    /// Whether this member is the only voter.
     pub fn is_sole_voter(&self) -> bool {
         self.membership.voters == [self.id]
     }
 
-    /// Whether there is no other member, not even a learner.
+    /// Whether this is a single-member cluster, without learners.
     pub fn is_alone(&self) -> bool {
         self.is_sole_voter() && self.membership.learners.is_empty()
     }
@@ -334,12 +332,12 @@ impl Node {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Who leads, as known here.
+    /// The leader and term known to this member.
     pub fn leadership(&self) -> Leadership {
         self.leadership
     }
 
-    /// Term, vote and commit index as they are now.
+    /// The current term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         hard_state(&self.raw.raft.hard_state())
     }
@@ -359,8 +357,8 @@ impl Node {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// How many entries no output has wanted persisted yet, and the bytes of their data. Asked for every message and every batch, so
-    /// nobody looks at the entries: raft adds them up itself, with something for the fields of each.
+    /// The number and data bytes of the entries that no output has yet included. Called for every message and batch, so
+    /// it derives the bytes from raft's running total instead of scanning.
     pub(crate) fn unwritten(&self) -> (usize, usize) {
         let unstable = &self.raw.raft.raft_log.unstable;
         let fields = unstable.entries.len() * entry_approximate_size(&RaftEntry::default());
@@ -374,12 +372,12 @@ impl Node {
         (log.first_kept(), log.bytes())
     }
 
-    /// Whether this leader has applied the first entry of its term, and with it all that was committed before.
+    /// Whether this leader has applied the first entry of its term, and so everything committed earlier.
     pub fn applied_in_term(&self) -> bool {
         self.is_leader() && self.raw.raft.apply_to_current_term()
     }
 
-    /// After every input: the election timeout becomes ours, a change of leader or term is noted.
+    /// Sets the seeded election timeout, and records a change of leader or term.
     fn after_input(&mut self) {
         let raft = &mut self.raw.raft;
         let is_leader = raft.state == StateRole::Leader;

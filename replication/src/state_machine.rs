@@ -1,4 +1,4 @@
-//! What the driver asks of the replicated state machine, and the plain values it hands over.
+//! The traits that the replicated state machine implements, and the values passed to them.
 
 use bytes::Bytes;
 
@@ -6,45 +6,44 @@ use crate::entry::Position;
 use crate::error::Error;
 use crate::membership::MembershipChange;
 
-/// Whether a proposal may be let in while the disk has no space.
+/// A proposal's effect on disk space, which decides whether it is accepted while the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceEffect {
-    /// It adds to what is stored: refused with [`RejectReason::NoSpace`] until there is space again.
+    /// It adds data. Rejected with [`RejectReason::NoSpace`] until there is space again.
     Needs,
-    /// It helps to give space back, or has to go on whatever happens: it may use what is kept in reserve.
+    /// It frees space, or must always proceed. It may use the reserve.
     Frees,
 }
 
-/// Why a proposal or a read was not carried out.
+/// Why a proposal or a read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RejectReason {
-    /// No leader is known, so nobody can take it. It was not applied.
+    /// No leader is known. The proposal was not applied.
     #[error("no leader")]
     NoLeader,
-    /// This member does not lead, or no longer in the term that the request is bound to, and the request can't be passed
-    /// on. It was not applied.
+    /// This member does not lead in the required term, and the request cannot be forwarded. It was not applied.
     #[error("not the leader")]
     NotLeader,
-    /// The state machine does not know such a request. It was not applied.
+    /// The state machine does not recognize the request. It was not applied.
     #[error("unknown request")]
     Unknown,
     /// Larger than `Limits::proposal_bytes`. It was not applied.
     #[error("proposal is too large")]
     TooLarge,
-    /// More is waiting than `Limits` permits. It was not applied; try again later.
+    /// A `Limits` bound on pending requests is exceeded. It was not applied; retry later.
     #[error("too many proposals are pending")]
     TooMany,
-    /// The disk has no space for it. It was not applied; it will be taken again once there is space.
+    /// The disk is full. It was not applied; retry when there is space.
     #[error("no space left for the log")]
     NoSpace,
-    /// Damage was found in the log, behind which nothing more may be written. It was not applied; it will be taken
-    /// again as soon as the state is stored and the log begun anew.
+    /// The log is corrupt and accepts no writes. It was not applied; retry after the state is stored and the log has
+    /// restarted.
     #[error("the log is damaged")]
     LogDamaged,
     /// Another leader replaced the entry. It was not applied.
     #[error("overwritten by a new leader")]
     Overwritten,
-    /// Leadership moved while it was on its way. It may or may not be applied later.
+    /// The leader changed while the request was in flight. It may or may not be applied later.
     #[error("leader changed")]
     LeaderChanged,
     /// The member is stopping. A proposal that was already in the log may or may not be applied later.
@@ -52,49 +51,48 @@ pub enum RejectReason {
     Stopped,
 }
 
-/// Who leads, told whenever it changes and always before the entries of the new term are applied.
+/// The current leader. Reported on every change, always before entries of the new term are applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Member id of the leader; 0 while there is none.
+    /// Member ID of the leader; 0 if there is none.
     pub leader: u64,
-    /// The term this holds for.
+    /// The current term.
     pub term: u64,
     /// Whether the leader is this member.
     pub is_leader: bool,
 }
 
-/// How far the log had come when a batch ended.
+/// The log's progress at the end of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Everything up to here is agreed.
+    /// The commit index.
     pub commit: u64,
-    /// Everything up to here is executed.
+    /// The applied index.
     pub applied: u64,
-    /// Current term; in what is applied while the log is read, that of the last entry applied.
+    /// The current term. During replay, the term of the last applied entry.
     pub term: u64,
 }
 
-/// What the state machine lets go, and whether it wants another turn.
+/// The result of `Maintain::run_maintenance`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Maintenance {
-    /// The state is stored up to here, so that entries before this index are never replayed.
+    /// Entries before this index are in the stored state and may be released.
     pub release_before: Option<u64>,
-    /// More upkeep is waiting: `maintain` is called again without waiting for the next tick, after whatever
-    /// has been proposed meanwhile.
+    /// More work is pending. `run_maintenance` is called again after any new proposals, without waiting for a tick.
     pub again_soon: bool,
-    /// Damage was found in what the log holds: what would be written behind it might not be found again. Nothing is
-    /// taken until `release_before` covers every entry; then the log begins anew, and `log_renewed` is called.
+    /// The log is corrupt, so later entries might be unreadable. No entries are accepted until `release_before` covers
+    /// all of them. The log then restarts, and `log_restarted` is called.
     pub log_damaged: bool,
-    /// The state could not be stored for want of space: the log gives back what it has kept for itself.
+    /// The disk is too full to store the state. The log releases its spare segments.
     pub short_of_space: bool,
 }
 
-/// A state at a place in the log, for another member or from one.
+/// The state at a log position, to send to a peer or received from one.
 #[derive(Clone, Debug)]
 pub struct Snapshot<S> {
-    /// The last entry whose effect it has.
+    /// The last entry included.
     pub at: Position,
-    /// The membership there, as in [`StateMachine::conf_state`].
+    /// The membership at that entry, as in [`Apply::stored_conf_state`].
     pub conf_state: Vec<u8>,
     /// The state itself.
     pub state: S,

@@ -1,26 +1,26 @@
-//! What the driver tells the rest of the process about itself.
+//! The driver's status, for the rest of the process.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Shared counters and gauges: always current, each read on its own. Cheap to clone.
+/// Shared counters and gauges. Each is read independently of the others. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     cells: Arc<Cells>,
 }
 
-/// How far another member is, as its leader sees it.
+/// The leader's view of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// The member.
+    /// Member ID.
     pub id: u64,
-    /// It has acknowledged the log up to here in this term.
+    /// The last index that it has acknowledged in this term.
     pub matched: u64,
-    /// It has no vote.
+    /// Whether it is a learner.
     pub is_learner: bool,
-    /// It has answered within an election timeout, and was not called unreachable since.
+    /// It has responded within an election timeout, and has not been reported unreachable since.
     pub is_active: bool,
-    /// A snapshot is on its way to it.
+    /// A snapshot is being sent to it.
     pub gets_snapshot: bool,
 }
 
@@ -55,11 +55,11 @@ impl Status {
     }
 
     pub(crate) fn wal_cell(&self) -> MutexGuard<'_, Option<wal::Stats>> {
-        self.cells.wal.lock().expect("nobody panics while it holds the counters")
+        self.cells.wal.lock().expect("no thread panics under this lock")
     }
 
     pub(crate) fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
-        self.cells.peers.lock().expect("nobody panics while it holds the peers")
+        self.cells.peers.lock().expect("no thread panics under this lock")
     }
 
     pub(crate) fn record_late_tick(&self) {
@@ -71,12 +71,12 @@ impl Status {
         self.wal_cell().clone()
     }
 
-    /// This member.
+    /// This member's ID.
     pub fn member_id(&self) -> u64 {
         self.cells.member_id.load(Ordering::Relaxed)
     }
 
-    /// Its cluster.
+    /// The cluster ID.
     pub fn cluster_id(&self) -> u64 {
         self.cells.cluster_id.load(Ordering::Relaxed)
     }
@@ -86,7 +86,7 @@ impl Status {
         self.cells.term.load(Ordering::Acquire)
     }
 
-    /// Member id of the leader; 0 while there is none.
+    /// Member ID of the leader; 0 if there is none.
     pub fn leader(&self) -> u64 {
         self.cells.leader.load(Ordering::Acquire)
     }
@@ -97,22 +97,22 @@ impl Status {
         leader != 0 && leader == self.member_id()
     }
 
-    /// Whether this member receives the log without a vote.
+    /// Whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.cells.is_learner.load(Ordering::Acquire)
     }
 
-    /// Whether this member lacks something that it may have acknowledged. Its state may be older than one it has shown.
+    /// Whether this member lacks data that it may have acknowledged. Its state may be older than one it has served.
     pub fn is_recovering(&self) -> bool {
         self.cells.is_recovering.load(Ordering::Acquire)
     }
 
-    /// The other members; none unless this one leads.
+    /// The progress of the other members. Empty unless this member leads.
     pub fn peers(&self) -> Vec<PeerProgress> {
         self.peers_cell().clone()
     }
 
-    /// How far the log of a member is, this one's too; none unless this one leads.
+    /// The match index of a member, including this one. `None` unless this member leads.
     pub fn matched(&self, member: u64) -> Option<u64> {
         if member == self.member_id() {
             return self.is_leader().then(|| self.last_index());
@@ -120,7 +120,7 @@ impl Status {
         self.peers_cell().iter().find(|peer| peer.id == member).map(|peer| peer.matched)
     }
 
-    /// The active voter that could take over soonest; none unless this member leads.
+    /// The best target for a leader transfer. `None` unless this member leads.
     pub fn successor(&self) -> Option<u64> {
         Some(self.cells.successor.load(Ordering::Acquire)).filter(|member| *member != 0)
     }
@@ -135,7 +135,7 @@ impl Status {
         self.cells.commit.load(Ordering::Acquire)
     }
 
-    /// Applied index, published.
+    /// The applied index of the published state.
     pub fn applied(&self) -> u64 {
         self.cells.applied.load(Ordering::Acquire)
     }
@@ -145,42 +145,43 @@ impl Status {
         self.cells.applied_term.load(Ordering::Acquire)
     }
 
-    /// How often a leader was seen where there was none or another before (etcd: `leader_changes_seen_total`).
+    /// The number of leader changes seen (etcd: `leader_changes_seen_total`).
     pub fn leader_changes(&self) -> u64 {
         self.cells.leader_changes.load(Ordering::Relaxed)
     }
 
-    /// Proposals and membership changes executed since the start, whoever made them.
+    /// Proposals and membership changes from any member applied since the start.
     pub fn proposals_applied(&self) -> u64 {
         self.cells.proposals_applied.load(Ordering::Relaxed)
     }
 
-    /// Proposals of this process that wait for an answer.
+    /// Local proposals that wait for a response.
     pub fn proposals_pending(&self) -> u64 {
         self.cells.proposals_pending.load(Ordering::Relaxed)
     }
 
-    /// Proposals of this process that were refused.
+    /// Local proposals that were rejected.
     pub fn proposals_failed(&self) -> u64 {
         self.cells.proposals_failed.load(Ordering::Relaxed)
     }
 
-    /// Turns that a caller carried out in the driver's stead; see [`Proposer::settle`](crate::Proposer::settle).
+    /// Iterations that ran on a caller's thread; see
+    /// [`Proposer::run_inline_or_wake`](crate::Proposer::run_inline_or_wake).
     pub fn inline_iterations(&self) -> u64 {
         self.cells.inline_iterations.load(Ordering::Relaxed)
     }
 
-    /// Heartbeats to followers that left more than a tick late: the disk or the machine is too slow for the heartbeat interval.
+    /// Heartbeats sent more than a tick late, because the disk or the machine is too slow.
     pub fn late_heartbeats(&self) -> u64 {
         self.cells.late_heartbeats.load(Ordering::Relaxed)
     }
 
-    /// Messages of peers that did not stand up to inspection.
+    /// Peer messages that were dropped.
     pub fn messages_dropped(&self) -> u64 {
         self.cells.messages_dropped.load(Ordering::Relaxed)
     }
 
-    /// Linearizable reads that wait for a confirmed leader.
+    /// Linearizable reads that wait for a read index.
     pub fn reads_pending(&self) -> u64 {
         self.cells.reads_pending.load(Ordering::Relaxed)
     }

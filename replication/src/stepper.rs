@@ -1,5 +1,5 @@
-//! A member without thread and clock: whoever has it decides when it takes a turn and when a tick has passed. The same
-//! calls in the same order have the same effects, which is what a simulation needs.
+//! A member without a thread or a clock, for simulations. The caller decides when it steps and ticks, and the same
+//! calls always have the same effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,21 +16,21 @@ use crate::state_machine::ReplicatedState;
 use crate::status::Status;
 use crate::transport::Transport;
 
-/// What a [`Driver`](crate::Driver) does, one turn at a time. After an error it must be dropped.
+/// Runs the work of a [`Driver`](crate::Driver) one iteration at a time. Drop it after an error.
 pub struct Stepper<S: ReplicatedState> {
     pub(crate) core: RaftCore<S>,
-    /// Hands in proposals.
+    /// The handle for submitting proposals.
     pub proposer: Proposer<S::Ticket>,
-    /// Gates linearizable reads.
+    /// The handle for linearizable reads.
     pub reads: Reads,
-    /// Hands in what peers sent.
+    /// The handle for delivering messages from peers.
     pub peers: PeerInbox<S::Received>,
-    /// Tells how it stands.
+    /// The current status and counters.
     pub status: Status,
 }
 
 impl<S: ReplicatedState> Stepper<S> {
-    /// As [`start_with`](crate::start_with).
+    /// Like [`start_with`](crate::start_with), without starting a thread.
     pub fn new(
         config: &Config,
         log: Log,
@@ -48,12 +48,12 @@ impl<S: ReplicatedState> Stepper<S> {
         })
     }
 
-    /// Takes what was handed in. Whether another turn may have something to do.
+    /// Processes the queued inputs. Returns whether another iteration may have work.
     pub fn step(&mut self) -> Result<bool, Error> {
         self.run_iteration(false)
     }
 
-    /// As `step`, after a heartbeat interval.
+    /// Like `step`, after advancing time by one heartbeat interval.
     pub fn tick(&mut self) -> Result<bool, Error> {
         self.core.retry_space()?;
         self.run_iteration(true)
@@ -63,7 +63,7 @@ impl<S: ReplicatedState> Stepper<S> {
         let queue = Arc::clone(&self.core.queue);
         let mut slot = queue.lock_worker();
         queue.take(&mut slot);
-        // Only proposals are ever left in the queue.
+        // An iteration leaves only proposals in the queue.
         let may_be_left = !slot.taken.proposals.is_empty();
         Ok(self.core.step(&mut slot.taken, ticked)? == Next::Continue || may_be_left)
     }

@@ -1,44 +1,44 @@
-//! Messages between members, and the way out to them.
+//! Messages between members, and the trait that sends them.
 
 use bytes::Bytes;
 
 use crate::entry::Entry;
 use crate::state_machine::Snapshot;
 
-/// Kinds of messages that may come from a peer. The numbers are those of raft's wire format.
+/// The kinds of messages that peers exchange. The numbers are those of `raftpb.MessageType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum MessageKind {
-    /// A follower passes proposals on to the leader.
+    /// `MsgProp`: a follower forwards proposals to the leader.
     Propose = 2,
-    /// Entries from the leader.
+    /// `MsgApp`: entries from the leader.
     Append = 3,
-    /// Answer to it.
+    /// `MsgAppResp`.
     AppendResponse = 4,
-    /// A candidate asks for a vote.
+    /// `MsgVote`: a candidate requests a vote.
     Vote = 5,
-    /// Answer to it.
+    /// `MsgVoteResp`.
     VoteResponse = 6,
-    /// The leader is there.
+    /// `MsgHeartbeat`.
     Heartbeat = 8,
-    /// Answer to it.
+    /// `MsgHeartbeatResp`.
     HeartbeatResponse = 9,
-    /// A member asks the leader to hand over.
+    /// `MsgTransferLeader`: a request for a leader transfer.
     TransferLeader = 13,
-    /// The leader asks the receiver to campaign at once.
+    /// `MsgTimeoutNow`: the receiver must campaign at once.
     TimeoutNow = 14,
-    /// A follower asks the leader for a read index; the data of the only entry names the question.
+    /// `MsgReadIndex`: a follower requests a read index. The context is the data of the only entry.
     ReadRequest = 15,
-    /// Answer to it, with the same entry.
+    /// `MsgReadIndexResp`, with the same entry.
     ReadResponse = 16,
-    /// A member asks whether it would get a vote.
+    /// `MsgPreVote`: a member checks whether it could win an election.
     PreVote = 17,
-    /// Answer to it.
+    /// `MsgPreVoteResp`.
     PreVoteResponse = 18,
 }
 
 impl MessageKind {
-    /// The kind with this number. None for a snapshot, and for what never leaves a member.
+    /// Converts a wire number. `None` for snapshots and local message types.
     pub fn from_number(number: u64) -> Option<MessageKind> {
         Some(match number {
             2 => MessageKind::Propose,
@@ -59,10 +59,10 @@ impl MessageKind {
     }
 }
 
-/// A message between members, as plain data. A transport carries the fields and looks at `to` alone.
+/// A message between members, as plain data. The transport routes it by `to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// What it is.
+    /// The message type.
     pub kind: MessageKind,
     /// Receiver.
     pub to: u64,
@@ -72,22 +72,22 @@ pub struct Message {
     pub term: u64,
     /// Term of the entry at `index`.
     pub log_term: u64,
-    /// Depends on the kind: the entry before `entries`, the last one, the acknowledged one, the read index.
+    /// Depending on the kind: the index before `entries`, the last index, the acknowledged index, or the read index.
     pub index: u64,
-    /// Entries of an `Append` or a `Propose`; the one that names a read.
+    /// The entries of an `Append` or `Propose`, or the context entry of a ReadIndex message.
     pub entries: Vec<Entry>,
     /// Commit index of the sender.
     pub commit: u64,
-    /// The answer is no.
+    /// Whether the request was rejected.
     pub reject: bool,
-    /// Where the receiver should try next after a no.
+    /// After a rejected append, the index that the leader should try next.
     pub reject_hint: u64,
-    /// A read context or the kind of a campaign.
+    /// A ReadIndex context or a campaign type.
     pub context: Bytes,
 }
 
 impl Message {
-    /// A message of this kind in which everything else is zero.
+    /// A message of this kind with all other fields zero.
     pub fn empty(kind: MessageKind) -> Message {
         Message {
             kind,
@@ -110,31 +110,30 @@ impl Message {
     }
 }
 
-/// How the sending of a snapshot ended.
+/// The result of sending a snapshot (etcd: `SnapshotStatus`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotDelivery {
-    /// The peer has all of it.
+    /// The peer has received all of it.
     Arrived,
-    /// It may not. Another one is sent after a pause.
+    /// The transfer failed. It is retried after a backoff.
     Failed,
 }
 
-/// The way out to the other members. Called on the driver's thread: it must take the messages and return.
-/// `V` is the state machine's `View`.
+/// Sends to the other members. Called on the driver's thread, so it must not block. `V` is `Snapshots::View`.
 pub trait Transport<V>: Send + 'static {
-    /// Takes a turn's messages, in order. What can't be sent may be dropped: raft sends again. A `Propose` that is
-    /// sent twice is applied twice.
+    /// Sends messages in order. It may drop them, because raft retries. It must not duplicate them: a duplicate
+    /// `Propose` is applied twice.
     fn send(&mut self, messages: Vec<Message>);
 
-    /// Begins to send a state to a peer, as the leader of `term`. However that ends, it is told to
-    /// [`PeerInbox::snapshot_ended`](crate::PeerInbox::snapshot_ended): until then the peer gets no entries.
+    /// Starts sending a snapshot as the leader of `term`. The result must be reported to
+    /// [`PeerInbox::snapshot_ended`](crate::PeerInbox::snapshot_ended); until then the peer gets no entries.
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>);
 
-    /// A change of the membership was published: these are the members now, learners included, this one too.
+    /// Reports the IDs of all members, including learners and this one, after a membership change is published.
     fn members(&mut self, ids: &[u64]);
 }
 
-/// For a cluster of one: there is nobody to send to.
+/// The transport of a single-member cluster. It drops all messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoPeers;
 
@@ -144,7 +143,7 @@ impl<V> Transport<V> for NoPeers {
             tracing::warn!(
                 to = message.to,
                 count = messages.len(),
-                "messages dropped: there is no way to peers"
+                "messages dropped: there is no peer transport"
             );
         }
     }

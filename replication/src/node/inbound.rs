@@ -1,4 +1,4 @@
-//! What peers send, on its way to raft.
+//! Steps messages and snapshots from peers into raft.
 
 use super::Node;
 use crate::entry::Position;
@@ -9,7 +9,7 @@ use crate::node::validate::{DropReason, LogView, validate, validate_snapshot};
 use crate::transport::{Message, MessageKind};
 
 impl Node {
-    /// A message of a peer. What does not stand up to inspection is dropped.
+    /// Steps a peer's message, or drops it if it fails validation.
     pub fn step(&mut self, mut message: Message) -> Result<(), DropReason> {
         let (validated, own_term) = (self.validate(&message), self.term());
         if let (Some(recovery), Ok(()) | Err(DropReason::CommitBeyondLog)) = (&mut self.recovery, validated)
@@ -20,7 +20,8 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
-        // A heartbeat relies on what was acknowledged. After lost writes, an older leader's entries may stand there again.
+        // A heartbeat's commit index relies on acknowledged entries. After lost writes, an older leader's entries may
+        // be back at those indexes.
         if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
             message.commit = 0;
         }
@@ -41,7 +42,8 @@ impl Node {
         Ok(())
     }
 
-    /// The leader of `term` has sent a state. If it is needed, the next output says so; nothing else may be stepped before.
+    /// Steps a snapshot from the leader of `term`. The next output says whether to install it; step nothing else before
+    /// then.
     pub fn step_snapshot(
         &mut self,
         from: u64,
@@ -80,7 +82,7 @@ impl Node {
         }
     }
 
-    /// This member has lost something that it had promised; see `recovery.rs`.
+    /// Starts recovery from the loss of acknowledged data; see `recovery.rs`.
     pub(crate) fn recover(&mut self) {
         self.recovery = Some(Recovery::default());
         let term = self.term();
@@ -92,12 +94,12 @@ impl Node {
         self.recovery.is_some()
     }
 
-    /// Ends the recovery if the state, with this entry applied, has all that was lost. Whether it did.
+    /// Ends recovery if applying this entry has restored everything that was lost. Returns whether it did.
     pub(crate) fn recovered_at(&mut self, applied: Position) -> bool {
         self.recovery.take_if(|recovery| recovery.trusts(applied.term)).is_some()
     }
 
-    /// Whether the log has nothing from any leader: the first one has term 2.
+    /// Whether the log has no entry from any leader. The first leader has term 2.
     pub(crate) fn is_blank(&self) -> bool {
         self.raw.raft.raft_log.last_term() <= 1
     }

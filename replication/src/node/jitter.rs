@@ -1,7 +1,7 @@
-//! Election timeouts from a seed. They end well before twice the configured one, so that the election and the first write
-//! after it fit into that time too.
+//! Election timeouts drawn from a seed. They stay well below twice the configured timeout, so that the election and the
+//! first write after it also fit into that time.
 
-/// Draws election timeouts: a new one whenever term, role or leader are not what they were.
+/// Draws a new election timeout whenever the term, role or leader changes.
 pub(crate) struct Jitter {
     seed: u64,
     election_ticks: usize,

@@ -1,5 +1,5 @@
-//! What a leader knows of its followers beyond raft: who is there, what is kept for whom, who may get a snapshot, and
-//! how much may be on its way.
+//! The leader's tracking of followers beyond raft's own: liveness, retained entries, snapshot backoff, flow control,
+//! and the choice of a transferee.
 
 use super::{MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, SnapshotStatus};
 use crate::config::Limits;
@@ -7,33 +7,34 @@ use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
 use crate::transport::SnapshotDelivery;
 
-/// Append messages on their way to a follower that lags so far that all of them are full.
+/// The limit for a follower that lags so far that every append message is full.
 const MAX_INFLIGHT_FULL_MESSAGES: usize = 16;
-/// Election timeouts after which nothing is kept for a follower that is silent, and for one that takes no entries.
+/// The leader stops retaining entries for a follower that is silent, or makes no progress, for this many election
+/// timeouts.
 const SILENT_ELECTION_TIMEOUTS: u64 = 3;
 const STUCK_ELECTION_TIMEOUTS: u64 = 10;
-/// Ticks in which a follower that was called unreachable has answered a heartbeat, if it is there.
+/// A live follower responds to a heartbeat within this many ticks.
 const RESPONSE_TICKS: u64 = 2;
-/// The pause after a snapshot doubles this often while none helps.
+/// The snapshot backoff doubles at most this many times.
 const MAX_BACKOFF_EXPONENT: u32 = 6;
 
-/// One that has answered in this term. Moments are ticks.
+/// A follower that has responded in this term. Times are in ticks.
 #[derive(Default)]
 pub(super) struct Follower {
     last_response: u64,
     unreachable: bool,
     matched: u64,
-    /// When it last took entries, had all of them, or was being sent a snapshot.
+    /// When it last accepted entries, was up to date, or was receiving a snapshot.
     last_progress: u64,
-    /// Index of the snapshot that has arrived there.
+    /// Index of the last snapshot delivered to it.
     snapshot: u64,
-    /// Snapshots since it last took anything.
+    /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
 }
 
 impl Node {
-    /// Asks the leader to hand over to this member.
+    /// Requests a leader transfer to member `to`.
     pub fn transfer_leader(&mut self, to: u64) {
         if to != 0 {
             self.raw.transfer_leader(to);
@@ -41,14 +42,14 @@ impl Node {
         }
     }
 
-    /// Messages to this member got lost.
+    /// Reports that messages to `member` were lost.
     pub fn unreachable(&mut self, member: u64) {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
         self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
         self.raw.report_unreachable(member);
     }
 
-    /// The end of a snapshot that an output of this term wanted sent.
+    /// Reports the result of a snapshot that an output of `term` requested.
     pub fn snapshot_ended(&mut self, to: u64, term: u64, delivery: SnapshotDelivery) {
         let raft = &self.raw.raft;
         let waits = |progress: &&Progress| progress.state == ProgressState::Snapshot && term == raft.term;
@@ -59,7 +60,7 @@ impl Node {
         let status = match delivery {
             SnapshotDelivery::Failed => SnapshotStatus::Failure,
             SnapshotDelivery::Arrived => {
-                // Until it is installed, the follower looks like one that needs another.
+                // Until the snapshot is installed, the follower appears to need another.
                 follower.next_snapshot += raft.election_timeout() as u64;
                 follower.snapshot = progress.pending_snapshot;
                 SnapshotStatus::Finish
@@ -94,7 +95,7 @@ impl Node {
         self.raw.mut_store().snapshots_paused.retain(pauses);
     }
 
-    /// raft counts messages on their way, not bytes.
+    /// Bounds the bytes in flight. Raft counts only messages.
     pub(super) fn limit_inflight(&mut self) {
         for &member in self.followers.keys() {
             let Some(progress) = self.raw.raft.prs().get(member) else { continue };
@@ -105,8 +106,8 @@ impl Node {
         }
     }
 
-    /// Lets applied entries go from memory. Those that a follower is on its way to are kept beyond the usual number: at
-    /// a high rate of writes that number lasts for milliseconds, and no snapshot could ever catch up.
+    /// Releases applied entries from memory, but retains extra entries for followers that are catching up. At a high
+    /// write rate the normal window covers only milliseconds, and a follower could never catch up after a snapshot.
     pub(crate) fn trim(&mut self, limits: &Limits) {
         let applied = self.raw.raft.raft_log.applied;
         let entries = if self.is_alone() { 0 } else { limits.catch_up_entries };
@@ -119,13 +120,13 @@ impl Node {
         self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
     }
 
-    /// A new leader commits with its fastest followers, before it knows what the others need.
+    /// A new leader commits with its fastest followers before it knows what the others need.
     fn awaits_first_responses(&self) -> bool {
         self.ticks - self.leadership_since <= RESPONSE_TICKS
             && self.peers().any(|peer| !self.followers.contains_key(&peer.id))
     }
 
-    /// The index after which entries are kept for it, if any are.
+    /// The index after which entries are retained for this follower, if any are.
     fn retention_index(&self, id: u64, follower: &Follower) -> Option<u64> {
         let progress = self.raw.raft.prs().get(id)?;
         let election = self.raw.raft.election_timeout() as u64;
@@ -142,7 +143,7 @@ impl Node {
         (index + 1 >= self.raw.store().first_kept()).then_some(index)
     }
 
-    /// All other members, if this one leads.
+    /// The progress of all other members. Empty unless this member leads.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerProgress> {
         let raft = &self.raw.raft;
         let ids = self.membership.voters.iter().chain(&self.membership.learners);
@@ -161,13 +162,13 @@ impl Node {
         })
     }
 
-    /// The voter that could take over soonest.
+    /// The best transferee: the active voter with the most entries.
     pub(crate) fn successor(&self) -> Option<u64> {
         let eligible = self.peers().filter(|peer| peer.is_active && !peer.is_learner && !peer.gets_snapshot);
         eligible.max_by_key(|peer| (peer.matched, self.followers[&peer.id].last_response)).map(|peer| peer.id)
     }
 
-    /// A leader that no longer votes. raft-rs would go on leading, and panic at the next commit.
+    /// For a leader that is no longer a voter. raft-rs would keep leading, and panic at the next commit.
     pub(super) fn step_down(&mut self) {
         if let Some(successor) = self.successor() {
             self.raw.raft.send_timeout_now(successor);

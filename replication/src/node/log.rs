@@ -1,7 +1,7 @@
-//! The raft log in memory: what raft reads while it runs. It is rebuilt from the write-ahead log at start.
+//! The in-memory log that raft reads. It is rebuilt from the write-ahead log at startup.
 //!
-//! Entries share their bytes with the batches they were made of or recovered from. Only applied entries are ever
-//! let go, so raft finds whatever it may still have to give out.
+//! Entries share their bytes with the batches they came from. Only applied entries are released, so raft always finds
+//! the entries that it still has to return.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -14,20 +14,20 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use crate::entry::{Entry, EntryKind, Position};
 use crate::membership::ConfChange;
 
-/// A fixed part for every entry in the accounting of bytes: its fields and its place in the queue.
+/// Memory charged per entry besides its data.
 const ENTRY_MEMORY_BYTES: u64 = 128;
 
 pub(crate) struct MemoryLog {
     entries: VecDeque<RaftEntry>,
-    /// The place before the first entry kept.
+    /// The position before the first entry kept.
     before: Position,
-    /// For the place before the first entry and for each entry: the bytes of all entries ever kept up to there.
+    /// Cumulative bytes at `before` and at each entry.
     totals: VecDeque<u64>,
-    /// A snapshot that is sent now is at least this far.
+    /// A snapshot taken now includes at least this index.
     pub(crate) applied: u64,
-    /// Peers that get no snapshot for the moment.
+    /// Peers in snapshot backoff.
     pub(crate) snapshots_paused: Vec<u64>,
-    /// As at start; raft asks once.
+    /// The state at startup. Raft reads it once.
     initial: RaftState,
 }
 
@@ -44,7 +44,7 @@ impl MemoryLog {
         }
     }
 
-    /// A snapshot replaces all entries.
+    /// Drops all entries, because a snapshot replaces them.
     pub(crate) fn reset_to(&mut self, before: Position) {
         (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
     }
@@ -61,7 +61,7 @@ impl MemoryLog {
         self.bytes_after(0)
     }
 
-    /// Of the entries kept after an index.
+    /// Bytes of the entries kept after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         let skipped = index.min(self.last()).saturating_sub(self.before.index);
         self.totals[self.entries.len()] - self.totals[skipped as usize]
@@ -75,7 +75,7 @@ impl MemoryLog {
         self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
     }
 
-    /// Adds entries; whatever stood at their indexes and after is replaced.
+    /// Appends entries, first truncating any conflicting tail.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = RaftEntry>) {
         for entry in entries {
             assert!(
@@ -94,13 +94,12 @@ impl MemoryLog {
         }
     }
 
-    /// So many entries from an index on.
     pub(crate) fn range(&self, first: u64, count: usize) -> impl Iterator<Item = &RaftEntry> {
         let from = (first - self.first_kept()) as usize;
         self.entries.range(from..from + count)
     }
 
-    /// Lets the oldest entries go until `index` is the last one gone. The caller vouches that they are applied.
+    /// Releases entries up to and including `index`. They must be applied.
     pub(crate) fn release_to(&mut self, index: u64) {
         while self.before.index < index {
             let Some(entry) = self.entries.pop_front() else { break };
@@ -109,7 +108,7 @@ impl MemoryLog {
         }
     }
 
-    /// Lets applied entries go until at most so many of them, and so many bytes, are kept.
+    /// Releases applied entries until at most `entries` of them, and at most `bytes` in total, remain.
     pub(crate) fn keep_applied(&mut self, applied: u64, entries: u64, bytes: u64) {
         let applied = applied.min(self.last());
         self.release_to(applied.saturating_sub(entries));
@@ -139,7 +138,8 @@ impl Storage for MemoryLog {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<RaftEntry>> {
-        // raft asks so only for what it sends. A peer that has nothing gets a snapshot; see the crate.
+        // Raft allows async reads only for entries that it sends. A peer with an empty log gets a snapshot; see
+        // `lib.rs`.
         let for_peer = context.can_async();
         if low < self.first_kept() || (for_peer && low == 1) {
             return Err(StorageError::Compacted.into());
@@ -155,7 +155,7 @@ impl Storage for MemoryLog {
             first || size <= limit
         });
         let read: Vec<RaftEntry> = within.cloned().collect();
-        // Entries of the first format are for this member only.
+        // Entries of format 1 are never sent.
         if for_peer && read.iter().any(|entry| entry.sync_log) {
             return Err(StorageError::Compacted.into());
         }
@@ -178,7 +178,7 @@ impl Storage for MemoryLog {
         Ok(self.last())
     }
 
-    /// Only its index matters: the state itself never passes through raft.
+    /// Only the index matters: the state never passes through raft.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         if self.applied == 0 || self.snapshots_paused.contains(&to) {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
@@ -189,9 +189,8 @@ impl Storage for MemoryLog {
     }
 }
 
-/// raft-rs looks into a membership change that is proposed, and knows other types than etcd. So it is given one that says
-/// nothing, with the real one as its context. `sync_log`, which raft-rs carries along and never looks at, marks entries of
-/// the first format.
+/// raft-rs decodes proposed membership changes, and numbers their types differently from etcd. So it gets an empty
+/// change with the real one as its context. `sync_log`, which raft-rs carries but ignores, marks entries of format 1.
 pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
     let (entry_type, data) = match entry.kind {
         EntryKind::Proposal | EntryKind::FormerProposals => (EntryType::EntryNormal, entry.data),
@@ -209,7 +208,7 @@ pub(crate) fn from_raft(mut entry: RaftEntry) -> Entry {
     with_data(&entry, data)
 }
 
-/// As `from_raft`, of an entry that raft keeps.
+/// Like `from_raft`, for an entry that raft keeps.
 pub(crate) fn shared_with_raft(entry: &RaftEntry) -> Entry {
     with_data(entry, entry.data.clone())
 }
@@ -219,7 +218,7 @@ fn with_data(entry: &RaftEntry, data: Bytes) -> Entry {
         (EntryType::EntryNormal, false) => (EntryKind::Proposal, data),
         (EntryType::EntryNormal, true) => (EntryKind::FormerProposals, data),
         (_, is_v1) => {
-            let wrapped = ConfChange::decode(data).expect("as to_raft made it");
+            let wrapped = ConfChange::decode(data).expect("`to_raft` encoded it");
             let kind = if is_v1 { EntryKind::FormerMembership } else { EntryKind::Membership };
             (kind, wrapped.context.unwrap_or_default())
         }
@@ -252,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn lets_only_applied_entries_go() {
+    fn releases_only_applied_entries() {
         let mut log = log();
         log.keep_applied(18, 5, u64::MAX);
         assert_eq!((log.first_kept(), log.term_at(13)), (14, Some(3)));
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_at_least_one_entry_and_no_more_than_the_limit() {
+    fn returns_at_least_one_entry_and_respects_the_limit() {
         let log = log();
         let read = |limit: u64| log.entries(12, 21, limit, GetEntriesContext::empty(false)).unwrap();
         assert_eq!(read(0).len(), 1);
@@ -272,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_the_first_format_are_for_this_member_only() {
+    fn entries_of_format_1_are_not_read_for_peers() {
         let mut log = log();
         let is_v1 = |index, term| RaftEntry { sync_log: true, ..entry(index, term) };
         log.append((15..=18).map(|index| is_v1(index, 4)));
@@ -287,14 +286,14 @@ mod tests {
             );
         }
         assert_eq!((read(&log, 11, false).unwrap(), read(&log, 19, true).unwrap()), (9, 1));
-        // What replaces them can be sent.
+        // Entries that replace them can be sent.
         log.append([entry(17, 6)]);
         assert!(read(&log, 16, true).is_err());
         assert_eq!(read(&log, 17, true).unwrap(), 1);
     }
 
     #[test]
-    fn entries_come_back_from_raft_as_they_went() {
+    fn entries_round_trip_through_raft() {
         let kinds = [
             EntryKind::FormerProposals,
             EntryKind::FormerMembership,

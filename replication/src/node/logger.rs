@@ -1,4 +1,4 @@
-//! raft logs through slog; its lines go on to tracing.
+//! Forwards raft's slog records to tracing.
 
 use std::fmt::{self, Write};
 
@@ -8,7 +8,7 @@ pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }
 
-/// Formats a line only if somebody listens.
+/// Formats a record only if its level is enabled.
 struct ToTracing;
 
 impl Drain for ToTracing {
@@ -37,7 +37,7 @@ impl Drain for ToTracing {
 
 fn line(record: &Record<'_>, values: &OwnedKVList) -> String {
     let mut line = Line(record.msg().to_string());
-    // Writing to a string does not fail, and a value that can't be shown is left out.
+    // Writing to a string cannot fail, and a value that fails to format is omitted.
     let _ = record.kv().serialize(record, &mut line);
     let _ = values.serialize(record, &mut line);
     line.0

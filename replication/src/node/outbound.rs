@@ -1,4 +1,4 @@
-//! What raft wants done, and what of it has to wait for the disk.
+//! Builds outputs from raft's `Ready`, and decides which messages must wait for the disk.
 
 use super::{MessageType, Node};
 use crate::entry::{Entry, Position};
@@ -7,7 +7,7 @@ use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
 use crate::transport::{Message, MessageKind};
 
 impl Node {
-    /// Whether `ready` has something.
+    /// Whether `ready` would return an output.
     pub fn has_ready(&self) -> bool {
         !self.leadership_reported
             || self.reads.has_output()
@@ -20,7 +20,7 @@ impl Node {
         self.reads.has_queued() && self.is_leader() && self.raw.raft.commit_to_current_term()
     }
 
-    /// The next step of work, if there is any.
+    /// The next output, if there is one.
     pub fn ready(&mut self) -> Option<Output> {
         if self.can_start_read_index() {
             self.raw.read_index(self.reads.start_queued());
@@ -63,14 +63,15 @@ impl Node {
         Some(output)
     }
 
-    /// Decides what leaves before the write, and what after it.
+    /// Splits messages into those sent before the write and those sent after it.
     fn split_by_durability(&mut self, mut messages: Vec<Message>, output: &mut Output) {
-        // What a leader sends needs not wait for its own disk. But only once it has told its own term to its disk:
-        // a message from before it led (a vote given) does.
+        // A leader's messages need not wait for its own write, once its term is durable. Messages from before it led,
+        // such as a vote, must wait.
         let leads = self.is_leader().then_some(self.term());
         let mut send_before_write = leads.is_some() && leads == self.last_led_term;
         self.last_led_term = leads;
-        // A member that hears of its removal stops. Whoever forgot then that this was committed might need its vote.
+        // A member stops when it learns of its removal. Persist the commit index first: after a crash, this member
+        // could otherwise still need the removed member's vote.
         if self.membership.voters.len() > 1 && output.changes_membership() {
             (output.persist.hard_state, output.persist.can_wait) = (Some(self.hard_state()), false);
             send_before_write = false;
@@ -88,17 +89,17 @@ impl Node {
         output.send = messages;
     }
 
-    /// So many entries from an index on, which an output wanted persisted, once more. They are kept until they are applied.
+    /// Reads again entries that an output has included. They stay in memory until they are applied.
     pub(crate) fn read_entries(&self, first: u64, count: usize) -> Vec<Entry> {
         self.raw.store().range(first, count).map(shared_with_raft).collect()
     }
 
-    /// Everything that outputs up to this number wanted persisted is durable.
+    /// Reports that all outputs up to `number` are durable.
     pub fn persisted(&mut self, number: u64) {
         self.raw.on_persist_ready(number);
     }
 
-    /// The state machine has executed everything up to this index.
+    /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: u64) {
         self.raw.advance_apply_to(index);
         self.raw.mut_store().applied = index;

@@ -1,21 +1,21 @@
-//! Fewer messages that say the same.
+//! Coalesces outgoing messages.
 //!
-//! raft makes an append for every proposal and every move of the commit index, and an answer for every append. Its own
-//! `batch_append` knows no bound on size, and in 0.7 adds entries to a message that was meant for another place.
+//! Raft creates an append for every proposal and every commit index change, and a response for every append. Its own
+//! `batch_append` has no size limit, and in raft-rs 0.7 adds entries to a message for a different index.
 
 use crate::transport::{Message, MessageKind};
 
-/// Entries of one append message, in bytes, as in etcd.
+/// Maximum bytes of entries in one append message, as in etcd.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// Receiver, term and index of the last acknowledgment of this tick.
+    /// Receiver, term and index of the last acknowledgment in this tick.
     last_ack: Option<(u64, u64, u64)>,
 }
 
 impl Outbox {
-    /// The last acknowledgment may have got lost.
+    /// Allows the last acknowledgment to be repeated, because it may have been lost.
     pub(crate) fn tick(&mut self) {
         self.last_ack = None;
     }

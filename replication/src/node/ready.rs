@@ -1,4 +1,4 @@
-//! What a node wants done, as plain values: the translation of raft's `Ready`.
+//! Raft's `Ready` and messages, translated to plain values.
 
 use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageType};
 
@@ -9,50 +9,48 @@ use crate::read_index::ReadIndexResult;
 use crate::state_machine::Leadership;
 use crate::transport::{Message, MessageKind};
 
-/// Term, vote and commit index, as they must survive a crash.
+/// The raft state that must survive a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// Current term.
     pub term: u64,
-    /// Member voted for in it; 0 if none.
+    /// The member voted for in this term; 0 if none.
     pub vote: u64,
-    /// Known to be committed. May lag behind the truth.
+    /// The commit index. May lag behind the true one.
     pub commit: u64,
 }
 
-/// What has to be durable before `Node::persisted` is told the number.
+/// The data that must be durable before `Node::persisted` is called.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Persist {
-    /// Consecutive entries. If the first one's index is not after the end of the log, it and everything after it
-    /// in the log is replaced.
+    /// Consecutive entries. They replace any existing entries from their first index on.
     pub entries: Vec<Entry>,
-    /// Replaces the one before.
+    /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// Nothing here must wait for the disk: only the commit index moved. It may be written along with the next batch.
+    /// Only the commit index changed, so the write may wait for the next batch.
     pub can_wait: bool,
 }
 
-/// One step of work. Its parts are to be carried out in the order of the fields.
+/// One batch of work (etcd: `Ready`). Handle the fields in order.
 #[derive(Clone, Debug, Default)]
 pub struct Output {
-    /// Numbers only go up; to be handed to `Node::persisted`.
+    /// An increasing number to pass to `Node::persisted`.
     pub number: u64,
-    /// Set if the leader or the term is not what it was.
+    /// Set if the leader or the term has changed.
     pub leadership: Option<Leadership>,
-    /// May leave at once.
+    /// Messages that may be sent at once.
     pub send: Vec<Message>,
-    /// The state given to `Node::step_snapshot` replaces state and log; `Node::applied` is told afterwards.
+    /// Install the snapshot given to `Node::step_snapshot`, then call `Node::applied`.
     pub install: Option<Position>,
-    /// To be made durable.
+    /// Data to make durable.
     pub persist: Persist,
-    /// May leave once `persist`, and everything that earlier outputs wanted persisted, is durable.
+    /// Messages to send once this and all earlier outputs are durable.
     pub send_after: Vec<Message>,
-    /// Committed and durable here, ready to be applied if that was not done while they were written; `Node::applied` is told
-    /// afterwards.
+    /// Entries that are committed and durable here. Apply those not applied early, then call `Node::applied`.
     pub committed: Vec<Entry>,
-    /// Read rounds that have come to an end.
+    /// Completed ReadIndex requests.
     pub reads: Vec<ReadIndexResult>,
-    /// Peers that are to get the state, each with the term; `Node::snapshot_ended` is told afterwards.
+    /// Peers that need a snapshot, each with the term. Call `Node::snapshot_ended` afterwards.
     pub snapshots: Vec<(u64, u64)>,
 }
 
@@ -80,7 +78,7 @@ pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
     HardState { term: raft.term, vote: raft.vote, commit: raft.commit }
 }
 
-/// Types that only a local call may step have no kind here and are never sent.
+/// Returns `None` for local message types, snapshots and ReadIndex messages.
 pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
     let kind = match message.msg_type {
         MessageType::MsgPropose => MessageKind::Propose,
@@ -118,7 +116,7 @@ pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
     })
 }
 
-/// Reads of peers never reach raft; see `read_rounds.rs`.
+/// Peers' ReadIndex messages never reach raft; see `read_index/tracker.rs`.
 pub(crate) fn message_to_raft(message: Message) -> Option<RaftMessage> {
     let msg_type = match message.kind {
         MessageKind::Propose => MessageType::MsgPropose,

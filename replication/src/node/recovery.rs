@@ -1,17 +1,19 @@
-//! The way back for a member that has lost what it promised: entries it acknowledged, and its vote.
+//! Recovery of a member that has lost acknowledged entries or its vote.
 //!
-//! It must not vote, for it could elect somebody who lacks a committed entry. It must not follow just any leader, for it
-//! may have helped to depose that one. And the leader would not send the entries again: raft never takes an
-//! acknowledgment back within a term. One new term ends all three, with messages that etcd understands as well:
+//! The member must not vote, because it could elect a candidate that lacks a committed entry. It must not follow just
+//! any leader, because it may have helped to depose that leader. And the leader would not resend the entries, because
+//! raft never forgets an acknowledgment within a term. A new term solves all three, using only messages that etcd
+//! understands:
 //!
-//! 1. It answers nobody, and asks whoever claims to lead for a read index. An answer proves that a quorum without this
-//!    member followed that leader after the loss.
-//! 2. It sends that leader `TimeoutNow` with a much later term, the fence. The leader steps down, campaigns at once and,
-//!    having the longest log, wins within one round trip.
-//! 3. It follows leaders from the fence on. They were elected without it and know nothing of its past.
-//! 4. Once it has applied an entry of such a term it has all that was committed before, and votes again.
+//! 1. The member sends no responses, and requests a read index from any member that claims to lead. A response proves
+//!    that a quorum without this member followed that leader after the loss.
+//! 2. It sends that leader `TimeoutNow` with a much higher term, the fence. The leader steps down and campaigns at
+//!    once. It has the longest log, so it wins in one round trip.
+//! 3. It follows only leaders from the fence on. They were elected without it and have no record of its old
+//!    acknowledgments.
+//! 4. After it applies an entry of such a term, it has all earlier committed entries and votes again.
 //!
-//! Only the fact that it recovers is stored. After a crash it begins at step 1.
+//! Only the fact that the member is recovering is stored. After a crash it restarts at step 1.
 
 use std::collections::VecDeque;
 
@@ -20,18 +22,18 @@ use bytes::Bytes;
 use crate::read_index::tracker::{ReadIndexTracker, read_message};
 use crate::transport::{Message, MessageKind};
 
-/// Terms between the leader's and the fence. A candidate that still holds this member's forgotten vote is ahead of a
-/// working leader by one term for each election that a majority agreed to and then never heard of. Without pre-vote
-/// there would be no such bound.
+/// Terms between the leader's and the fence. A candidate that holds this member's forgotten vote is one term ahead of
+/// the leader for each election that won the pre-vote and then reached no majority. Without pre-vote there would be no
+/// bound.
 const FENCE_MARGIN: u64 = 64;
-/// Questions whose answers are still recognized.
+/// ReadIndex requests whose responses are still recognized.
 const MAX_TRACKED_REQUESTS: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Recovery {
     sent_contexts: VecDeque<Bytes>,
     fence: Option<u64>,
-    /// Who was sent something in this tick.
+    /// Members that were sent a message in this tick.
     contacted: Vec<u64>,
     pub(crate) messages: Vec<Message>,
 }
@@ -41,12 +43,12 @@ impl Recovery {
         self.contacted.clear();
     }
 
-    /// Whether a leader of this term knows nothing of the past.
+    /// Whether a leader of this term was elected after the fence.
     pub(crate) fn trusts(&self, term: u64) -> bool {
         self.fence.is_some_and(|fence| term >= fence)
     }
 
-    /// Whether raft, which is at `own_term`, may see a message that has passed inspection.
+    /// Whether a validated message may be stepped into raft, which is at `own_term`.
     pub(crate) fn admits(&mut self, message: &Message, own_term: u64, reads: &mut ReadIndexTracker) -> bool {
         match message.kind {
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::ReadResponse

@@ -1,8 +1,8 @@
-//! What a message of a peer must fulfil before raft sees it.
+//! Validation of peer messages before raft sees them.
 //!
-//! raft ends the process on several contradictions that a peer can bring about: one that lost its disk, one that runs
-//! something else, one that means harm. Everything found here is dropped instead and told to the caller. The rules
-//! are checked against what this member knows at this moment, in `LogView`.
+//! raft-rs panics on several inconsistencies that a peer can cause: a peer that lost its disk, runs other software, or
+//! is malicious. Such messages are dropped here, and the reason is returned. The checks use this member's current
+//! state, `LogView`.
 
 use mutants::fault;
 
@@ -14,58 +14,58 @@ use crate::transport::{Message, MessageKind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum DropReason {
-    /// Meant for another member, from nobody, or from this member itself.
+    /// The receiver is another member, or the sender is 0 or this member.
     #[error("wrong sender or receiver")]
     Address,
-    /// The term is missing, absurd, or there where it must not be.
+    /// The term is missing, too large, or set in a message that must have none.
     #[error("bad term")]
     Term,
-    /// An index is beyond what can be.
+    /// An index is out of range.
     #[error("bad index")]
     Index,
-    /// It commits entries that this member does not have: either this log or the sender's is not what it was.
+    /// The commit index is beyond this log: either this member or the sender has lost data.
     #[error("commits entries beyond the end of this log")]
     CommitBeyondLog,
-    /// Entries out of order, of impossible terms or unreadable.
+    /// Entries are out of order, have impossible terms, or cannot be decoded.
     #[error("bad entries")]
     Entries,
-    /// A request is proposed that the state machine does not know.
+    /// The state machine does not recognize a proposed request.
     #[error("unknown request")]
     Unknown,
-    /// It acknowledges entries that this leader has not made.
+    /// The message acknowledges entries that this leader does not have.
     #[error("acknowledges entries beyond the end of this log")]
     AckBeyondLog,
-    /// Only a leader can do something with it.
+    /// Only a leader can handle the message.
     #[error("meant for a leader")]
     NotLeader,
     /// The sender is not a member.
     #[error("sender is not a member")]
     NotMember,
-    /// Not meaningful at this moment.
-    #[error("out of place")]
+    /// The message does not apply to the node's current state.
+    #[error("unexpected in the current state")]
     OutOfPlace,
-    /// The log has no room for its entries.
+    /// The log has no space for the entries.
     #[error("no space left for the log")]
     NoSpace,
-    /// The log is damaged, and takes none until it has begun anew.
+    /// The log is corrupt, and accepts no entries until it has restarted.
     #[error("the log is damaged")]
     LogDamaged,
-    /// Too much waits in memory to be stored or proposed.
-    #[error("too much is waiting in memory")]
+    /// Backpressure: too much data in memory waits to be stored or proposed.
+    #[error("too much data is pending in memory")]
     NoMemory,
-    /// A snapshot's membership is unreadable, has no voter, or does not have this member.
+    /// A snapshot's membership cannot be decoded, has no voter, or lacks this member.
     #[error("bad membership")]
     Membership,
 }
 
 impl DropReason {
-    /// Whether it happens among sound members, to messages that a change has overtaken.
+    /// Whether this also happens in a healthy cluster, to messages delayed across a leader or membership change.
     pub(crate) fn is_expected(self) -> bool {
         matches!(self, DropReason::NotLeader | DropReason::NotMember | DropReason::OutOfPlace)
     }
 }
 
-/// What the rules need to know of the receiver.
+/// The receiver's state that validation needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogView {
     pub(crate) id: u64,
@@ -77,9 +77,9 @@ pub(crate) struct LogView {
     pub(crate) is_sole_voter: bool,
 }
 
-/// Terms and indexes beyond this can't come about; it keeps arithmetic on them from overflowing.
+/// No real term or index is larger. The limit keeps arithmetic from overflowing.
 const MAX_TERM_OR_INDEX: u64 = 1 << 62;
-/// Longest context of a read or a campaign; etcd's have 8 and 16 bytes.
+/// For ReadIndex and campaign contexts. etcd's have 8 and 16 bytes.
 const MAX_CONTEXT_BYTES: usize = 256;
 
 pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReason> {
@@ -89,7 +89,7 @@ pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReas
             Err(DropReason::Term)
         }
         MessageKind::Append => validate_append(message),
-        // Nobody else has led, so nobody knows better.
+        // The only voter leads, so no other member can have a higher commit index.
         MessageKind::Heartbeat if message.commit > view.last && view.is_sole_voter && view.is_leader => {
             Err(DropReason::Index)
         }
@@ -101,17 +101,17 @@ pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReas
         }
         MessageKind::AppendResponse => validate_ack(message, view),
         MessageKind::Propose => validate_proposal(message, view),
-        // A follower would pass it on with a term, on which raft ends the process.
+        // A follower would forward it with a term set, which makes raft panic.
         MessageKind::TransferLeader if !view.is_leader || message.term != view.term => {
             Err(DropReason::NotLeader)
         }
-        // Whoever asked for votes has its log persisted; raft relies on it.
+        // Raft assumes that a candidate's log is persisted.
         MessageKind::VoteResponse | MessageKind::PreVoteResponse | MessageKind::TimeoutNow
             if view.persisted != view.last =>
         {
             Err(DropReason::OutOfPlace)
         }
-        // With nobody else to vote there is nobody to hand over to, and nobody whose term counts.
+        // With only one voter, a non-member can neither transfer the leadership nor raise the term.
         MessageKind::Vote | MessageKind::PreVote | MessageKind::TimeoutNow
             if view.is_sole_voter && !view.sender_is_member =>
         {
@@ -126,7 +126,7 @@ pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReas
 }
 
 fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> {
-    // etcd passes these on under the name of who made them, and that one may lead by now.
+    // etcd forwards these with the original sender, which may have become the leader.
     let is_forwarded = matches!(message.kind, MessageKind::Propose | MessageKind::ReadRequest);
     let is_misaddressed = message.to != view.id;
     fault!(Mutant::OtherMembersMessages, let is_misaddressed = false);
@@ -150,7 +150,7 @@ fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> 
     if entries_fit && message.context.len() <= MAX_CONTEXT_BYTES { Ok(()) } else { Err(DropReason::Entries) }
 }
 
-/// A state from the leader of `term` continues what is committed here, and has a place for this member.
+/// Checks that a snapshot from the leader of `term` agrees with the committed log and includes this member.
 pub(crate) fn validate_snapshot(
     (from, term): (u64, u64),
     at: Position,
@@ -175,12 +175,12 @@ pub(crate) fn validate_snapshot(
     Ok(())
 }
 
-/// The entries follow the place the message names, one by one, with terms that never fall and never pass the
-/// sender's. Then a conflict can only be found after the commit index.
+/// Entries must be consecutive from `message.index` on, with terms that never decrease or exceed the sender's. A
+/// conflict can then occur only after the commit index.
 fn validate_append(message: &Message) -> Result<(), DropReason> {
     let mut index = message.index;
     let mut term = message.log_term;
-    // For a place beyond its log, raft takes term 0 for a match.
+    // Raft treats term 0 as a match for an index beyond its log.
     if term > message.term || (term == 0) != (index == 0) {
         return Err(DropReason::Term);
     }
@@ -211,8 +211,8 @@ fn validate_proposal(message: &Message, view: &LogView) -> Result<(), DropReason
     message.entries.iter().try_for_each(validate_entry)
 }
 
-/// What can't be read must not get into the log: a committed entry has to be applied. Of proposals only the state machine
-/// knows whether they can.
+/// A committed entry must be applied, so an undecodable one must not enter the log. The state machine checks proposals
+/// separately.
 fn validate_entry(entry: &Entry) -> Result<(), DropReason> {
     match entry.kind {
         EntryKind::Proposal => Ok(()),

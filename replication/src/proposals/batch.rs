@@ -1,4 +1,4 @@
-//! Proposals on their way to the log: one entry each, all in one piece of memory.
+//! Proposals batched in one buffer on their way to the log. Each becomes one entry.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::entry::ENTRY_OVERHEAD;
 use crate::state_machine::SpaceEffect;
 
-/// What waits for a proposal, and the proposal's length.
+/// A waiting caller's ticket, and the length of its proposal.
 pub(crate) struct Caller<T> {
     pub(crate) ticket: T,
     length: u32,
@@ -15,28 +15,26 @@ pub(crate) struct Caller<T> {
 
 impl<T> Caller<T> {
     pub(crate) fn new(ticket: T, length: usize) -> Caller<T> {
-        let length = u32::try_from(length).expect("the queue takes no proposal of 4 GiB");
+        let length = u32::try_from(length).expect("a proposal is smaller than 4 GiB");
         Caller { ticket, length }
     }
 
-    /// Bytes of the proposal.
     pub(crate) fn length(&self) -> usize {
         self.length as usize
     }
 }
 
-/// See the module.
 pub(crate) struct ProposalBatch<T> {
     data: BytesMut,
     callers: VecDeque<Caller<T>>,
-    /// Which of the proposals need no room; usually none.
+    /// Offsets of the proposals with `SpaceEffect::Frees`; usually none.
     frees: Vec<u32>,
-    /// They may enter the log in this term only.
+    /// If set, the proposals may be appended only in this term.
     term: Option<u64>,
 }
 
 impl<T> ProposalBatch<T> {
-    /// `callers` is an empty list, perhaps with memory.
+    /// `callers` must be empty; its allocation is reused.
     pub(crate) fn new(capacity: usize, callers: VecDeque<Caller<T>>, term: Option<u64>) -> ProposalBatch<T> {
         ProposalBatch { data: BytesMut::with_capacity(capacity), callers, frees: Vec::new(), term }
     }
@@ -54,7 +52,7 @@ impl<T> ProposalBatch<T> {
         self.callers.len()
     }
 
-    /// Bytes of the proposals, as the queue has reserved them.
+    /// Bytes of the proposals, as reserved in the queue.
     pub(crate) fn bytes(&self) -> usize {
         self.data.len()
     }
@@ -71,10 +69,10 @@ impl<T> ProposalBatch<T> {
     pub(crate) fn proposals(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.data[..];
         let next = move |caller: &Caller<T>| rest.split_off(..caller.length());
-        self.callers.iter().map(next).map(|proposal| proposal.expect("as it was pushed"))
+        self.callers.iter().map(next).map(|proposal| proposal.expect("the lengths match the data"))
     }
 
-    /// Hands every proposal out as the data of an entry; what is left are the callers, in the same order.
+    /// Emits each proposal as entry data, and returns the callers in the same order.
     pub(crate) fn unpack(self, mut emit: impl FnMut(Bytes)) -> VecDeque<Caller<T>> {
         let mut data = self.data.freeze();
         let last = self.callers.len() - 1;
@@ -89,7 +87,7 @@ impl<T> ProposalBatch<T> {
         self.callers
     }
 
-    /// Takes out what `keep` says no to: what is left, the tickets of the others, and the bytes they had reserved.
+    /// Filters the batch. Returns the rest of it, the tickets of the removed proposals, and their reserved bytes.
     pub(crate) fn retain(
         self,
         mut keep: impl FnMut(&[u8], SpaceEffect) -> bool,
@@ -99,7 +97,7 @@ impl<T> ProposalBatch<T> {
         let mut frees = self.frees.iter().copied().peekable();
         let mut rest = &self.data[..];
         for (number, Caller { ticket, length }) in (0u32..).zip(self.callers) {
-            let proposal = rest.split_off(..length as usize).expect("as it was pushed");
+            let proposal = rest.split_off(..length as usize).expect("the lengths match the data");
             let effect =
                 if frees.next_if_eq(&number).is_some() { SpaceEffect::Frees } else { SpaceEffect::Needs };
             if keep(proposal, effect) {
@@ -130,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn every_proposal_becomes_an_entry_of_its_own() {
+    fn each_proposal_becomes_one_entry() {
         let batch = batch();
         assert_eq!((batch.count(), batch.bytes(), batch.size()), (4, 60, 60 + 4 * ENTRY_OVERHEAD));
         assert!(batch.proposals().eq((0..4u8).map(|ticket| vec![ticket; 10 * usize::from(ticket)])));
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_frees_is_left() {
+    fn retain_keeps_only_matching_proposals() {
         let (kept, removed, removed_bytes) = batch().retain(|_, effect| effect == SpaceEffect::Frees);
         let kept = kept.expect("two are left");
         assert_eq!((kept.frees.clone(), kept.bytes(), kept.term()), (vec![0, 1], 40, Some(7)));

@@ -1,34 +1,33 @@
-//! Which local callers wait for which entries.
+//! Matches committed entries to the local callers that wait for them.
 //!
-//! What was put into this leader's own log is known by its place: it is decided when that place is applied, or any place
-//! before it with an entry of a later term. In a log terms never fall, so the entry can't follow there any more. What
-//! was passed on to another leader is known by its id, wherever it turns up. It may get lost without a trace, so it is
-//! given up after a while. Losing the leadership decides nothing: the new leader may well commit what the old one
-//! proposed.
+//! A proposal appended to this leader's log is matched by position. Its fate is known once that index is applied, or an
+//! earlier entry with a higher term: terms never decrease along a log. A forwarded proposal is matched by request ID;
+//! it can be lost silently, so it times out. Losing the leadership decides nothing, because the new leader may still
+//! commit the old leader's entries.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::entry::Position;
 use crate::proposals::batch::Caller;
 
-/// Entries that entered the log one after the other.
+/// The callers of consecutive entries.
 pub(crate) struct AppendedBatch<T> {
-    /// Where the next caller's entry is.
+    /// Position of the next caller's entry.
     next: Position,
     pub(crate) callers: VecDeque<Caller<T>>,
-    /// As reserved in the queue, until all of them are answered.
+    /// The reservation in the queue, released when all callers have their responses.
     pub(crate) count: usize,
     pub(crate) bytes: usize,
 }
 
-/// One that was passed on.
+/// A proposal that was forwarded to the leader.
 pub(crate) struct Forwarded<T> {
     pub(crate) ticket: T,
     pub(crate) bytes: usize,
     sent: SentAt,
 }
 
-/// When something was passed on.
+/// When a proposal was forwarded.
 #[derive(Clone, Copy)]
 pub(crate) struct SentAt {
     pub(crate) tick: u64,
@@ -36,7 +35,7 @@ pub(crate) struct SentAt {
 }
 
 pub(crate) struct PendingProposals<T> {
-    /// By term, and within a term by index.
+    /// Ordered by term, then by index.
     appended: VecDeque<AppendedBatch<T>>,
     forwarded: BTreeMap<u64, Forwarded<T>>,
 }
@@ -46,12 +45,12 @@ impl<T> PendingProposals<T> {
         PendingProposals { appended: VecDeque::new(), forwarded: BTreeMap::new() }
     }
 
-    /// They are in the log from `first` on.
+    /// Records callers whose entries start at `first`.
     pub(crate) fn appended(&mut self, first: Position, callers: VecDeque<Caller<T>>, bytes: usize) {
         self.appended.push_back(AppendedBatch { next: first, count: callers.len(), callers, bytes });
     }
 
-    /// It is on its way to the leader. Whoever waits under the same id is given up.
+    /// Records a forwarded proposal. Returns the one that it replaces under the same ID, which the caller must reject.
     pub(crate) fn forwarded(
         &mut self,
         id: u64,
@@ -62,7 +61,7 @@ impl<T> PendingProposals<T> {
         self.forwarded.insert(id, Forwarded { ticket, bytes, sent })
     }
 
-    /// The entry at this place has been committed: who waits for it.
+    /// Takes the ticket of the committed entry at this position.
     pub(crate) fn take_by_position(&mut self, at: Position) -> Option<T> {
         let batch = self.appended.front_mut()?;
         if batch.next != at {
@@ -72,27 +71,26 @@ impl<T> PendingProposals<T> {
         batch.callers.pop_front().map(|caller| caller.ticket)
     }
 
-    /// Whether an entry may be somebody's although its place says nothing.
     pub(crate) fn has_forwarded(&self) -> bool {
         !self.forwarded.is_empty()
     }
 
-    /// An entry with this id has been committed.
+    /// Takes the forwarded proposal of a committed entry.
     pub(crate) fn take_by_id(&mut self, id: u64) -> Option<Forwarded<T>> {
         self.forwarded.remove(&id)
     }
 
-    /// Entries of which every caller has got its answer.
+    /// Removes the oldest batch if all of its tickets have been taken.
     pub(crate) fn pop_completed(&mut self) -> Option<AppendedBatch<T>> {
         self.appended.pop_front_if(|batch| batch.callers.is_empty())
     }
 
-    /// Entries that can't be committed any more, now that this one is.
+    /// Removes the oldest batch if it can no longer commit, given that `at` is committed.
     pub(crate) fn pop_overwritten(&mut self, at: Position) -> Option<AppendedBatch<T>> {
         self.appended.pop_front_if(|batch| batch.next.index < at.index || batch.next.term < at.term)
     }
 
-    /// What was passed on so long ago that it may be lost.
+    /// Removes the forwarded proposals that have timed out.
     pub(crate) fn take_expired(&mut self, is_expired: impl Fn(SentAt) -> bool) -> Vec<Forwarded<T>> {
         self.forwarded
             .extract_if(.., |_, waiting| is_expired(waiting.sent))
@@ -132,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn every_caller_is_found_once_by_the_place_of_its_entry() {
+    fn each_caller_is_matched_once_by_position() {
         let mut pending = PendingProposals::new();
         pending.appended(at(5, 2), callers(&["a", "b", "c"]), 3);
         pending.appended(at(8, 2), callers(&["d"]), 1);
@@ -149,11 +147,11 @@ mod tests {
     }
 
     #[test]
-    fn what_another_leader_replaced_is_given_up() {
+    fn entries_replaced_by_another_leader_are_reported_as_overwritten() {
         let mut pending = PendingProposals::new();
         pending.appended(at(5, 2), callers(&["a", "b"]), 2);
         pending.appended(at(7, 2), callers(&["c"]), 1);
-        // It leads again: the new entries are where the old ones were.
+        // The member leads again, and its new entries reuse the old indexes.
         pending.appended(at(7, 4), callers(&["d"]), 1);
         assert_eq!(pending.take_by_position(at(5, 2)), Some("a"));
         assert_eq!(left(pending.pop_overwritten(at(6, 3))), ["b"]);
@@ -164,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_passed_on_is_known_by_its_id_or_given_up() {
+    fn forwarded_proposals_are_matched_by_id_or_expire() {
         let mut pending = PendingProposals::new();
         assert!(!pending.has_forwarded());
         for (id, ticket) in [(77, "a"), (78, "b")] {

@@ -1,5 +1,5 @@
-//! Proposals of other members, from their arrival until they enter the log together with this member's own, or go on
-//! to whoever leads by then. Nobody waits for them here: what is dropped, its proposer gives up.
+//! Proposals forwarded by other members. They wait here until they are appended with this member's own, or forwarded to
+//! a new leader. A dropped proposal times out at its proposer.
 
 use std::collections::VecDeque;
 
@@ -7,14 +7,14 @@ use crate::entry::{Entry, EntryKind};
 
 #[derive(Default)]
 pub(crate) struct Relay {
-    /// With the tick of their coming.
+    /// Each with its arrival tick.
     proposals: VecDeque<(u64, Entry)>,
     changes: VecDeque<(u64, Entry)>,
     bytes: usize,
 }
 
 impl Relay {
-    /// The memory that it holds.
+    /// Memory in use.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + (self.proposals.len() + self.changes.len()) * size_of::<(u64, Entry)>()
     }
@@ -35,7 +35,7 @@ impl Relay {
         !self.changes.is_empty()
     }
 
-    /// The oldest proposals up to so many bytes, or one that is larger; and their size.
+    /// Takes the oldest proposals up to `max_bytes` (at least one), and returns them with their size.
     pub(crate) fn take_proposals(&mut self, max_bytes: usize) -> (Vec<Entry>, usize) {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while let Some((_, entry)) =
@@ -52,7 +52,7 @@ impl Relay {
         self.changes.pop_front().map(|(_, entry)| entry).inspect(|entry| self.bytes -= entry.size())
     }
 
-    /// Drops what came before this tick.
+    /// Drops entries that arrived before this tick.
     pub(crate) fn expire(&mut self, before: u64) {
         for waiting in [&mut self.proposals, &mut self.changes] {
             while let Some((_, entry)) = waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before) {

@@ -1,34 +1,34 @@
-//! Between many callers and the one driver: what the callers leave gathers under one lock, and whoever has the seat takes
-//! all of it.
+//! The handoff from many callers to one driver. Callers add inputs under one lock, and the holder of the worker lock
+//! takes them all.
 //!
-//! The `parked` mark lives under the same lock as what is gathered, so that a wake can neither be lost nor be sent to
-//! a driver that is awake anyway. The seat is what the work is done with. Nobody takes anything without it, so that
-//! what was left first is worked on first; the driver has it while it works, not while it is parked.
+//! The `parked` flag shares the inputs' lock, so a wake-up is never lost and never sent to a running driver. Inputs can
+//! only be taken under the worker lock, which keeps them in order. The driver holds that lock while it works, but not
+//! while it is parked.
 //!
-//! A caller whose work is small and alone can do it itself: it leaves it without a wake, and at the end of its own turn
-//! it either sits down in the empty seat of a parked driver, or wakes the driver after all.
+//! A caller with one small input can process it inline. It adds the input without waking the driver. Later it either
+//! takes the worker lock, if the driver is still parked, or wakes the driver.
 //!
-//! This file knows of threads only what `sync` offers: `tests/handoff.rs` compiles it once more, against a scheduler.
+//! This file uses only the primitives in `sync`, so that `tests/replication/interleavings.rs` can compile it against a test scheduler.
 
 use std::mem;
 use std::time::Duration;
 
 use super::sync::{Mutex, MutexGuard, OnceLock, Thread, current, park_timeout};
 
-/// What callers leave.
+/// The inputs that callers add.
 pub(crate) trait Input: Default {
     fn is_empty(&self) -> bool;
 }
 
-/// When the driver hears of it.
+/// When to wake the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
     Now,
-    /// At the latest when this caller calls `run_inline_or_wake`, which it does soon.
+    /// No later than the caller's next `run_inline_or_wake`, which must follow soon.
     Deferred,
 }
 
-/// See the module. `C` says why nothing is taken any more.
+/// `G` holds the inputs, `C` is the reason for closing, and `W` is the worker.
 pub(crate) struct Handoff<G, C, W> {
     shared: Mutex<Shared<G, C>>,
     slot: Mutex<WorkerSlot<G, W>>,
@@ -37,14 +37,14 @@ pub(crate) struct Handoff<G, C, W> {
 
 pub(crate) struct WorkerSlot<G, W> {
     pub(crate) worker: W,
-    /// Was taken and is being worked on. Empty between turns, with memory to use again.
+    /// The inputs being processed. Empty between iterations, but keeps its allocations.
     pub(crate) taken: G,
 }
 
 struct Shared<G, C> {
     inputs: G,
     parked: bool,
-    /// Something was left without a wake.
+    /// An input was added without waking the driver.
     wake_deferred: bool,
     closed: Option<C>,
 }
@@ -57,22 +57,21 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared<G, C>> {
-        self.shared.lock().expect("no caller panics while it holds the gathering")
+        self.shared.lock().expect("no thread panics under the input lock")
     }
 
-    /// The driver's thread, which is the one calling.
+    /// Registers the calling thread as the driver.
     pub(crate) fn attach(&self) {
         let _ = self.driver.set(current());
     }
 
-    /// The driver looks again.
     pub(crate) fn wake(&self) {
         if let Some(driver) = self.driver.get() {
             driver.unpark();
         }
     }
 
-    /// Leaves something.
+    /// Adds an input, unless the handoff is closed.
     pub(crate) fn put(&self, wake: Wake, insert: impl FnOnce(&mut G)) -> Result<(), C> {
         let unpark = {
             let mut shared = self.shared();
@@ -94,8 +93,8 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         Ok(())
     }
 
-    /// What was left without a wake is seen to: if it is all there is, suits whoever sits, and the driver is parked, it is
-    /// worked on here and now, with the seat; else the driver is woken. Returns what `handle_ready` did.
+    /// Handles a deferred wake-up. If the driver is parked and `can_run` accepts the queued inputs, runs `work` on this
+    /// thread and returns its result. Otherwise wakes the driver.
     pub(crate) fn run_inline_or_wake<R>(
         &self,
         can_run: impl FnOnce(&G, &W) -> bool,
@@ -121,7 +120,7 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         }
     }
 
-    /// The driver waits until there is something, or was, at most so long.
+    /// Parks the driver until an input arrives or `time` has passed.
     pub(crate) fn wait(&self, time: Duration) {
         let mut shared = self.shared();
         if shared.inputs.is_empty() && !time.is_zero() {
@@ -132,19 +131,17 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         }
     }
 
-    /// Whether the driver waits.
     #[cfg(test)]
-    #[allow(dead_code, reason = "for the tests of the queue; tests/handover.rs does without")]
+    #[allow(dead_code, reason = "for the tests of the queue; the interleaving test does not use it")]
     pub(crate) fn is_parked(&self) -> bool {
         self.shared().parked
     }
 
-    /// Sits down.
     pub(crate) fn lock_worker(&self) -> MutexGuard<'_, WorkerSlot<G, W>> {
-        self.slot.lock().expect("who panics in the seat takes the driver along")
+        self.slot.lock().expect("a panic under the worker lock also stops the driver")
     }
 
-    /// Who sits takes what has gathered: all of it, but for what `put_back` returns to the gathering.
+    /// Moves all inputs into the slot. `put_back` may return some of them to the queue.
     pub(crate) fn take(&self, slot: &mut WorkerSlot<G, W>, put_back: impl FnOnce(&mut G, &mut G)) {
         debug_assert!(slot.taken.is_empty());
         let mut shared = self.shared();
@@ -152,14 +149,14 @@ impl<G: Input, C: Copy, W> Handoff<G, C, W> {
         put_back(&mut slot.taken, &mut shared.inputs);
     }
 
-    /// From here on nothing is taken. What is there already can be taken.
+    /// Rejects further inputs. Inputs already queued can still be taken.
     pub(crate) fn close(&self, why: C) {
         self.shared().closed = Some(why);
     }
 
-    /// Drops what nobody will take any more.
+    /// Drops the queued inputs.
     pub(crate) fn clear(&self) {
-        // What is dropped may do something: not under the lock.
+        // Destructors may run arbitrary code, so drop outside the lock.
         let left = mem::take(&mut self.shared().inputs);
         drop(left);
     }

@@ -1,5 +1,7 @@
-//! The one queue into the driver. Proposals are copied as they come, one behind the other, to where the log takes them
-//! from. A turn takes so many bytes of them; the rest stays, in order, and whatever comes next is packed behind it. `handoff.rs` says who takes it, and when.
+//! The single queue into the driver.
+//!
+//! Proposals are copied on arrival into the buffer that the log writes from. An iteration takes a limited number of
+//! bytes; the rest stays queued, in order. `handoff.rs` decides which thread runs an iteration.
 
 pub(crate) mod handoff;
 pub(crate) mod peer_inbox;
@@ -22,7 +24,7 @@ use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::read_index::gate::{ReadCallback, ReadQueue};
 use crate::state_machine::{RejectReason, SpaceEffect};
 
-/// What the callers have handed in since the last turn.
+/// Inputs queued since the last iteration.
 pub(crate) struct Inputs<T> {
     pub(crate) proposals: VecDeque<ProposalBatch<T>>,
     pub(crate) changes: Vec<(MembershipChange, T)>,
@@ -30,16 +32,16 @@ pub(crate) struct Inputs<T> {
     pub(crate) inbox: Inbox,
     pub(crate) transfer_to: Option<u64>,
     pub(crate) stop: Option<Stop>,
-    /// Emptied lists to be used again.
+    /// Empty lists whose allocations are reused.
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
 }
 
-/// How the driver is asked to end.
+/// How the driver stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// Answer everything taken, close the log.
+    /// Complete everything queued, then close the log.
     Graceful,
-    /// At once, as if the process had been killed.
+    /// Stop at once, as if the process had been killed.
     Immediate,
 }
 
@@ -69,7 +71,7 @@ impl<T> Input for Inputs<T> {
 }
 
 impl<T> Inputs<T> {
-    /// If there is one small proposal and nothing else, the size of its entry.
+    /// The entry size, if the only input is one small proposal.
     fn single_small_proposal(&self) -> Option<usize> {
         let one = |batch: &ProposalBatch<T>| batch.count() == 1 && batch.bytes() < LARGE_PROPOSAL_BYTES;
         let only = self.proposals.len() == 1
@@ -82,7 +84,7 @@ impl<T> Inputs<T> {
         only.then(|| self.proposals[0].size())
     }
 
-    /// What does not belong into the same turn goes back in front of what came meanwhile.
+    /// Returns the proposals beyond `batch_bytes` to the queue, ahead of later ones.
     fn put_back(&mut self, remaining: &mut Inputs<T>, batch_bytes: usize) {
         if self.proposals.len() > 1 {
             let sizes = self.proposals.iter().scan(0, |sum, batch| {
@@ -94,7 +96,7 @@ impl<T> Inputs<T> {
         }
     }
 
-    /// Behind the last proposal, as long as a turn takes both.
+    /// Adds a proposal to the last batch if it fits, or starts a new batch.
     fn pack(&mut self, proposal: impl Buf, ticket: T, admission: Admission, batch_bytes: usize) {
         let bytes = proposal.remaining() + ENTRY_OVERHEAD;
         let Admission { effect, term } = admission;
@@ -112,7 +114,7 @@ impl<T> Inputs<T> {
     }
 }
 
-/// On what conditions a proposal may enter the log.
+/// The conditions under which a proposal may be appended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Admission {
     pub(crate) effect: SpaceEffect,
@@ -129,35 +131,35 @@ impl From<SpaceEffect> for Admission {
 /// What the driver should do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Wait for something to come in.
+    /// Wait for input.
     Wait,
-    /// There is more to do right now.
+    /// Run another iteration at once.
     Continue,
 }
 
-/// Who works on what has gathered, whichever thread it is done on.
+/// Processes inputs, on the driver's thread or inline on a caller's. Implemented by `RaftCore`.
 pub(crate) trait Worker<T>: Send {
-    /// Takes everything given and carries it as far as it goes without hearing from a peer.
+    /// Runs one iteration: processes all inputs as far as possible without a response from a peer.
     fn step(&mut self, inputs: &mut Inputs<T>, ticked: bool) -> Result<Next, Error>;
-    /// As `step`, without a clock and without upkeep, which waits for the next tick.
+    /// Like `step`, without a tick. Maintenance waits for the next tick.
     fn step_inline(&mut self, inputs: &mut Inputs<T>) -> Result<Next, Error>;
-    /// Whether `step_inline` with one entry of so many bytes would wait for nothing but its own durable write.
+    /// Whether `step_inline` with one entry of this size would wait only for its own write.
     fn can_step_inline(&self, bytes: usize) -> bool;
-    /// Whether turns without input lead nowhere: at most upkeep is left.
+    /// Whether further iterations without input would do nothing but maintenance.
     fn is_idle(&self) -> bool;
-    /// The last turn: what is in the log and committed has been applied and answered, the rest is refused.
+    /// Runs after the last iteration: rejects all pending requests and seals the log.
     fn finish(&mut self) -> Result<(), Error>;
-    /// Nothing may be answered any more.
+    /// Reports a fatal error. No response may be sent after it.
     fn fail(&mut self, error: &Error);
     /// Sends the state machine back to the driver and drops everything else.
     fn return_state(self: Box<Self>);
 }
 
-/// What sits in the driver's seat.
+/// The state behind the worker lock.
 pub(crate) struct DriverState<T> {
-    /// There from `slot` until `push_and_wake`.
+    /// Present while the driver runs.
     pub(crate) core: Option<Box<dyn Worker<T>>>,
-    /// What a caller met who worked in the driver's stead.
+    /// An error from an inline iteration, for the driver to report.
     pub(crate) failed: Option<Error>,
 }
 
@@ -167,17 +169,17 @@ pub(crate) type DriverSlot<T> = WorkerSlot<Inputs<T>, DriverState<T>>;
 pub(crate) struct Queue<T> {
     handoff: Handoff<Inputs<T>, RejectReason, DriverState<T>>,
     limits: Limits,
-    /// Proposals taken and not answered, and their bytes.
+    /// The number and bytes of pending proposals.
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
     rejected: AtomicU64,
-    /// The log has room for nothing but what frees space.
+    /// The log accepts only proposals that free space.
     low_space: AtomicBool,
 }
 
-/// What there is room for at first.
+/// Initial capacity of a batch.
 const INITIAL_BATCH_BYTES: usize = 1 << 10;
-/// A proposal from this size on is packed before the queue is locked, apart from those before it.
+/// A proposal of this size is copied into its own batch before the queue is locked.
 const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 
 impl<T> Queue<T> {
@@ -263,16 +265,16 @@ impl<T> Queue<T> {
     fn cancel_reservation(&self, bytes: usize, ticket: Option<T>, why: RejectReason) -> (T, RejectReason) {
         self.release(1, bytes);
         self.rejected.fetch_add(1, Ordering::Relaxed);
-        (ticket.expect("a closed queue takes nothing"), why)
+        (ticket.expect("a closed queue returns the ticket"), why)
     }
 
-    /// So many proposals have been answered.
+    /// Releases the reservation of completed proposals.
     pub(crate) fn release(&self, count: usize, bytes: usize) {
         self.pending.fetch_sub(count, Ordering::Relaxed);
         self.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// From here on what needs room is refused at once, or not any more.
+    /// While set, proposals that need space are rejected without being queued.
     pub(crate) fn set_low_space(&self, low_space: bool) {
         self.low_space.store(low_space, Ordering::Relaxed);
     }
@@ -285,7 +287,7 @@ impl<T> Queue<T> {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Proposals that were turned away before they reached the driver.
+    /// Proposals rejected before they reached the driver.
     pub(crate) fn rejected_count(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
@@ -306,11 +308,11 @@ impl<T> Queue<T> {
         let _ = self.push_and_wake(|inputs| inputs.stop = Some(stop));
     }
 
-    /// What was proposed with `Wake::Deferred` is seen to: carried out here and now if that may be, it is alone and the
-    /// driver is parked, else the driver is woken. Whether it was carried out.
+    /// Processes a proposal queued with `Wake::Deferred` on this thread if possible, or wakes the driver. Returns
+    /// whether it ran inline.
     pub(crate) fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
         let can_run = |inputs: &Inputs<T>, driver: &DriverState<T>| {
-            // After a failure the driver is still parked until it has heard of it: nobody works any more.
+            // After a failed inline iteration the driver may still be parked. No other iteration may run.
             let worker = driver.core.as_ref().filter(|_| allow_inline && driver.failed.is_none());
             inputs
                 .single_small_proposal()
@@ -320,7 +322,7 @@ impl<T> Queue<T> {
         let ran_inline = self.handoff.run_inline_or_wake(can_run, |slot| {
             let Some(worker) = &mut slot.worker.core else { return Next::Continue };
             worker.step_inline(&mut slot.taken).unwrap_or_else(|error| {
-                // Nothing is taken or answered from here on. The driver says why.
+                // Accept nothing more. The driver reports the error.
                 self.handoff.close(RejectReason::Stopped);
                 slot.worker.failed = Some(error);
                 Next::Continue
@@ -332,7 +334,7 @@ impl<T> Queue<T> {
         ran_inline.is_some()
     }
 
-    /// Who sits takes everything gathered; of the proposals only as many as a turn may have, or one that is larger.
+    /// Takes all inputs, with proposals up to `batch_bytes` (at least one batch).
     pub(crate) fn take(&self, slot: &mut DriverSlot<T>) {
         self.handoff.take(slot, |taken, remaining| taken.put_back(remaining, self.limits.batch_bytes));
     }
@@ -350,7 +352,7 @@ impl<T: Send + 'static> ReadQueue for Queue<T> {
     }
 }
 
-/// Parking, sitting down and closing are the hand-over's.
+/// Exposes parking, locking and closing.
 impl<T> Deref for Queue<T> {
     type Target = Handoff<Inputs<T>, RejectReason, DriverState<T>>;
 
@@ -368,7 +370,7 @@ mod tests {
 
     use super::*;
 
-    /// Ends its turns as told, by default with a failure; meanwhile another caller leaves a proposal.
+    /// Its inline iterations return `next`. With `None` they fail, while another caller queues a proposal.
     struct MockWorker {
         queue: Arc<Queue<u64>>,
         iterations: Arc<AtomicUsize>,
@@ -402,8 +404,8 @@ mod tests {
         fn return_state(self: Box<Self>) {}
     }
 
-    /// The turns that callers took with a driver that is parked and does not hear of anything, and the queue they left.
-    fn turns_beside_a_parked_driver(has_space: bool, allow_inline: bool) -> (usize, Arc<Queue<u64>>) {
+    /// Proposes beside a parked driver that cannot be woken. Returns the number of inline iterations, and the queue.
+    fn run_beside_a_parked_driver(has_space: bool, allow_inline: bool) -> (usize, Arc<Queue<u64>>) {
         let queue = Arc::new(Queue::new(Limits::default()));
         let iterations = Arc::new(AtomicUsize::new(0));
         let failing = MockWorker {
@@ -427,10 +429,7 @@ mod tests {
         queue.propose(&b"first"[..], 1, SpaceEffect::Needs, Wake::Deferred).unwrap();
         let ran_inline = queue.run_inline_or_wake(allow_inline);
         assert_eq!(ran_inline, has_space && allow_inline);
-        assert!(
-            !queue.run_inline_or_wake(true),
-            "nobody works after a failure, and what was given away is the driver's"
-        );
+        assert!(!queue.run_inline_or_wake(true), "nothing runs inline after a failure or a wake-up");
         parked.thread().unpark();
         let _ = end.recv();
         parked.join().unwrap();
@@ -438,17 +437,17 @@ mod tests {
     }
 
     #[test]
-    fn after_a_turn_that_failed_no_caller_takes_another() {
-        let (iterations, queue) = turns_beside_a_parked_driver(true, true);
+    fn no_iteration_runs_after_a_failed_inline_iteration() {
+        let (iterations, queue) = run_beside_a_parked_driver(true, true);
         assert_eq!(iterations, 1);
         assert!(queue.lock_worker().worker.failed.is_some());
         let rejected = queue.propose(&b"later"[..], 3, SpaceEffect::Needs, Wake::Now);
         assert_eq!(rejected, Err((3, RejectReason::Stopped)));
     }
 
-    /// The driver is parked, and nothing but this check at the end of the caller's turn tells it to go on.
+    /// The driver is parked, and only the check at the end of the inline iteration wakes it.
     #[test]
-    fn a_callers_turn_that_leaves_something_to_do_wakes_the_driver() {
+    fn an_inline_iteration_that_leaves_work_wakes_the_driver() {
         let queue = Arc::new(Queue::new(Limits::default()));
         let iterations = Arc::new(AtomicUsize::new(0));
         let next = Some(Next::Continue);
@@ -472,15 +471,15 @@ mod tests {
             thread::yield_now();
         }
         queue.propose(&b"alone"[..], 1, SpaceEffect::Needs, Wake::Deferred).unwrap();
-        assert!(queue.run_inline_or_wake(true), "carried out here");
+        assert!(queue.run_inline_or_wake(true), "it ran inline");
         assert_eq!(iterations.load(Ordering::Relaxed), 1);
-        wakeups.recv_timeout(Duration::from_secs(60)).expect("the driver goes on");
+        wakeups.recv_timeout(Duration::from_secs(60)).expect("the driver wakes up");
         driver.join().unwrap();
     }
 
     #[test]
-    fn a_turn_that_would_wait_for_more_than_its_write_is_the_drivers() {
-        assert_eq!(turns_beside_a_parked_driver(false, true).0, 0);
-        assert_eq!(turns_beside_a_parked_driver(true, false).0, 0);
+    fn an_iteration_that_could_block_is_left_to_the_driver() {
+        assert_eq!(run_beside_a_parked_driver(false, true).0, 0);
+        assert_eq!(run_beside_a_parked_driver(true, false).0, 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The transport's side of the driver's queue: what other members sent, and what became of what was sent to them.
+//! The transport's side of the queue: messages and snapshots from peers, and reports about failed sends.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
@@ -7,11 +7,11 @@ use crate::entry::Entry;
 use crate::state_machine::Snapshot;
 use crate::transport::{Message, SnapshotDelivery};
 
-/// Memory of the messages that may wait for the driver, in bytes.
+/// Maximum memory of the messages that wait for the driver.
 const MAX_INBOX_BYTES: usize = 64 << 20;
 
-/// Hands the driver what comes from peers; `R` is the state machine's `Received`. Cheap to clone, usable from every
-/// thread, never waits.
+/// Delivers input from peers to the driver. `R` is `Snapshots::Received`. Cheap to clone, thread-safe, and never
+/// blocks.
 pub struct PeerInbox<R> {
     sink: Arc<dyn InboxSink>,
     snapshot: Weak<SnapshotSlot<R>>,
@@ -22,8 +22,8 @@ impl<R: Send + 'static> PeerInbox<R> {
         PeerInbox { sink, snapshot }
     }
 
-    /// Messages of peers; each is validated before raft sees it. Returns how many were dropped, as a network would drop
-    /// them, because too much is waiting or the driver has stopped.
+    /// Queues messages, which are validated before raft sees them. Returns how many were dropped because the inbox is
+    /// full or the driver has stopped.
     pub fn deliver(&self, messages: Vec<Message>) -> usize {
         let mut messages = messages.into_iter();
         self.sink.fill(&mut |inbox| {
@@ -38,8 +38,8 @@ impl<R: Send + 'static> PeerInbox<R> {
         messages.len()
     }
 
-    /// Messages to this member got lost. A leader probes it instead of streaming to it; a follower keeps proposals back
-    /// until it hears from a leader again.
+    /// Reports that messages to `member` were lost. A leader then probes it instead of streaming. A follower holds back
+    /// proposals until it receives a message from a leader.
     pub fn unreachable(&self, member: u64) {
         self.sink.fill(&mut |inbox| {
             if !inbox.unreachable.contains(&member) {
@@ -48,12 +48,13 @@ impl<R: Send + 'static> PeerInbox<R> {
         });
     }
 
-    /// The end of what [`Transport::send_snapshot`](crate::Transport::send_snapshot) began, with its `to` and `term`.
+    /// Reports the result of [`Transport::send_snapshot`](crate::Transport::send_snapshot), with the same `to` and
+    /// `term`.
     pub fn snapshot_ended(&self, to: u64, term: u64, delivery: SnapshotDelivery) {
         self.sink.fill(&mut |inbox| inbox.deliveries.push((to, term, delivery)));
     }
 
-    /// A state that the leader of `term` has sent. It is installed if this member needs it, and dropped otherwise.
+    /// Queues a snapshot from the leader of `term`. It is installed if this member needs it, and dropped otherwise.
     pub fn snapshot_received(&self, from: u64, term: u64, snapshot: Snapshot<R>) {
         let Some(snapshot_slot) = self.snapshot.upgrade() else { return };
         let mut received = Some(ReceivedSnapshot { from, term, snapshot });
@@ -77,19 +78,19 @@ impl<R> fmt::Debug for PeerInbox<R> {
     }
 }
 
-/// The queue, whatever its tickets are.
+/// The driver's queue, without its ticket type.
 pub(crate) trait InboxSink: Send + Sync {
     /// Calls `insert` once, unless the driver has stopped.
     fn fill(&self, insert: &mut dyn FnMut(&mut Inbox));
 }
 
-/// What has come since the last turn.
+/// Input from peers since the last iteration.
 #[derive(Default)]
 pub(crate) struct Inbox {
     pub(crate) messages: Vec<Message>,
     pub(crate) bytes: usize,
     pub(crate) unreachable: Vec<u64>,
-    /// Receiver, term and outcome of snapshots.
+    /// Receiver, term and result of each snapshot sent.
     pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
     /// A snapshot was put into the [`SnapshotSlot`].
     pub(crate) has_snapshot: bool,

@@ -1,4 +1,4 @@
-//! The callers' side of the driver's queue.
+//! The callers' side of the queue.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use crate::queue::handoff::Wake;
 use crate::queue::{Admission, Queue};
 use crate::state_machine::{RejectReason, SpaceEffect};
 
-/// A proposal that was not even queued: its ticket, and why.
+/// A proposal that was not queued.
 #[derive(Debug)]
 pub struct Rejected<T> {
-    /// The ticket given.
+    /// The caller's ticket.
     pub ticket: T,
     /// The reason.
     pub why: RejectReason,
 }
 
-/// Hands proposals to the driver. Cheap to clone, usable from every thread, never waits.
+/// Submits proposals to the driver. Cheap to clone, thread-safe, and never blocks.
 ///
-/// A proposal that is queued is answered exactly once: through `apply` or `apply_membership` with its ticket, or
-/// through `rejected`. After a storage failure nothing is answered any more.
+/// Each queued ticket is passed exactly once to `apply_proposal`, `apply_conf_change` or `reject`, unless storage
+/// fails.
 pub struct Proposer<T> {
     queue: Arc<Queue<T>>,
 }
@@ -32,14 +32,14 @@ impl<T> Proposer<T> {
         Proposer { queue }
     }
 
-    /// Proposes opaque bytes. They are copied, once: to where the log takes them from.
+    /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
         let put = self.queue.propose(proposal, ticket, effect, Wake::Now);
         put.map_err(|(ticket, why)| Rejected { ticket, why })
     }
 
-    /// As `propose`, but it enters the log only if this member still leads in `term`, and is never passed on: else it is
-    /// refused with [`RejectReason::NotLeader`].
+    /// Like `propose`, but never forwarded. Rejected with [`RejectReason::NotLeader`] unless this member still leads in
+    /// `term`.
     pub fn propose_in_term(
         &self,
         proposal: impl Buf,
@@ -51,7 +51,7 @@ impl<T> Proposer<T> {
         put.map_err(|(ticket, why)| Rejected { ticket, why })
     }
 
-    /// As `propose`, by a caller that has nothing else to do and will say so with `run_inline_or_wake` in a moment.
+    /// Like `propose`, but does not wake the driver. The caller must call `run_inline_or_wake` soon.
     pub fn propose_without_wake(
         &self,
         proposal: impl Buf,
@@ -62,20 +62,19 @@ impl<T> Proposer<T> {
         put.map_err(|(ticket, why)| Rejected { ticket, why })
     }
 
-    /// Sees to what was proposed with `propose_without_wake`. If it may be done `allow_inline`, still is alone, and the driver has
-    /// nothing to do, it is made durable, applied and answered on this thread, which saves waking the driver and being
-    /// woken by it. That waits for one write of the log, and not for a segment: the driver does. Whether it was done;
-    /// else the driver does it.
+    /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
+    /// thread persists and applies the proposal and returns true. That saves two wake-ups, and waits for one log write
+    /// but never for a new segment. Otherwise it wakes the driver and returns false.
     pub fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
         self.queue.run_inline_or_wake(allow_inline)
     }
 
-    /// Proposes a membership change. Several are carried out one after the other.
+    /// Proposes a membership change. Changes run one at a time, in order.
     pub fn propose_membership(&self, change: MembershipChange, ticket: T) -> Result<(), Rejected<T>> {
         self.queue.propose_membership(change, ticket).map_err(|(ticket, why)| Rejected { ticket, why })
     }
 
-    /// Hands over to that member, if this one still leads. Whether it did shows in `Status`.
+    /// Requests a leader transfer to `to`, if this member still leads. `Status` shows the result.
     pub fn transfer_leader(&self, to: u64) {
         self.queue.transfer_leader(to);
     }

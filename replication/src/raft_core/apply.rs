@@ -1,5 +1,4 @@
-//! What the node wants done: entries become durable and are applied, messages leave, and everybody hears of it in that
-//! order.
+//! Applies committed entries to the state machine and publishes the result.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -27,7 +26,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     pub(super) fn apply(&mut self, entry: Entry) -> Result<(), Error> {
         let at = Position { index: entry.index, term: entry.term };
-        assert_eq!(at.index, self.applied.index + 1, "entries are applied one after the other");
+        assert_eq!(at.index, self.applied.index + 1, "entries are applied in order");
         while let Some(batch) = self.pending.pop_overwritten(at) {
             self.reject_appended(batch, RejectReason::Overwritten);
         }
@@ -59,7 +58,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// Whoever waits for the entry. Only one that came by way of another leader is asked for its id.
+    /// Takes the ticket of the entry's caller. Decodes the request ID only while forwarded proposals are pending.
     fn take_ticket(&mut self, at: Position, id: impl FnOnce(&S) -> Option<u64>) -> Option<S::Ticket> {
         let ticket = self.pending.take_by_position(at);
         if ticket.is_some() || !self.pending.has_forwarded() {
@@ -70,7 +69,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Some(forwarded.ticket)
     }
 
-    /// Nobody waits for any of them: they are from before this start.
+    /// These entries predate this process, so no caller waits for them.
     fn apply_batch_v1(&mut self, at: Position, data: Bytes) -> Result<(), Error> {
         for proposal in BatchV1::decode(data)? {
             self.state.apply_proposal(at, proposal, None);
@@ -80,7 +79,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn apply_change(&mut self, at: Position, change: MembershipChange) {
-        // From here on somebody else may have a say.
+        // From now on another member may acknowledge writes.
         self.local_reads.permit(false);
         let admitted = self.state.is_valid_conf_change(&change);
         let membership = if admitted {
@@ -94,7 +93,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.proposals_applied += 1;
     }
 
-    /// First the state becomes visible, then callers and readers hear of it.
+    /// Makes the state visible, then responds to callers and readers.
     pub(super) fn publish(&mut self) {
         if mem::take(&mut self.dirty) {
             let progress =
@@ -104,7 +103,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             cells.commit.store(progress.commit, Ordering::Release);
             cells.is_learner.store(self.node.membership().learners.contains(&self.id), Ordering::Release);
             self.state.publish_batch(progress);
-            // The last other member may have shown all that was committed before it left.
+            // The member just removed may have served any committed entry.
             let is_newest = self.local_reads.permitted() || progress.applied >= progress.commit;
             self.local_reads.permit(self.node.is_alone() && self.node.applied_in_term() && is_newest);
             cells.applied.store(self.applied.index, Ordering::Release);

@@ -23,7 +23,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// Only what can be applied: of entries that a leader has, it is too late to ask.
+    /// Accepts only proposals that can be applied. Once the leader has appended an entry, it is too late to reject it.
     pub(super) fn accept_proposals(&mut self, message: Message) -> Result<(), DropReason> {
         self.node.validate(&message)?;
         if self.relay.bytes() + message.entry_bytes() > self.limits.pending_bytes {
@@ -47,7 +47,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !self.state.is_memory_full()
     }
 
-    /// Behind this member's own, whose callers are known by their places.
+    /// Must run after local proposals are staged, because those are matched to their callers by index.
     pub(super) fn stage_relayed(&mut self) -> Result<(), Error> {
         let (entries, bytes) = self.relay.take_proposals(self.limits.batch_bytes);
         let allowed = match self.node.is_leader() {

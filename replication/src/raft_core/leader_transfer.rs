@@ -12,7 +12,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// A leader whose log takes nothing holds up the whole cluster, a follower only itself.
+    /// A leader that cannot append blocks the whole cluster; a follower blocks only itself.
     pub(super) fn transfer_if_low_on_space(&mut self) {
         if self.queue.is_low_on_space()
             && self.tick >= self.next_transfer_tick
@@ -20,7 +20,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             tracing::warn!(
                 to = format_args!("{successor:x}"),
-                "handing over leadership: the log has no space"
+                "transferring leadership: the log has no space"
             );
             self.next_transfer_tick = self.tick + self.minute_ticks;
             self.node.transfer_leader(successor);

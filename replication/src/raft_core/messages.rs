@@ -1,4 +1,4 @@
-//! Messages of peers: as much of them as log and memory have room for goes to the node.
+//! Steps peer messages into the node, within the limits of log space and memory.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use crate::storage::markers::Marker;
 use crate::storage::space;
 use crate::transport::{Message, MessageKind};
 
-/// Senders that are warned about in one minute.
+/// Maximum number of senders logged at warning level per minute.
 const MAX_WARNED_SENDERS: usize = 32;
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -39,12 +39,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         match message.kind {
             _ if self.blocked_output.is_some() => {}
             MessageKind::Append if !message.entries.is_empty() => self.truncate_to_fit(&mut message)?,
-            // A candidate has its log durable and its membership applied.
+            // A candidate's log must be durable and its membership applied.
             MessageKind::TimeoutNow => self.handle_ready()?,
             _ => {}
         }
         let stepped = match message.kind {
-            // No answer could leave.
+            // No response could be sent.
             _ if self.blocked_output.is_some() => Err(DropReason::NoSpace),
             MessageKind::Propose => self.accept_proposals(message),
             _ => self.node.step(message),
@@ -54,8 +54,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         if why == DropReason::CommitBeyondLog { self.on_log_loss() } else { Ok(()) }
     }
 
-    /// Cuts an append down to what can be taken now, which may be no entry at all. It still tells who leads and what is
-    /// committed, and the leader sends the rest again.
+    /// Truncates an append to the entries that fit now, possibly none. The message still carries the leader and the
+    /// commit index, and the leader resends the rest.
     fn truncate_to_fit(&mut self, message: &mut Message) -> Result<(), Error> {
         let max_bytes = self.storage.append_bytes();
         let mut bytes = message.entry_bytes();
@@ -82,19 +82,19 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// The leader remembers an acknowledgment of entries that are not here.
+    /// The leader has this member's acknowledgment for entries that are missing here.
     fn on_log_loss(&mut self) -> Result<(), Error> {
         if self.node.is_recovering() {
             return Ok(());
         }
         if self.node.is_blank() {
-            // The next leader would not know.
+            // The next leader would not know about the old acknowledgments.
             self.markers.set(Marker::Wiped)?;
             return Err(Error::Wiped { member: self.id });
         }
         tracing::error!(
             index = self.node.last_index(),
-            "the log ends before entries that this member has acknowledged: its disk lost writes, or was put back from \
+            "the log ends before entries that this member has acknowledged: its disk lost writes, or was restored from \
              a copy; it does not vote until it has them again"
         );
         self.markers.set(Marker::Recovering)?;
@@ -107,9 +107,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !why.is_expected() && self.warned.len() < MAX_WARNED_SENDERS && !self.warned.contains_key(&sender)
         {
             self.warned.insert(sender, self.tick);
-            tracing::warn!(from = format_args!("{sender:x}"), %why, "message of a peer dropped");
+            tracing::warn!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
         } else {
-            tracing::debug!(from = format_args!("{sender:x}"), %why, "message of a peer dropped");
+            tracing::debug!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
         }
     }
 }

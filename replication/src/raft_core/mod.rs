@@ -1,5 +1,8 @@
-//! One member at work, without clock and thread: everything gathered goes in (`messages`, `intake`), everything it leads to is done
-//! (`execute`).
+//! The deterministic core of a member, without a clock or a thread.
+//!
+//! One iteration steps peer messages (`messages`, `snapshots`), proposes (`propose`, `forward`), starts a ReadIndex
+//! request, handles the node's outputs (`persist`, `apply`), and runs maintenance. `reject` fails requests that cannot
+//! complete.
 
 mod apply;
 mod forward;
@@ -39,11 +42,11 @@ use crate::storage::markers::{Marker, Markers};
 use crate::storage::space::{self, SpaceBudget};
 use crate::transport::Transport;
 
-/// Proposals that the node is about to propose.
+/// The callers of proposals that are staged in the node.
 struct Staged<T> {
     callers: VecDeque<Caller<T>>,
     bytes: usize,
-    /// Of all of them, if another member leads.
+    /// Their request IDs, if they will be forwarded.
     ids: Vec<u64>,
 }
 
@@ -63,50 +66,49 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     /// Returns the state machine to the driver, which holds this core only as a `dyn Worker`.
     pub(crate) state_sender: Option<mpsc::Sender<S>>,
     pending: PendingProposals<S::Ticket>,
-    /// Proposals that came while there was no leader, with the tick of their coming.
+    /// Proposals that arrived while there was no leader, with their arrival tick.
     leaderless: VecDeque<(u64, ProposalBatch<S::Ticket>)>,
-    /// Membership changes wait for the one before.
+    /// Membership changes that wait for the previous one, with their arrival tick.
     changes: VecDeque<(u64, MembershipChange, S::Ticket)>,
     reads: PendingReads,
     relay: Relay,
-    /// Receiver and term of those to be sent once the state is published.
+    /// Receiver and term of the snapshots to send after the state is published.
     snapshots: Vec<(u64, u64)>,
-    /// The transport has not been told yet.
+    /// The transport has not yet been notified.
     members_changed: bool,
-    /// As the status was last told.
+    /// As of the last status update.
     had_followers: bool,
-    /// Senders whose messages were warned about within the last minute, and the tick.
+    /// Senders logged at warning level in the last minute, with the tick.
     warned: BTreeMap<u64, u64>,
-    /// Empty between turns.
+    /// Empty between iterations.
     staged: Vec<Staged<S::Ticket>>,
     spare_callers: Vec<VecDeque<Caller<S::Ticket>>>,
     leadership: Leadership,
     applied: Position,
     tick: u64,
-    /// Ticks after which a caller is told that there is no leader, or that its proposal may have got lost.
+    /// Ticks until a proposal without a leader, or a forwarded one, is rejected.
     request_timeout: u64,
-    /// Ticks of an election timeout, and of a minute.
     election_ticks: u64,
     minute_ticks: u64,
     /// The last tick at which a leader was known.
     last_leader_tick: u64,
-    /// The first tick at which a leader without space may hand over again.
+    /// The earliest tick for another leader transfer because of low space.
     next_transfer_tick: u64,
-    /// Something was told to the state machine that `end_batch` has to follow.
+    /// The state machine has changes or rejections that need `publish_batch`.
     dirty: bool,
-    /// `end_batch` was called in this turn.
+    /// `publish_batch` was called in this iteration.
     published: bool,
-    /// What the disk turned out to have no room for. It is tried again in every turn, and nothing else is asked of the node before.
+    /// An output whose write found no space. Every iteration retries it before it takes another output.
     blocked_output: Option<Output>,
     maintenance_pending: bool,
-    /// Nothing is taken until the log has begun anew.
+    /// No entries are accepted until the log has restarted.
     log_corrupt: bool,
     proposals_applied: u64,
-    /// Proposals refused here.
+    /// Proposals rejected by the core.
     failed: u64,
 }
 
-/// etcd's bound on a request: five seconds and two elections.
+/// etcd's request timeout is this plus two election timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<S: ReplicatedState> RaftCore<S> {
@@ -124,7 +126,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             id: identity.member_id,
             election_ticks: config.election_ticks,
             seed: config.seed,
-            // What the queue lets in is never refused by raft for its size.
+            // Large enough that raft never rejects what the queue has accepted.
             uncommitted_bytes: 2 * (limits.pending_bytes as u64) + (64 << 20),
             committed_bytes: limits.committed_bytes_per_turn,
         };
@@ -213,7 +215,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.markers.clear(|marker| marker == Marker::Recovering)?;
             tracing::info!(
                 index = self.applied.index,
-                "this member has all that it had acknowledged, and takes part again"
+                "this member has recovered all entries that it had acknowledged, and votes again"
             );
         }
         Ok(())
@@ -226,12 +228,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         if more { Next::Continue } else { Next::Wait }
     }
 
-    /// Whether something was applied while it was written, and then there was no room for it: nobody may see it yet.
+    /// Whether entries were applied early and their write then found no space. They must not be visible yet.
     fn is_ahead_of_log(&self) -> bool {
         self.blocked_output.is_some() && self.applied.index > self.storage.last_index()
     }
 
-    /// Whether something that could not be begun in this turn can be begun now.
+    /// Whether work that was blocked in this iteration can start now.
     fn can_make_progress(&self) -> bool {
         (!self.leaderless.is_empty() && self.node.accepts_proposals())
             || (self.reads.needs_request() && self.leadership.leader != 0)
@@ -270,8 +272,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// All that is applied is in the stored state; the rest is written again from memory. Without space for a segment, or with
-    /// more of a rest than one holds, the next turn tries again.
+    /// Restarts a corrupt log. Applied entries are in the stored state, and the others are rewritten from memory. If
+    /// there is no space, or they exceed one segment, the next iteration retries.
     fn restart_log(&mut self) -> Result<(), Error> {
         let rest = self.storage.last_index() - self.applied.index;
         let restarted = if rest == 0 {
@@ -294,7 +296,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn update_status(&mut self) {
         let cells = self.status.cells();
-        // Once more after the last of them has left.
+        // Update once more after the last follower is gone.
         let has_followers = self.node.is_leader() && !self.node.is_alone();
         if mem::replace(&mut self.had_followers, has_followers) || has_followers {
             self.status.peers_cell().splice(.., self.node.peers());
@@ -322,7 +324,7 @@ impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
             self.on_tick()?;
         }
         self.handle_inputs(inputs)?;
-        // Which makes visible what was applied, and stores it.
+        // Maintenance publishes and stores applied entries, so it must wait until they are durable.
         if (ticked || self.published || self.maintenance_pending) && !self.is_ahead_of_log() {
             self.maintain()?;
         }
@@ -336,8 +338,7 @@ impl<S: ReplicatedState> Worker<S::Ticket> for RaftCore<S> {
     }
 
     fn can_step_inline(&self, bytes: usize) -> bool {
-        // What peers are sent leaves on the driver's thread. What waits for a leader or for its turn would go to the log
-        // as well.
+        // Messages to peers are sent only from the driver's thread. Any waiting proposal would also be written.
         self.node.is_alone()
             && self.leaderless.is_empty()
             && self.changes.is_empty()

@@ -13,11 +13,11 @@ use crate::node::ready::{Output, Persist};
 use crate::state_machine::ReplicatedState;
 use crate::storage::is_no_space_error;
 
-/// What a dozen puts have: fewer are applied in the time it takes to begin a write and to wait for it.
+/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 const MIN_EARLY_APPLY_BYTES: usize = 4096;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Carries out what the node wants until there is nothing, or until enough was applied for one turn.
+    /// Handles outputs until there are none, or until this iteration has applied its limit of bytes.
     pub(super) fn handle_ready(&mut self) -> Result<(), Error> {
         let mut applied_bytes = 0;
         while let Some(output) = self.blocked_output.take().or_else(|| self.node.ready()) {
@@ -75,7 +75,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let last = output.committed.last().map(|entry| entry.index);
         for entry in output.committed {
-            // Else it was applied during a write.
+            // Earlier entries were applied during a write.
             if entry.index > self.applied.index {
                 self.apply(entry)?;
             }
@@ -86,8 +86,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(bytes)
     }
 
-    /// What is committed was written before, so its callers need not wait for this write. A follower stops applying when
-    /// the write has ended: the leader waits for that.
+    /// Committed entries are already durable, so their callers need not wait for this write. A follower stops applying
+    /// when the write ends, because the leader waits for its acknowledgment.
     fn apply_committed_during_write(&mut self, persist: Persist, committed: &[Entry]) -> Result<(), Error> {
         if committed.is_empty() {
             self.publish();
@@ -106,8 +106,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.storage.finish()
     }
 
-    /// Whether these entries are applied while they are written: they are committed as soon as they are durable here, whatever
-    /// comes, and there is enough in them to be worth it.
+    /// Whether to apply these entries while they are being written. They must be committed as soon as they are durable
+    /// here, and large enough to make it worthwhile.
     fn should_apply_early(&self, entries: &[Entry]) -> bool {
         let min_bytes = MIN_EARLY_APPLY_BYTES;
         fault!(Mutant::AnsweredBeforeDurable, let min_bytes = 0);
@@ -119,14 +119,14 @@ impl<S: ReplicatedState> RaftCore<S> {
             && entries.iter().all(|entry| entry.kind == EntryKind::Proposal && !entry.data.is_empty())
     }
 
-    /// Applies entries while they are written. Where there was no room for them, some may have been applied all the same.
+    /// Applies entries while they are being written. After a no-space error, some may already be applied.
     fn apply_early(&mut self, persist: Persist) -> Result<(), Error> {
         self.storage.begin(persist)?.into_iter().try_for_each(|entry| self.apply(entry))?;
         fault!(Mutant::AnsweredBeforeDurable, self.publish());
         self.storage.finish()
     }
 
-    /// What others would see at once must be durable before.
+    /// A proposal with immediately visible effects must be durable before it is applied.
     pub(super) fn await_log_for(&mut self, proposal: &Bytes) -> Result<(), Error> {
         if self.storage.is_writing()? && !self.state.can_apply_early(proposal) {
             self.storage.finish()?;

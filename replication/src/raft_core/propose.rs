@@ -1,4 +1,4 @@
-//! What comes in: proposals and changes become entries, as far as there is a leader and room for them.
+//! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
 use std::mem;
 
@@ -17,7 +17,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.space.fits_in_log(&mut self.storage, space::unwritten_cost(&self.node), bytes)
     }
 
-    /// Everything that may enter the log in this turn, in one proposal.
+    /// Stages everything that may be appended in this iteration, and proposes it in one call.
     pub(super) fn propose(
         &mut self,
         new: impl Iterator<Item = ProposalBatch<S::Ticket>>,
@@ -45,7 +45,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         waits && self.node.accepts_proposals() && self.node.may_change_membership()
     }
 
-    /// What came while there was no leader, as much of it as belongs into one turn.
+    /// Stages one iteration's worth of the proposals that arrived while there was no leader.
     fn stage_waiting(&mut self) -> Result<(), Error> {
         let mut bytes = 0;
         while let Some((_, batch)) = self.leaderless.pop_front_if(|(_, batch)| {
@@ -71,7 +71,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let ids = match self.node.is_leader() {
             true => Vec::new(),
             false => {
-                let id = |proposal| self.state.request_id(proposal).expect("only known ones are left");
+                let id = |proposal| self.state.request_id(proposal).expect("unknown proposals were rejected");
                 batch.proposals().map(id).collect()
             }
         };
@@ -80,7 +80,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// Without what the state machine would not know how to apply.
+    /// Rejects the proposals that the state machine cannot apply, and returns the rest.
     fn reject_unknown(&mut self, batch: ProposalBatch<S::Ticket>) -> Option<ProposalBatch<S::Ticket>> {
         let state = &self.state;
         let is_known = |proposal: &[u8]| !proposal.is_empty() && state.request_id(proposal).is_some();
@@ -92,7 +92,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         kept
     }
 
-    /// What of it the log has room for.
+    /// Rejects the proposals that the log cannot accept now, and returns the rest.
     fn admit(&mut self, batch: ProposalBatch<S::Ticket>) -> Result<Option<ProposalBatch<S::Ticket>>, Error> {
         if self.log_corrupt {
             self.reject_batch(batch, RejectReason::LogDamaged);
@@ -159,7 +159,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// What the log's own thread does now and then, for a log that has none.
+    /// Retries preallocation, for a log without a background thread.
     pub(crate) fn retry_space(&mut self) -> Result<(), Error> {
         if self.storage.is_out_of_space() {
             self.storage.await_space()?;
@@ -167,15 +167,16 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// From here on callers are refused at once, or let in again.
+    /// Updates whether the queue rejects proposals that need space.
     pub(super) fn update_space_state(&mut self) {
         let low_space = self.space.update(&self.storage);
         if low_space != self.queue.is_low_on_space() {
             self.queue.set_low_space(low_space);
             match low_space {
                 true => tracing::warn!(
-                    cause = self.storage.no_space_reason().as_deref().unwrap_or("it is being tried again"),
-                    "no space left for the log: only what frees space is taken"
+                    cause =
+                        self.storage.no_space_reason().as_deref().unwrap_or("preallocation is being retried"),
+                    "no space left for the log: accepting only requests that free space"
                 ),
                 false => tracing::info!("there is space for the log again"),
             }

@@ -1,4 +1,4 @@
-//! Callers whose proposals are not carried out here, and when they are told.
+//! Rejects proposals that time out or cannot be completed.
 
 use super::RaftCore;
 use crate::proposals::batch::ProposalBatch;
@@ -6,7 +6,7 @@ use crate::proposals::pending::{AppendedBatch, SentAt};
 use crate::state_machine::{RejectReason, ReplicatedState};
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// At each tick: whoever has waited for too long, or for a leader that is gone.
+    /// Rejects requests that have waited too long, or for a leader that is gone. Runs every tick.
     pub(super) fn expire(&mut self) {
         let before = self.tick.saturating_sub(self.request_timeout);
         self.reads.expire(before);
@@ -16,25 +16,26 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.tick - self.last_leader_tick > 2 * self.election_ticks {
             self.reject_in_flight(RejectReason::LeaderChanged);
         }
-        // Once an entry of a later term is applied, only a former leader that passes it on can still bring it, and does so at once.
+        // Once an entry of a later term is applied, the proposal can only arrive if the former leader forwards it,
+        // which happens at once.
         let is_superseded =
             |sent: SentAt| sent.term < self.applied.term && sent.tick + self.election_ticks <= self.tick;
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {
             self.reject_one(lost.ticket, lost.bytes, RejectReason::LeaderChanged);
         }
         while self.leaderless.front().is_some_and(|(arrived_at, _)| *arrived_at < before) {
-            let (_, batch) = self.leaderless.pop_front().expect("looked at just now");
+            let (_, batch) = self.leaderless.pop_front().expect("the queue is not empty");
             self.reject_batch(batch, RejectReason::NoLeader);
         }
         while !self.node.accepts_proposals()
             && self.changes.front().is_some_and(|(arrived_at, ..)| *arrived_at < before)
         {
-            let (_, change, ticket) = self.changes.pop_front().expect("looked at just now");
+            let (_, change, ticket) = self.changes.pop_front().expect("the queue is not empty");
             self.reject_one(ticket, change.context.len(), RejectReason::NoLeader);
         }
     }
 
-    /// All whose proposals are in the log or on their way to the leader.
+    /// Rejects all appended and forwarded proposals.
     pub(super) fn reject_in_flight(&mut self, why: RejectReason) {
         let (placed, forwarded) = self.pending.drain();
         for batch in placed {
@@ -45,7 +46,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// All that are left of a flight: of those who had their answers the queue hears now, too.
+    /// Rejects a batch's remaining callers, and releases the reservation of the whole batch.
     pub(super) fn reject_appended(&mut self, batch: AppendedBatch<S::Ticket>, why: RejectReason) {
         self.queue.release(batch.count - batch.callers.len(), 0);
         self.reject_all(batch.callers.into_iter().map(|caller| caller.ticket), batch.bytes, why);

@@ -1,9 +1,9 @@
-//! Whole states, to and from peers.
+//! Sends snapshots to peers, and installs the leader's.
 //!
-//! A state that was received takes effect in four durable steps: a mark that names its place; the state, in place of the
-//! old one; the log, begun anew at that place; the mark's removal. Only then is the leader told. A crash before the
-//! second step leaves the member as it was. After it, the mark tells the next start that the state is rightly ahead of
-//! the log, and that start takes the remaining steps.
+//! Installation takes four durable steps: create a marker with the snapshot's position, replace the state, restart the
+//! log at that position, and remove the marker. Only then does the leader get a response. A crash before step two
+//! changes nothing. After step two, the marker tells the next start that the state may be ahead of the log, and that
+//! start completes the installation.
 
 use mutants::fault;
 
@@ -17,7 +17,7 @@ use crate::state_machine::{RejectReason, ReplicatedState, Snapshot};
 use crate::storage::markers::Marker;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Installs it if the node needs it.
+    /// Installs a received snapshot if the node needs it.
     pub(super) fn handle_snapshot(&mut self, received: ReceivedSnapshot<S::Received>) -> Result<(), Error> {
         let ReceivedSnapshot { from, term, snapshot } = received;
         self.handle_ready()?;
@@ -40,11 +40,14 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn install(&mut self, snapshot: Snapshot<S::Received>, mut output: Output) -> Result<(), Error> {
         let at = snapshot.at;
-        assert!(output.install == Some(at) && output.persist.entries.is_empty(), "nothing was stepped since");
+        assert!(
+            output.install == Some(at) && output.persist.entries.is_empty(),
+            "nothing was stepped after the snapshot"
+        );
         if let Some(leadership) = output.leadership.take() {
             self.on_leadership_change(leadership);
         }
-        // Whether they are in that state, nobody here can tell.
+        // This member cannot know whether the snapshot includes them.
         self.reject_in_flight(RejectReason::LeaderChanged);
         self.publish();
         self.state.install_snapshot(snapshot);
@@ -62,7 +65,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    /// Everything applied is published, so the state is at least as far as raft takes it to be.
+    /// All applied entries are published, so the snapshot is at least as new as raft assumes.
     pub(super) fn send_snapshots(&mut self) {
         for (to, term) in self.snapshots.drain(..) {
             if self.node.is_leader() && self.node.term() == term {

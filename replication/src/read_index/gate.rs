@@ -1,4 +1,4 @@
-//! Linearizable reads: may this member answer from its own state, and from when on?
+//! The callers' side of linearizable reads: read now, or wait for a read index.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::state_machine::RejectReason;
 
-/// Called on the driver's thread once the state is recent enough, or with the reason why it won't be.
+/// Called on the driver's thread with the applied index, or with the reason for a rejection.
 pub(crate) type ReadCallback = Box<dyn FnOnce(Result<u64, RejectReason>) + Send>;
 
-/// Whether the newest published state may be read right now.
+/// Whether the published state may be read immediately.
 #[must_use]
 pub enum ReadGate {
-    /// Yes: take the newest view after this answer, not before it.
+    /// Read now. Take the view after this result, not before.
     Now,
-    /// The leadership has to be confirmed first, and the state to catch up.
+    /// Wait until the leadership is confirmed and the state has caught up.
     Wait(ReadWaiter),
 }
 
-/// Asks for linearizable reads. Cheap to clone, usable from every thread.
+/// The handle for linearizable reads. Cheap to clone and thread-safe.
 #[derive(Clone)]
 pub struct Reads {
     local: Arc<LocalReads>,
@@ -30,7 +30,7 @@ impl Reads {
         Reads { local, queue }
     }
 
-    /// Gates one linearizable read.
+    /// Starts one linearizable read.
     pub fn read_index(&self) -> ReadGate {
         if self.local.permitted() {
             ReadGate::Now
@@ -46,16 +46,18 @@ impl fmt::Debug for Reads {
     }
 }
 
-/// A read that has to wait.
+/// A read that must wait for a read index.
 pub struct ReadWaiter {
     queue: Arc<dyn ReadQueue>,
 }
 
 impl ReadWaiter {
-    /// Calls back on the driver's thread, exactly once: with the read index once everything up to it is applied and
-    /// published, or with a refusal. The call must be short and must not wait. It may come before `then` returns.
-    /// Reads of the same turn share one round of messages. A message that gets lost is sent again, so a caller that
-    /// has a deadline of its own gives up by itself.
+    /// Calls `callback` exactly once, normally on the driver's thread: with an index at or after the read index once it
+    /// is applied and published, or with a rejection. The callback must be short, must not block, and may run before
+    /// `then` returns.
+    ///
+    /// Reads of one iteration share a ReadIndex request. Lost messages are retried, so a caller enforces its own
+    /// deadline.
     pub fn then(self, callback: impl FnOnce(Result<u64, RejectReason>) + Send + 'static) {
         self.queue.enqueue(Box::new(callback));
     }
@@ -72,11 +74,11 @@ pub(crate) trait ReadQueue: Send + Sync {
     fn enqueue(&self, callback: ReadCallback);
 }
 
-/// Whether reads need nobody else's word. Holds while this member leads, is the only one, and has applied the first
-/// entry of its term: then whatever was acknowledged is in the published state, because publishing comes before
-/// acknowledging and nobody else can acknowledge anything. Even a learner could: it may apply an entry first.
+/// Whether reads may skip ReadIndex. True while this member is the leader of a single-member cluster and has applied
+/// the first entry of its term. Every acknowledged write is then published here, because publishing precedes the
+/// response. Even a learner would break this, since it may apply an entry first.
 ///
-/// The driver withdraws it before it lets a second member in and before it stops leading.
+/// The driver clears the flag before it adds a second member and before it stops leading.
 #[derive(Debug, Default)]
 pub(crate) struct LocalReads(AtomicBool);
 

@@ -12,11 +12,11 @@ pub(crate) mod tracker;
 
 use crate::state_machine::RejectReason;
 
-/// How a read round ended.
+/// The result of a ReadIndex request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexResult {
-    /// The round, as given to `Node::read_index`.
+    /// The ID passed to `Node::read_index`.
     pub round: u64,
-    /// The index that has to be applied before reading.
+    /// The index that must be applied before reading.
     pub index: Result<u64, RejectReason>,
 }

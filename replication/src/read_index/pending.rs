@@ -1,4 +1,5 @@
-//! Linearizable reads that wait in the driver: one round at a time, for everybody who waited when it began.
+//! Linearizable reads that wait in the driver. One ReadIndex request is in flight at a time, for all reads queued
+//! before it started.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -9,13 +10,13 @@ use crate::state_machine::RejectReason;
 
 #[derive(Default)]
 pub(crate) struct PendingReads {
-    /// For the next round, with the tick at which each came.
+    /// Reads for the next request, each with its arrival tick.
     queued: Vec<(ReadCallback, u64)>,
-    /// The round under way.
+    /// Reads of the request in flight.
     in_flight: Vec<(ReadCallback, u64)>,
     is_in_flight: bool,
     last_request: u64,
-    /// Confirmed; they wait for this index to be applied.
+    /// Reads that wait for their read index to be applied.
     confirmed: VecDeque<(u64, ReadCallback)>,
 }
 
@@ -34,7 +35,7 @@ impl PendingReads {
         }
     }
 
-    /// Begins a round if there is none and somebody waits for it.
+    /// Moves the queued reads in flight, and returns the request's ID.
     pub(crate) fn start_request(&mut self) -> u64 {
         mem::swap(&mut self.queued, &mut self.in_flight);
         self.is_in_flight = true;
@@ -51,25 +52,25 @@ impl PendingReads {
             Ok(index) => {
                 self.confirmed.extend(self.in_flight.drain(..).map(|(callback, _)| (index, callback)))
             }
-            // There may be one soon.
+            // A leader may be elected soon.
             Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
             Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
         }
     }
 
-    /// Whether a round could be begun that was not worth trying before: a leader is known.
+    /// Whether reads are queued and no request is in flight.
     pub(crate) fn needs_request(&self) -> bool {
         !self.is_in_flight && !self.queued.is_empty()
     }
 
-    /// Everything up to this index is applied and published.
+    /// Completes the reads whose index is now applied and published.
     pub(crate) fn published(&mut self, applied: u64) {
         while let Some((_, callback)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             callback(Ok(applied));
         }
     }
 
-    /// Gives up on those that came before this tick and have not even begun a round.
+    /// Rejects queued reads that arrived before this tick.
     pub(crate) fn expire(&mut self, before: u64) {
         let late = self.queued.extract_if(.., |(_, tick)| *tick < before);
         late.for_each(|(callback, _)| callback(Err(RejectReason::NoLeader)));

@@ -1,9 +1,9 @@
-//! Read rounds under way: who asked, and under which context.
+//! Tracks ReadIndex requests in flight, and their contexts.
 //!
-//! raft matches acknowledgments to rounds by bytes that the caller chooses, and releases stale reads if it ever sees
-//! the same bytes twice. So a context is (incarnation, member, counter), made here and used once. A leader gives raft
-//! one context of its own for all who wait, never a follower's. A follower uses each context once too, for an etcd
-//! leader does hand it to its raft.
+//! Raft matches heartbeat responses to requests by a caller-chosen context, and allows stale reads if a context is ever
+//! reused. So each context is a unique (incarnation, member, counter). A leader gives raft one context of its own for
+//! all waiting requests, never a follower's. A follower also uses each context once, because an etcd leader passes it
+//! to raft unchanged.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,9 +16,10 @@ use crate::read_index::ReadIndexResult;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
-/// Rounds under way at a leader, and questions in one; what is beyond is dropped, and asked again by the peer.
+/// Limits a leader's confirmations in flight, and the requests in each. Further peer requests are dropped, and the peer
+/// retries.
 const MAX_PEER_REQUESTS: usize = 256;
-/// Ticks after which a follower asks again, as often as etcd at its default heartbeat.
+/// A follower's retry interval. It equals etcd's at the default heartbeat.
 const RETRY_TICKS: u64 = 5;
 
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ enum Requester {
     Peer { member: u64, context: Bytes },
 }
 
-/// A round of a follower. The answer to any question from its first one on will do.
+/// A follower's request. The response to its first attempt, or to any later context, completes it.
 struct SentRequest {
     round: u64,
     first_counter: u64,
@@ -39,9 +40,10 @@ pub(crate) struct ReadIndexTracker {
     incarnation: u64,
     counter: u64,
     leadership: Leadership,
-    /// At a leader, for the next round. None begins before something is committed in its term: raft would drop it.
+    /// On a leader: requests for the next confirmation. It starts only after a commit in the current term, or raft
+    /// would drop it.
     queued: Vec<Requester>,
-    /// Given to raft, by counter.
+    /// Requests passed to raft, by counter.
     in_raft: BTreeMap<u64, Vec<Requester>>,
     sent_to_leader: Vec<SentRequest>,
     ticks_since_request: u64,
@@ -49,7 +51,7 @@ pub(crate) struct ReadIndexTracker {
     messages: Vec<Message>,
 }
 
-/// A question or an answer as etcd has it: the context is the data of the only entry.
+/// A ReadIndex request or response as etcd encodes it: the context is the data of the only entry.
 pub(crate) fn read_message(kind: MessageKind, from: u64, to: u64, context: Bytes) -> Message {
     let entries = vec![Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: context }];
     Message { from, to, entries, ..Message::empty(kind) }
@@ -60,7 +62,7 @@ impl ReadIndexTracker {
         ReadIndexTracker { id, incarnation, ..ReadIndexTracker::default() }
     }
 
-    /// With its counter.
+    /// Returns a new counter value and its context.
     pub(crate) fn fresh_context(&mut self) -> (u64, Bytes) {
         self.counter += 1;
         let mut context = Vec::with_capacity(24);
@@ -70,7 +72,7 @@ impl ReadIndexTracker {
         (self.counter, context.into())
     }
 
-    /// The counter in a context, if this start of this member made it.
+    /// Extracts the counter from a context that this incarnation created.
     fn counter_of(&self, mut context: &[u8]) -> Option<u64> {
         let ours = context.len() == 24
             && context.get_u64_le() == self.incarnation
@@ -78,7 +80,7 @@ impl ReadIndexTracker {
         ours.then(|| context.get_u64_le())
     }
 
-    /// Begins a round of this member.
+    /// Starts a local request.
     pub(crate) fn begin(&mut self, round: u64) {
         if self.leadership.is_leader {
             self.queued.push(Requester::Local(round));
@@ -97,7 +99,7 @@ impl ReadIndexTracker {
         counter
     }
 
-    /// Asks again what has had no answer for a while, under a new context; the old one stays good.
+    /// Retries overdue requests with a new context. The old context stays valid.
     pub(crate) fn tick(&mut self) {
         self.ticks_since_request += 1;
         if self.ticks_since_request >= RETRY_TICKS && !self.sent_to_leader.is_empty() {
@@ -115,7 +117,7 @@ impl ReadIndexTracker {
         !self.queued.is_empty()
     }
 
-    /// The context of one round for all questions held so far.
+    /// Starts one confirmation for all queued requests, and returns its context.
     pub(crate) fn start_queued(&mut self) -> Vec<u8> {
         let (counter, context) = self.fresh_context();
         self.in_raft.insert(counter, mem::take(&mut self.queued));
@@ -143,7 +145,7 @@ impl ReadIndexTracker {
         self.results.extend(completed.map(|sent| ReadIndexResult { round: sent.round, index: Ok(index) }));
     }
 
-    /// Nothing under way can be trusted to be answered. Peers ask again by themselves.
+    /// Fails all local requests in flight. Peers retry their own.
     pub(crate) fn leadership_changed(&mut self, leadership: Leadership) {
         self.leadership = leadership;
         let local = |requester: Requester| match requester {

@@ -1,10 +1,10 @@
-//! Planted faults that the checks must find.
+//! Planted faults that the checks must detect.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 
-/// Whether a run with this fault is seen to go wrong: by the checks, or by raft itself.
+/// Whether the checks fail, or raft panics, in a run with this fault.
 fn found(seed: u64, planted: Planted) -> bool {
     let run = || {
         let mut cluster = Cluster::new(seed, 3);
@@ -15,9 +15,9 @@ fn found(seed: u64, planted: Planted) -> bool {
 }
 
 #[test]
-fn acknowledging_before_durable_is_found() {
+fn detects_acknowledgments_before_durability() {
     let seeds = 0..20;
     let found = seeds.clone().filter(|seed| found(*seed, Planted::AckBeforeDurable)).count();
     assert!(found >= 10, "found with {found} of {} seeds", seeds.end);
-    assert!(!self::found(0, Planted::Nothing), "without the fault there is nothing to find");
+    assert!(!self::found(0, Planted::Nothing), "a run without the fault passes");
 }

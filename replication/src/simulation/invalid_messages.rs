@@ -1,4 +1,4 @@
-//! Messages that no honest member sends. A member may drop them or believe them, but it never panics.
+//! Messages that no correct member sends. A member may drop or accept them, but must never panic.
 
 use super::*;
 use crate::config::Limits;
@@ -80,7 +80,7 @@ fn handle_all_outputs(node: &mut Node, applied: &mut u64) {
             assert_eq!(entry.index, *applied + 1);
             *applied = entry.index;
             if entry.kind == EntryKind::Membership {
-                node.apply_membership(&MembershipChange::decode(&entry.data).expect("inspected"));
+                node.apply_membership(&MembershipChange::decode(&entry.data).expect("validated"));
             }
         }
         node.applied(*applied);
@@ -88,9 +88,9 @@ fn handle_all_outputs(node: &mut Node, applied: &mut u64) {
 }
 
 #[test]
-fn no_message_of_a_peer_ends_the_process() {
+fn no_peer_message_causes_a_panic() {
     let seeds = std::env::var("GRAVEN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(40);
-    let mut believed = 0;
+    let mut accepted = 0;
     for seed in 0..seeds {
         println!("seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -123,7 +123,7 @@ fn no_message_of_a_peer_ends_the_process() {
                 8 if rng.random_ratio(1, 300) => node.recover(),
                 _ => {
                     let message = message(&mut rng, &node, 1);
-                    believed += u64::from(node.step(message).is_ok());
+                    accepted += u64::from(node.step(message).is_ok());
                 }
             }
             if rng.random_ratio(2, 3) {
@@ -131,13 +131,13 @@ fn no_message_of_a_peer_ends_the_process() {
             }
         }
     }
-    assert!(believed > seeds * 100, "most of it is not even well-formed: {believed}");
+    assert!(accepted > seeds * 100, "too few messages are well-formed: {accepted}");
 }
 
 #[test]
-fn what_would_end_raft_is_dropped_by_name() {
+fn messages_that_would_panic_raft_are_dropped_with_a_reason() {
     let mut cluster = Cluster::new(3, 3);
-    cluster.calm(400).unwrap();
+    cluster.run_without_faults(400).unwrap();
     let leader = cluster.leader().unwrap();
     let follower = (leader + 1) % 3;
     let (leader_id, follower_id) = (cluster.members[leader].id, cluster.members[follower].id);
@@ -147,8 +147,8 @@ fn what_would_end_raft_is_dropped_by_name() {
 
     let lost_tail = Message { commit: last + 1, ..from_leader(MessageKind::Heartbeat) };
     assert_eq!(node.step(lost_tail), Err(DropReason::CommitBeyondLog));
-    let handed_on = from_leader(MessageKind::TransferLeader);
-    assert_eq!(node.step(handed_on), Err(DropReason::NotLeader));
+    let forwarded = from_leader(MessageKind::TransferLeader);
+    assert_eq!(node.step(forwarded), Err(DropReason::NotLeader));
     let without_term = Message { term: 0, ..from_leader(MessageKind::Append) };
     assert_eq!(node.step(without_term), Err(DropReason::Term));
     let entry = Entry { index: last + 2, term, kind: EntryKind::Proposal, data: Bytes::new() };

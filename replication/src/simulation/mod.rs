@@ -1,8 +1,7 @@
-//! A whole cluster of nodes in one thread: messages in memory, disks that a crash cuts back to what was durable, and a
-//! scheduler that decides everything from one seed.
+//! A cluster of nodes in one thread, with an in-memory network, disks that lose unsynced data in a crash, and a seeded
+//! scheduler.
 //!
-//! After every step the checks in `Checks` hold, or the step returns what is wrong; tests decide whether that is
-//! what they want to see.
+//! Each step verifies the invariants in `Checks`, and returns an error if one is violated.
 
 mod canaries;
 mod invalid_messages;
@@ -26,7 +25,7 @@ use crate::startup::bootstrap_entries;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
 
-type Found = Result<(), String>;
+type CheckResult = Result<(), String>;
 
 macro_rules! check {
     ($condition:expr, $($why:tt)+) => {
@@ -36,12 +35,12 @@ macro_rules! check {
     };
 }
 
-/// What survives a crash.
+/// The data that survives a crash.
 #[derive(Clone, Default)]
 struct Disk {
     entries: Vec<Entry>,
     hard_state: HardState,
-    /// The state machine as last stored: everything applied up to there, and the membership.
+    /// The applied position and membership of the stored state machine.
     applied: Position,
     membership: Membership,
 }
@@ -64,19 +63,19 @@ struct Member {
     disk: Disk,
     node: Option<Node>,
     pending: PendingProposals<u64>,
-    /// Taken from the node, not carried out.
+    /// Taken from the node but not yet handled.
     outputs: VecDeque<Output>,
-    /// Called durable and not written: empty unless a fault is planted.
+    /// Reported durable but not written. Empty unless a fault is planted.
     unwritten: VecDeque<Persist>,
     applied: Position,
     ticks: u64,
     starts: u64,
-    rounds: BTreeMap<u64, u64>,
-    next_round: u64,
+    reads: BTreeMap<u64, u64>,
+    next_read: u64,
 }
 
 impl Member {
-    /// The callers of what was proposed just now.
+    /// Records the callers of the latest proposals.
     fn wait_for(&mut self, placed: Placement, tickets: std::ops::Range<u64>) {
         match placed {
             Placement::Here(first) => {
@@ -96,36 +95,36 @@ impl Member {
     }
 }
 
-/// What a proposal says; nothing in a leader's first entry.
+/// The ticket that a proposal encodes; `None` for a leader's empty entry.
 fn ticket_in(proposal: &[u8]) -> Option<u64> {
     proposal.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// Faults that a test plants to see that the checks find them.
+/// Faults planted to prove that the checks detect them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Planted {
     Nothing,
-    /// A batch is called durable when it only waits to be written.
+    /// A batch is reported durable before it is written.
     AckBeforeDurable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     Pending,
     Applied(Position),
     Rejected(RejectReason),
 }
 
-/// What must hold in every run.
+/// The data behind the invariants of a run.
 #[derive(Default)]
 struct Checks {
-    /// What was applied at an index by whoever came first.
+    /// The first entry that any member applied at each index.
     chosen: BTreeMap<u64, Entry>,
     leaders: BTreeMap<u64, u64>,
-    fates: BTreeMap<u64, Fate>,
-    /// Highest index of which a caller knows that it is applied.
+    outcomes: BTreeMap<u64, Outcome>,
+    /// The highest index acknowledged to a caller.
     acknowledged: u64,
-    rounds_done: u64,
+    reads_done: u64,
 }
 
 struct Cluster {
@@ -133,7 +132,7 @@ struct Cluster {
     seed: u64,
     members: Vec<Member>,
     network: Vec<Message>,
-    cut_off: BTreeSet<u64>,
+    partitioned: BTreeSet<u64>,
     checks: Checks,
     planted: Planted,
     trace: u64,
@@ -151,7 +150,7 @@ impl Cluster {
             seed,
             members: Vec::new(),
             network: Vec::new(),
-            cut_off: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             checks: Checks::default(),
             planted: Planted::Nothing,
             trace: 0,
@@ -171,8 +170,8 @@ impl Cluster {
             applied: Position::default(),
             ticks: 0,
             starts: 0,
-            rounds: BTreeMap::new(),
-            next_round: 0,
+            reads: BTreeMap::new(),
+            next_read: 0,
         };
         self.members.push(member);
         self.start(self.members.len() - 1);
@@ -198,7 +197,7 @@ impl Cluster {
         };
         member.applied = restored.applied;
         member.pending = PendingProposals::new();
-        member.node = Some(Node::new(&config, restored).expect("what is on disk fits together"));
+        member.node = Some(Node::new(&config, restored).expect("the stored state is consistent"));
     }
 
     fn crash(&mut self, at: usize) {
@@ -206,19 +205,19 @@ impl Cluster {
         member.node = None;
         member.outputs.clear();
         member.unwritten.clear();
-        member.rounds.clear();
+        member.reads.clear();
         let (placed, forwarded) = member.pending.drain();
         let placed = placed.into_iter().flat_map(|batch| batch.callers).map(|caller| caller.ticket);
         let tickets = placed.chain(forwarded.into_iter().map(|sent| sent.ticket)).collect();
-        self.refuse(tickets, RejectReason::Stopped);
+        self.reject(tickets, RejectReason::Stopped);
     }
 
     fn any(&mut self) -> usize {
         self.rng.random_range(0..self.members.len())
     }
 
-    /// One step of the schedule: something happens to somebody.
-    fn step(&mut self) -> Found {
+    /// Runs one random event on a random member.
+    fn step(&mut self) -> CheckResult {
         let at = self.any();
         let running = self.members[at].node.is_some();
         match self.rng.random_range(0..1000) {
@@ -230,8 +229,8 @@ impl Cluster {
             760..920 => self.handle_output(at)?,
             920..960 => self.propose(at),
             960..980 => self.read(at),
-            980..982 => drop(self.cut_off.insert(self.members[at].id)),
-            982..985 => self.cut_off.clear(),
+            980..982 => drop(self.partitioned.insert(self.members[at].id)),
+            982..985 => self.partitioned.clear(),
             985..990 => self.store_state(at),
             990 if self.rng.random_ratio(1, 4) => (0..self.members.len()).for_each(|at| self.crash(at)),
             _ => {}
@@ -245,50 +244,50 @@ impl Cluster {
         if let Some(node) = &mut member.node {
             node.tick();
             let expired = member.pending.take_expired(|sent| sent.tick + 40 <= member.ticks);
-            self.refuse(expired.into_iter().map(|sent| sent.ticket).collect(), RejectReason::LeaderChanged);
+            self.reject(expired.into_iter().map(|sent| sent.ticket).collect(), RejectReason::LeaderChanged);
         }
     }
 
-    fn refuse(&mut self, tickets: Vec<u64>, why: RejectReason) {
+    fn reject(&mut self, tickets: Vec<u64>, why: RejectReason) {
         for ticket in tickets {
-            self.checks.fates.insert(ticket, Fate::Rejected(why));
+            self.checks.outcomes.insert(ticket, Outcome::Rejected(why));
         }
     }
 
-    /// Some message, not the oldest; now and then it gets lost, or comes twice.
-    fn deliver(&mut self) -> Found {
+    /// Delivers a random message. Sometimes it is lost or duplicated.
+    fn deliver(&mut self) -> CheckResult {
         if self.network.is_empty() {
             return Ok(());
         }
         let pick = self.rng.random_range(0..self.network.len());
         let message = self.network.swap_remove(pick);
-        let luck = self.rng.random_range(0..100);
-        // A transport keeps the order within a connection and repeats nothing; only what raft itself makes
-        // good is repeated here.
-        if luck < 3 && message.kind != MessageKind::Propose {
+        let roll = self.rng.random_range(0..100);
+        // The real transport never duplicates messages. Duplicate only those that raft tolerates.
+        if roll < 3 && message.kind != MessageKind::Propose {
             self.network.push(message.clone());
         }
-        let lost = luck >= 95 || self.cut_off.contains(&message.to) || self.cut_off.contains(&message.from);
+        let lost =
+            roll >= 95 || self.partitioned.contains(&message.to) || self.partitioned.contains(&message.from);
         if lost {
             return Ok(());
         }
-        self.hand_over(message)
+        self.deliver_message(message)
     }
 
-    fn hand_over(&mut self, message: Message) -> Found {
-        let former = message.entries.iter().find(|entry| entry.kind.is_format_v1());
-        check!(former.is_none(), "an entry of the first format is sent: {former:?}");
-        self.note(message.kind as u64, message.to, message.index);
+    fn deliver_message(&mut self, message: Message) -> CheckResult {
+        let v1_entry = message.entries.iter().find(|entry| entry.kind.is_format_v1());
+        check!(v1_entry.is_none(), "an entry of format 1 is sent: {v1_entry:?}");
+        self.record_trace(message.kind as u64, message.to, message.index);
         let receiver = self.members.iter_mut().find(|member| member.id == message.to);
         let Some(node) = receiver.and_then(|member| member.node.as_mut()) else { return Ok(()) };
-        let told = format!("{message:?}");
+        let description = format!("{message:?}");
         match node.step(message) {
             Ok(()) => Ok(()),
-            // Rightly dropped in an honest cluster: what came too late.
+            // A healthy cluster also drops late messages.
             Err(
                 crate::DropReason::NotLeader | crate::DropReason::NotMember | crate::DropReason::OutOfPlace,
             ) => Ok(()),
-            Err(why) => Err(format!("dropped an honest message ({why}): {told}")),
+            Err(why) => Err(format!("dropped a valid message ({why}): {description}")),
         }
     }
 
@@ -300,12 +299,12 @@ impl Cluster {
             self.network.append(&mut output.send);
             member.outputs.push_back(output);
         }
-        // Messages that nobody takes are lost some time.
+        // Old undelivered messages are lost.
         let excess = self.network.len().saturating_sub(500);
         self.network.drain(..excess);
     }
 
-    fn handle_output(&mut self, at: usize) -> Found {
+    fn handle_output(&mut self, at: usize) -> CheckResult {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return Ok(()) };
         let Some(output) = member.outputs.pop_front() else { return Ok(()) };
@@ -326,19 +325,19 @@ impl Cluster {
         }
         for result in output.reads {
             let member = &mut self.members[at];
-            let Some(floor) = member.rounds.remove(&result.round) else {
-                return Err(format!("round {} ended twice", result.round));
+            let Some(min_index) = member.reads.remove(&result.round) else {
+                return Err(format!("read {} completed twice", result.round));
             };
             if let Ok(index) = result.index {
-                check!(index >= floor, "stale read: index {index}, {floor} was acknowledged before");
-                self.checks.rounds_done += 1;
+                check!(index >= min_index, "stale read: index {index}, {min_index} was acknowledged before");
+                self.checks.reads_done += 1;
             }
         }
         Ok(())
     }
 
-    fn apply(&mut self, at: usize, entry: Entry) -> Found {
-        self.note(100, at as u64, entry.index);
+    fn apply(&mut self, at: usize, entry: Entry) -> CheckResult {
+        self.record_trace(100, at as u64, entry.index);
         let position = Position { index: entry.index, term: entry.term };
         let member = &mut self.members[at];
         check!(
@@ -358,7 +357,7 @@ impl Cluster {
         let id = match entry.kind {
             EntryKind::Proposal => ticket_in(&entry.data),
             EntryKind::Membership => {
-                let change = MembershipChange::decode(&entry.data).expect("inspected");
+                let change = MembershipChange::decode(&entry.data).expect("validated");
                 node.apply_membership(&change);
                 Some(change.id)
             }
@@ -375,53 +374,56 @@ impl Cluster {
         });
         member.pending.pop_completed();
         if let Some(ticket) = ticket {
-            check!(id == Some(ticket), "ticket {ticket} is told of entry {position:?}, which is {id:?}");
-            let fate = self.checks.fates.insert(ticket, Fate::Applied(position));
-            check!(fate == Some(Fate::Pending), "ticket {ticket} applied at {position:?} after {fate:?}");
+            check!(id == Some(ticket), "ticket {ticket} is matched to entry {position:?}, which is {id:?}");
+            let outcome = self.checks.outcomes.insert(ticket, Outcome::Applied(position));
+            check!(
+                outcome == Some(Outcome::Pending),
+                "ticket {ticket} applied at {position:?} after {outcome:?}"
+            );
             self.checks.acknowledged = self.checks.acknowledged.max(position.index);
         }
-        self.refuse(overwritten, RejectReason::Overwritten);
+        self.reject(overwritten, RejectReason::Overwritten);
         Ok(())
     }
 
-    /// Some proposals together; each is its ticket.
+    /// Proposes a few entries. Each entry's data is its ticket.
     fn propose(&mut self, at: usize) {
-        let first = self.checks.fates.len() as u64;
+        let first = self.checks.outcomes.len() as u64;
         let tickets = first..first + self.rng.random_range(1..4);
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return };
         tickets.clone().for_each(|ticket| node.stage(ticket.to_le_bytes().to_vec().into()));
-        let fate = match node.propose() {
+        let outcome = match node.propose() {
             Ok(placed) => {
                 member.wait_for(placed, tickets.clone());
-                Fate::Pending
+                Outcome::Pending
             }
-            Err(why) => Fate::Rejected(why),
+            Err(why) => Outcome::Rejected(why),
         };
-        self.checks.fates.extend(tickets.map(|ticket| (ticket, fate)));
+        self.checks.outcomes.extend(tickets.map(|ticket| (ticket, outcome)));
     }
 
     fn propose_change(&mut self, at: usize, kind: MembershipKind, member_id: u64) -> u64 {
-        let ticket = self.checks.fates.len() as u64;
+        let ticket = self.checks.outcomes.len() as u64;
         let member = &mut self.members[at];
         let node = member.node.as_mut().expect("running");
         let context = Bytes::from_static(b"attributes");
         let change = MembershipChange { id: ticket, kind, member_id, context };
         let placed = node.propose_membership(&change).expect("there is a leader");
         member.wait_for(placed, ticket..ticket + 1);
-        self.checks.fates.insert(ticket, Fate::Pending);
+        self.checks.outcomes.insert(ticket, Outcome::Pending);
         ticket
     }
 
     fn read(&mut self, at: usize) {
         let member = &mut self.members[at];
         let Some(node) = &mut member.node else { return };
-        member.next_round += 1;
-        member.rounds.insert(member.next_round, self.checks.acknowledged);
-        node.read_index(member.next_round);
+        member.next_read += 1;
+        member.reads.insert(member.next_read, self.checks.acknowledged);
+        node.read_index(member.next_read);
     }
 
-    /// The state machine is stored as it is: replay will start here.
+    /// Stores the state machine. The next replay starts here.
     fn store_state(&mut self, at: usize) {
         let member = &mut self.members[at];
         if let Some(node) = &member.node {
@@ -430,14 +432,14 @@ impl Cluster {
         }
     }
 
-    fn note(&mut self, what: u64, whom: u64, index: u64) {
-        let step = what.wrapping_mul(31).wrapping_add(whom).wrapping_mul(31).wrapping_add(index);
+    fn record_trace(&mut self, event: u64, member: u64, index: u64) {
+        let step = event.wrapping_mul(31).wrapping_add(member).wrapping_mul(31).wrapping_add(index);
         self.trace = self.trace.rotate_left(5) ^ step.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 
-    /// Everybody runs, nothing is lost any more, everything is carried out in order.
-    fn calm(&mut self, steps: usize) -> Found {
-        self.cut_off.clear();
+    /// Runs all members, without message loss or reordering.
+    fn run_without_faults(&mut self, steps: usize) -> CheckResult {
+        self.partitioned.clear();
         for at in 0..self.members.len() {
             if self.members[at].node.is_none() {
                 self.start(at);
@@ -457,7 +459,7 @@ impl Cluster {
                 }
             }
             for message in std::mem::take(&mut self.network) {
-                self.hand_over(message)?;
+                self.deliver_message(message)?;
             }
         }
         Ok(())
@@ -470,20 +472,20 @@ impl Cluster {
         self.members.iter().position(|member| member.id == leader)
     }
 
-    /// A random run, then calm, then what must hold at the end.
-    fn run(&mut self, steps: usize) -> Found {
+    /// Runs random steps, heals the cluster, and checks the final state.
+    fn run(&mut self, steps: usize) -> CheckResult {
         for _ in 0..steps {
             self.step()?;
         }
-        self.calm(400)?;
-        let leader = self.leader().ok_or("no leader in calm weather")?;
+        self.run_without_faults(400)?;
+        let leader = self.leader().ok_or("no leader in a healthy cluster")?;
         let last_before = self.members[leader].applied;
         self.propose(leader);
-        self.calm(60)?;
+        self.run_without_faults(60)?;
         self.check_end(last_before)
     }
 
-    fn check_end(&self, before: Position) -> Found {
+    fn check_end(&self, before: Position) -> CheckResult {
         let applied = self.members[0].applied;
         check!(applied.index > before.index, "nothing is applied any more after {before:?}");
         for member in &self.members {
@@ -496,17 +498,17 @@ impl Cluster {
                 check!(seen.insert(ticket, entry.index).is_none(), "proposal {ticket} is applied twice");
             }
         }
-        for (ticket, fate) in &self.checks.fates {
+        for (ticket, outcome) in &self.checks.outcomes {
             let index = seen.get(ticket);
-            match fate {
-                Fate::Pending => return Err(format!("ticket {ticket} was never answered")),
-                Fate::Rejected(
+            match outcome {
+                Outcome::Pending => return Err(format!("ticket {ticket} got no response")),
+                Outcome::Rejected(
                     RejectReason::Overwritten | RejectReason::NoLeader | RejectReason::NotLeader,
                 ) => {
-                    check!(index.is_none(), "{ticket} is applied although refused: {fate:?}");
+                    check!(index.is_none(), "{ticket} is applied although rejected: {outcome:?}");
                 }
-                Fate::Rejected(_) => {}
-                Fate::Applied(position) => {
+                Outcome::Rejected(_) => {}
+                Outcome::Applied(position) => {
                     let held = self.members.iter().all(|m| m.disk.entries.len() as u64 >= position.index);
                     check!(held, "acknowledged entry {position:?} is not on every disk");
                 }

@@ -1,7 +1,7 @@
-//! A cluster of one, made by force from a member whose peers are gone for good.
+//! `--force-new-cluster`: turns a member whose peers are permanently lost into a single-member cluster.
 //!
-//! etcd drops the entries that its log does not call committed. Here the commit index is written late, so these may have
-//! been acknowledged: all are kept. Only this member's own removal is dropped, with what follows it.
+//! etcd drops the entries after the stored commit index. Graven writes the commit index lazily, so those entries may
+//! have been acknowledged, and it keeps them. It drops only this member's own removal and the entries after that.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,13 @@ use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::InitialState;
 use crate::node::ready::{HardState, Persist};
 
-/// Adds committed changes that leave `id` the only member. Returns what has to be written, unless it is alone already.
+/// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
 pub(crate) fn remove_other_members(
     id: u64,
     promotion: &Bytes,
     log: &mut InitialState,
 ) -> Result<Option<Persist>, Error> {
-    // The state machine may refuse any change still to be applied, so each member is removed that may be there.
+    // The state machine may reject any unapplied change, so remove every member that could be present.
     let mut others = BTreeSet::from_iter(log.membership.members());
     let mut is_member = others.contains(&id);
     let mut kept = log.entries.len();
@@ -63,7 +63,7 @@ pub(crate) fn remove_other_members(
     Ok(Some(Persist { entries, hard_state: Some(log.hard_state), can_wait: false }))
 }
 
-/// The change that an entry of either format holds, if it is one.
+/// Decodes the membership change in an entry of either format, if it holds one.
 fn decode_change_in(entry: &Entry) -> Result<Option<MembershipChange>, Error> {
     match entry.kind {
         EntryKind::Membership => MembershipChange::decode(&entry.data).map(Some),

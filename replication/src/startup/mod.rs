@@ -1,4 +1,4 @@
-//! Opening the log, or making a new one.
+//! Startup: opens and replays the log, or bootstraps a new one.
 
 mod force_new_cluster;
 mod replay;
@@ -20,10 +20,10 @@ use crate::state_machine::ReplicatedState;
 use crate::storage::markers::{Marker, Markers};
 use crate::storage::{Storage, hard_state_to_wal};
 
-/// Of the entries that a new log begins with, so many go into one frame.
+/// Maximum bytes of bootstrap entries in one append.
 const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
 
-/// The log as found or made, before anything runs.
+/// An opened or newly created log, before the driver starts.
 pub struct Log {
     pub(crate) wal: wal::Wal,
     markers: Markers,
@@ -34,20 +34,19 @@ pub struct Log {
     replayed: u64,
 }
 
-/// A log whose headers have said whose it is. Nothing else of it was looked at, unless it was made or verified just
-/// now.
+/// A log of which only the headers have been read, unless it was just created or verified.
 pub struct LogOpener {
     config: Config,
     io: Arc<dyn wal::Io>,
     identity: Identity,
     applied: Position,
-    /// Complete already.
+    /// Set if the log is already fully open.
     open: Option<Log>,
 }
 
 impl LogOpener {
-    /// Finds the log in `config.wal_dir`. If there is none, a new one is made as `config.bootstrap` says, but only if
-    /// the state has nothing applied: a state without its log has lost entries, and can only recover.
+    /// Finds the log in `config.wal_dir`, or creates one according to `config.bootstrap`. A state with applied entries
+    /// but no log has lost data, and is accepted only with [`Bootstrap::Recover`].
     pub fn begin(config: &Config, io: Arc<dyn wal::Io>, applied: Position) -> Result<LogOpener, Error> {
         config.check()?;
         let config = config.clone();
@@ -84,12 +83,12 @@ impl LogOpener {
         Ok(LogOpener { config, io, identity, applied, open: Some(log) })
     }
 
-    /// Whose log it is.
+    /// The member and cluster that own the log.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Refuses a log that is not `expected`'s.
+    /// Rejects a log that belongs to another member or cluster.
     pub fn check_identity(&self, expected: Identity) -> Result<(), Error> {
         if self.identity == expected {
             return Ok(());
@@ -102,8 +101,8 @@ impl LogOpener {
         })
     }
 
-    /// Reads and verifies all of it, and compares it with the state's place; for a caller that goes on to change
-    /// something before there is a state to apply to.
+    /// Verifies the whole log and checks it against the applied position, without applying anything. For callers that
+    /// modify files before they have a state machine.
     pub fn verify(self) -> Result<LogOpener, Error> {
         let (config, io, applied) = (self.config.clone(), Arc::clone(&self.io), self.applied);
         let log = self.finish()?;
@@ -111,7 +110,7 @@ impl LogOpener {
         Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log) })
     }
 
-    /// Reads and verifies all of it.
+    /// Reads and verifies the whole log.
     fn finish(self) -> Result<Log, Error> {
         let LogOpener { config, io, identity, applied, open } = self;
         if let Some(log) = open {
@@ -121,10 +120,10 @@ impl LogOpener {
         Log::from_recovered(&config, &io, identity, wal, recovered, applied)
     }
 
-    /// Reads and verifies all of it, and applies to `state` what is known to be agreed while the rest is still being
-    /// read; then compares the log with the state, as it was before and as it is. After an error the state in memory is
-    /// worthless, and nothing of it was stored: it is not asked to maintain itself. A log that is open already is left
-    /// to the driver.
+    /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the
+    /// log against the state both before and after the replay. A log that is already open is left to the driver.
+    ///
+    /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called.
     pub fn replay<S: ReplicatedState>(self, state: &mut S) -> Result<Log, Error> {
         let LogOpener { config, io, identity, open, .. } = self;
         if let Some(log) = open {
@@ -148,7 +147,7 @@ impl LogOpener {
 }
 
 impl Log {
-    /// How many proposals were applied while it was read.
+    /// The number of proposals applied during the replay.
     pub fn replayed(&self) -> u64 {
         self.replayed
     }
@@ -162,12 +161,12 @@ impl Log {
         applied: Position,
     ) -> Result<Log, Error> {
         if decode_identity(&recovered.metadata.0)? != identity {
-            return Err(Error::Metadata("its segments name two members".to_owned()));
+            return Err(Error::Metadata("its segments belong to different members".to_owned()));
         }
         if let Some(torn) = &recovered.torn_tail {
             tracing::warn!(
                 ?torn,
-                "the last batch of the log was cut short by a crash; it had not been acknowledged"
+                "truncated a torn write at the end of the log; it had not been acknowledged"
             );
         }
         let hard_state =
@@ -181,7 +180,7 @@ impl Log {
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
         };
-        // A crash right after the log was made.
+        // The process crashed right after it created the log.
         if log.entries.is_empty() && hard_state.is_none() && applied == log.before {
             log.bootstrap(&config.bootstrap)?;
         }
@@ -191,7 +190,7 @@ impl Log {
         Ok(log)
     }
 
-    /// What a crash has left undone; see `turn/snapshots.rs`.
+    /// Completes a snapshot installation that a crash interrupted; see `raft_core/snapshots.rs`.
     fn finish_snapshot_install(&mut self, at: Position) -> Result<(), Error> {
         let HardState { term, vote, .. } = self.hard_state;
         let (term, vote) = if term < at.term { (at.term, 0) } else { (term, vote) };
@@ -201,14 +200,14 @@ impl Log {
         Ok(self.wal.begin_anew(start, &[], hard_state_to_wal(self.hard_state))?)
     }
 
-    /// A hard state tells the next start that the log is meant to be empty.
+    /// Writes a hard state, so that the next start knows that the log is empty on purpose.
     fn init_empty(&mut self) -> Result<(), Error> {
         self.hard_state = HardState { term: self.before.term, vote: 0, commit: self.before.index };
         let hard_state = Some(hard_state_to_wal(self.hard_state));
         Ok(self.wal.append(&wal::Batch { entries: &[], hard_state })?)
     }
 
-    /// As etcd begins a cluster: the initial members are the first entries, at term 1, and committed.
+    /// Bootstraps as etcd does: the first entries add the initial members, at term 1, already committed.
     fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), Error> {
         let (members, requests) = match bootstrap {
             _ if self.markers.has(Marker::Recovering) || self.before.index > 0 => return self.init_empty(),
@@ -237,7 +236,7 @@ impl Log {
             };
             let count = left.iter().take_while(fits).count().max(1);
             let (entries, rest) = left.split_at(count);
-            // What is committed is said last, when all of it is there.
+            // The commit index goes with the last batch, when all entries are written.
             let hard_state = rest.is_empty().then_some(hard_state);
             self.wal.append(&wal::Batch { entries, hard_state })?;
             left = rest;
@@ -245,12 +244,11 @@ impl Log {
         Ok(())
     }
 
-    /// Refuses a state that this log does not continue, before anything is made of it.
+    /// Rejects a state that this log does not continue.
     fn check_state(&self, applied: Position) -> Result<(), Error> {
         let last = self.entries.last().map_or(self.before.index, |entry| entry.index);
         let range = LogRange { before: self.before, last, commit: self.hard_state.commit };
-        range
-            .check_state(applied, |index| self.term_at(index).expect("only what the log covers is asked for"))
+        range.check_state(applied, |index| self.term_at(index).expect("the index is within the log"))
     }
 
     fn term_at(&self, index: u64) -> Option<u64> {
@@ -260,7 +258,7 @@ impl Log {
         }
     }
 
-    /// What the node starts from, given the state machine; and the log itself.
+    /// Splits the log into the node's initial state, the storage and the markers.
     pub(crate) fn restore<S: ReplicatedState>(
         self,
         config: &Config,
@@ -300,7 +298,7 @@ impl std::fmt::Debug for LogOpener {
     }
 }
 
-/// All members write the same bytes. Nobody waits for these changes, so they have no ids.
+/// All members write the same bytes. No caller waits for these changes, so their IDs are 0.
 pub(crate) fn bootstrap_entries(members: &[InitialMember]) -> Vec<Entry> {
     let entry = |(index, member): (u64, &InitialMember)| {
         let (kind, context) = (MembershipKind::AddVoter, member.context.clone());
@@ -327,7 +325,7 @@ fn encode_identity(identity: Identity) -> Bytes {
     out.freeze()
 }
 
-/// Whose log it is, from the metadata its segments carry.
+/// Decodes the member and cluster IDs from a segment's metadata.
 pub fn decode_identity(mut metadata: &[u8]) -> Result<Identity, Error> {
     if metadata.len() != 17 || metadata.get_u8() != METADATA_VERSION {
         return Err(Error::Metadata("unknown version or length".to_owned()));

@@ -1,10 +1,11 @@
-//! Applying what the log says while it is still being read.
+//! Applies entries while the log is still being read.
 //!
-//! An entry is applied once a commit index in the log covers it: from then on nothing replaces it. Applying changes
-//! memory alone, and `StateMachine::maintain`, which stores it, is not called: whatever refuses the log in the end, the
-//! stored state and the entries are as they were. What is left is the driver's: entries not known to be agreed,
-//! everything from a membership change on, which is the node's, and everything once memory is full, which only
-//! `maintain` can help.
+//! An entry is applied once a commit index in the log covers it, because it can no longer be replaced. Replay changes
+//! only memory and never calls `run_maintenance`, so a log that is later rejected leaves the stored state and the
+//! entries untouched.
+//!
+//! The driver applies the rest: uncommitted entries, everything from the first membership change on, and everything
+//! after memory is full.
 
 #[cfg(test)]
 mod tests;
@@ -18,29 +19,27 @@ use crate::error::Error;
 use crate::format_v1::BatchV1;
 use crate::state_machine::{Progress, ReplicatedState};
 
-/// Bytes of entries between two views. Every view has pages copied that are changed again.
+/// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
 const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
 
-/// See the module.
 pub(crate) struct Replay<'a, S> {
     state: &'a mut S,
-    /// As it was when the log was opened.
+    /// The applied position when the log was opened.
     initial: Position,
     applied: Position,
-    /// What follows, not known to be agreed.
+    /// Entries after `applied` that no commit index covers yet.
     uncommitted: VecDeque<Entry>,
     commit: u64,
     proposals: u64,
-    /// Bytes of entries that no view shows.
     unpublished_bytes: usize,
     phase: Phase,
 }
 
 enum Phase {
     Running,
-    /// The rest is for others.
+    /// The remaining entries are left to the driver.
     Stopped,
-    /// An entry that was applied is replaced.
+    /// The log replaces an entry that was already applied.
     Contradicted {
         index: u64,
     },
@@ -103,7 +102,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
     }
 
-    /// Whether it stands where the state was when the log was opened, and is not what the state was made from.
+    /// Whether this entry is at the state's initial index but has a different term.
     fn conflicts_with_state(&self, index: u64, term: u64) -> bool {
         fault!(ReplayFault::IgnoresTermMismatch, return false);
         index == self.initial.index && term != self.initial.term
@@ -113,7 +112,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         self.uncommitted.back().map_or(self.applied.index, |entry| entry.index) + 1
     }
 
-    /// Whatever is wrong is met again by whoever comes next, and told there.
+    /// Reports no error: later checks find the same problem and report it.
     fn stop(&mut self) {
         self.phase = Phase::Stopped;
         self.uncommitted.clear();
@@ -168,8 +167,8 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         self.state.publish_batch(Progress { commit: self.commit, applied: index, term });
     }
 
-    /// How many proposals were applied; that the log contradicts itself, if it does. `term_at` says what the whole log
-    /// has at an index: its last append was not followed, and may replace something as well.
+    /// Returns the number of proposals applied, or an error if the log replaced a committed entry. `term_at` reads the
+    /// complete log, whose last append was not replayed and may also replace entries.
     pub(crate) fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
         let replayed = self.applied != self.initial;
         let contradicted = match self.phase {
@@ -180,7 +179,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             _ => None,
         };
         if let Some(index) = contradicted {
-            let why = format!("entry {index} was agreed, and is replaced");
+            let why = format!("entry {index} was committed, but is replaced later in the log");
             return Err(Error::Malformed { what: "log", why });
         }
         if replayed {

@@ -1,5 +1,5 @@
-//! What the next start must know beside the log: empty files in the log's directory. The name says everything, so a
-//! mark is there or it is not.
+//! Marker files: empty files in the log's directory that record a fact for the next start. The name holds all the
+//! information, so a marker cannot be partly written.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,19 +9,19 @@ use crate::config::Config;
 use crate::entry::Position;
 use crate::error::Error;
 
-/// An empty file in the log's directory that tells the next start something.
+/// An empty file in the log's directory that records a fact for the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
-    /// `installing-INDEX-TERM`: a state at this place may be ahead of the log, and no entry was lost.
+    /// `installing-INDEX-TERM`: a state at this position may be ahead of the log without any entry being lost.
     Installing(Position),
-    /// `recovering`: the log lacks something that this member has promised; see `recovery.rs`.
+    /// `recovering`: the log lacks data that this member has acknowledged; see `node/recovery.rs`.
     Recovering,
-    /// `wiped`: the log was made anew for a member that had one before.
+    /// `wiped`: a new log was created for a member that already had one.
     Wiped,
 }
 
 impl Marker {
-    /// The name of its file.
+    /// The file name.
     pub fn name(self) -> String {
         match self {
             Marker::Installing(at) => format!("installing-{}-{}", at.index, at.term),
@@ -30,7 +30,7 @@ impl Marker {
         }
     }
 
-    /// The mark that a file of this name is, if any.
+    /// Parses a file name.
     pub fn from_name(name: &str) -> Option<Marker> {
         let installing = || {
             let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
@@ -43,7 +43,7 @@ impl Marker {
     }
 }
 
-/// The marks of one log. Changes are durable when they return.
+/// The markers of one log. Changes are durable on return.
 pub(crate) struct Markers {
     dir: PathBuf,
     io: Arc<dyn wal::Io>,
@@ -76,7 +76,7 @@ impl Markers {
         Ok(())
     }
 
-    /// As `set`; false if the disk is full.
+    /// Like `set`, but returns false if the disk is full.
     pub(crate) fn try_set(&mut self, marker: Marker) -> Result<bool, Error> {
         match self.set(marker) {
             Err(Error::Wal(wal::Error::Io { source, .. }))
@@ -97,7 +97,7 @@ impl Markers {
         Ok(())
     }
 
-    /// State and log belong together again.
+    /// Records that the state and the log are consistent again.
     pub(crate) fn end_installing(&mut self) -> Result<(), Error> {
         self.clear(|marker| matches!(marker, Marker::Installing(_)))
     }

@@ -1,4 +1,4 @@
-//! From raft's values to the write-ahead log's and back, and the order in which they become durable.
+//! Persists raft's entries and hard state in the write-ahead log, in a crash-safe order.
 
 pub(crate) mod markers;
 pub(crate) mod space;
@@ -7,7 +7,7 @@ use crate::entry::{ENTRY_OVERHEAD, Entry, Position, from_wal, to_wal};
 use crate::error::Error;
 use crate::node::ready::{HardState, Persist};
 
-/// In the same memory.
+/// Reuses the vector's allocation.
 fn into_wal(entries: Vec<Entry>) -> Vec<wal::Entry> {
     entries.into_iter().map(to_wal).collect()
 }
@@ -16,23 +16,23 @@ pub(crate) fn hard_state_to_wal(hard_state: HardState) -> wal::HardState {
     wal::HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }
 
-/// The log with what need not be written at once: a commit index that waits for the next batch.
+/// The write-ahead log, plus a commit index that waits for the next batch.
 pub(crate) struct Storage {
     wal: wal::Wal,
-    /// Most bytes of entries in one append; the rest goes into the next.
+    /// Maximum bytes of entries in one append. Larger batches are split.
     append_bytes: usize,
     unwritten: Option<HardState>,
-    /// `unwritten` as it was before the append under way, or the last one.
+    /// The value of `unwritten` before the current or last append.
     unwritten_backup: Option<HardState>,
-    /// What was begun came to nothing, and whoever waits for it was not told yet.
+    /// A no-space error that `is_writing` found, for `finish` to return.
     deferred_error: Option<Error>,
     written_since_tick: bool,
-    /// Ticks without a write, in a row.
+    /// Consecutive ticks without a write.
     idle_ticks: u32,
     released: u64,
 }
 
-/// Ticks without a write after which the log keeps no more space than it needs to begin with: ten seconds, as a rule.
+/// After this many idle ticks, ten seconds by default, the log releases its extra spare segments.
 const IDLE_TICKS: u32 = 100;
 
 impl Storage {
@@ -49,7 +49,7 @@ impl Storage {
         }
     }
 
-    /// Durable when it returns, but for a commit index alone. Where there was no space for it, the same may be asked again.
+    /// Durable on return, unless only the commit index changed. May be retried after a no-space error.
     pub(crate) fn persist(&mut self, persist: Persist) -> Result<(), Error> {
         let entries = into_wal(persist.entries);
         let persisted = match self.write_leading_chunks(&entries, persist.hard_state, persist.can_wait) {
@@ -59,7 +59,7 @@ impl Storage {
         self.restore_unwritten(persisted)
     }
 
-    /// Begins what `persist` does; `finish` ends it. Gives the entries back.
+    /// Starts an asynchronous `persist`, which `finish` completes. Returns the entries.
     pub(crate) fn begin(&mut self, persist: Persist) -> Result<Vec<Entry>, Error> {
         let entries = into_wal(persist.entries);
         let begun = match self.write_leading_chunks(&entries, persist.hard_state, persist.can_wait) {
@@ -75,8 +75,8 @@ impl Storage {
         entries.into_iter().map(from_wal).collect()
     }
 
-    /// What had waited for an append that found no space waits for the next one. Term and vote are never behind those in the
-    /// log: a part of the entries may have been written with newer ones.
+    /// After a no-space error, keeps the waiting commit index for the next append. Takes term and vote from the log,
+    /// because earlier chunks may have written newer ones.
     fn restore_unwritten(&mut self, result: Result<(), Error>) -> Result<(), Error> {
         if is_no_space_error(&result) {
             let written = self.wal.hard_state();
@@ -92,8 +92,8 @@ impl Storage {
         result
     }
 
-    /// Writes what does not fit into one append. Says from which entry on the last append goes, and what hard state goes with
-    /// it; none if nothing has to be written now.
+    /// Writes all but the last chunk of a batch. Returns the last chunk's offset and hard state, or `None` if the write
+    /// can wait.
     fn write_leading_chunks(
         &mut self,
         entries: &[wal::Entry],
@@ -111,7 +111,7 @@ impl Storage {
         for (offset, entry) in entries.iter().enumerate() {
             let size = entry.data.len() + ENTRY_OVERHEAD;
             if bytes + size > self.append_bytes && offset > from {
-                // Term and vote are never behind the entries, the commit index never ahead of them.
+                // Term and vote must never lag behind the entries, and the commit index must never be ahead of them.
                 let hard_state = self
                     .unwritten
                     .map(|whole| HardState { commit: whole.commit.min(entry.index - 1), ..whole });
@@ -123,7 +123,7 @@ impl Storage {
         Ok(Some((from, self.unwritten.take())))
     }
 
-    /// Whether the device still writes what was begun. What it has finished is finished here, too.
+    /// Whether the write started by `begin` is still in flight. Completes it if the device has finished.
     pub(crate) fn is_writing(&mut self) -> Result<bool, Error> {
         let writes = self.wal.is_writing();
         if !writes {
@@ -137,7 +137,7 @@ impl Storage {
         Ok(writes || self.deferred_error.is_some())
     }
 
-    /// Waits for what was begun.
+    /// Waits for the write started by `begin`.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         let finished = match self.deferred_error.take() {
             Some(deferred_error) => Err(deferred_error),
@@ -152,7 +152,7 @@ impl Storage {
         Ok(self.wal.append(&wal::Batch { entries, hard_state })?)
     }
 
-    /// After a tick without writes, what is left is written and the log sealed.
+    /// After a tick without writes, persists the commit index and seals the log.
     pub(crate) fn tick(&mut self) -> Result<(), Error> {
         self.idle_ticks = if self.written_since_tick { 0 } else { self.idle_ticks.saturating_add(1) };
         if !self.written_since_tick {
@@ -165,12 +165,12 @@ impl Storage {
         Ok(())
     }
 
-    /// Gives space back that the log has kept for itself.
+    /// Releases the log's extra spare segments.
     pub(crate) fn release_spares(&mut self) {
         self.wal.rest();
     }
 
-    /// Writes what is left, and that all before is durable. False if there is no space for that now: nobody waits for it.
+    /// Persists the commit index and seals the log. Returns false if there is no space; no caller depends on it.
     pub(crate) fn seal(&mut self) -> Result<bool, Error> {
         let left = self.unwritten.take();
         let appended = left.map_or(Ok(()), |hard_state| self.append(&[], Some(hard_state)));
@@ -190,12 +190,11 @@ impl Storage {
         Ok(())
     }
 
-    /// Index of the last entry in the log.
     pub(crate) fn last_index(&self) -> u64 {
         self.wal.last_index()
     }
 
-    /// Gives up all that was written, and goes on in a segment of its own. False if there is no space for that now.
+    /// Releases all entries and continues in a new segment. Returns false if there is no space.
     pub(crate) fn release_all(&mut self) -> Result<bool, Error> {
         if !self.seal()? {
             return Ok(false);
@@ -207,7 +206,7 @@ impl Storage {
         }
     }
 
-    /// Replaces all that was written.
+    /// Replaces the whole log.
     pub(crate) fn begin_anew(
         &mut self,
         after: Position,
@@ -220,27 +219,26 @@ impl Storage {
         Ok(())
     }
 
-    /// Bytes that can be appended for sure.
+    /// Bytes that can certainly be appended.
     pub(crate) fn headroom(&self) -> u64 {
         self.wal.headroom()
     }
 
-    /// Most bytes of entries in one append.
     pub(crate) fn append_bytes(&self) -> u64 {
         self.append_bytes as u64
     }
 
-    /// Whether there will be no more room for the time being.
+    /// Whether preallocating the next segment failed for lack of space.
     pub(crate) fn is_out_of_space(&self) -> bool {
         matches!(self.wal.next_segment(), wal::NextSegment::Refused { .. })
     }
 
-    /// Whether there is no room for another reason than space: nothing to wait for.
+    /// Whether preallocation failed for another reason, so that waiting cannot help.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.wal.next_segment(), wal::NextSegment::Failed { .. })
     }
 
-    /// Why there is no more room, if it is known: what failed, with the path and the system's error.
+    /// Why preallocation failed, with the path and the OS error.
     pub(crate) fn no_space_reason(&self) -> Option<String> {
         match self.wal.next_segment() {
             wal::NextSegment::Refused { reason, .. } | wal::NextSegment::Failed { reason, .. } => {
@@ -250,7 +248,7 @@ impl Storage {
         }
     }
 
-    /// Waits for more room. False if there is no space for the time being; whatever else is in the way is an error.
+    /// Waits for the next segment. Returns false if the disk is full, and an error for any other failure.
     pub(crate) fn await_space(&mut self) -> Result<bool, Error> {
         match self.wal.await_segment() {
             Ok(()) => Ok(true),
@@ -273,9 +271,10 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use fake_disk::{Hooked, Operation};
+
     use super::*;
     use crate::entry::EntryKind;
-    use crate::hooked::{Hooked, Operation};
 
     fn put(storage: &mut Storage, bytes: usize) -> Result<(), Error> {
         let index = storage.last_index() + 1;
@@ -283,9 +282,8 @@ mod tests {
         storage.persist(Persist { entries, hard_state: None, can_wait: false })
     }
 
-    /// What a log has kept for its next stretch goes back when there is none.
     #[test]
-    fn a_quiet_log_keeps_no_more_than_it_begins_with() {
+    fn an_idle_log_releases_its_extra_spare_segments() {
         let dir = tempfile::tempdir().unwrap();
         let options = wal::Options {
             segment_bytes: 8192,
@@ -305,16 +303,16 @@ mod tests {
             let names = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name());
             names.filter(|name| name.to_string_lossy().ends_with(".spare")).count()
         };
-        // The first one sees the writes, the second seals the log.
+        // The first tick sees the writes, and the second seals the log.
         (0..IDLE_TICKS).for_each(|_| storage.tick().unwrap());
         assert!(spares() > kept, "{} spares", spares());
         storage.tick().unwrap();
         assert_eq!(spares(), kept);
     }
 
-    /// Neither a seal nor a new beginning is worth the member: both are tried again.
+    /// Neither a failed seal nor a failed restart may stop the member. Both are retried.
     #[test]
-    fn what_nobody_waits_for_needs_no_space() {
+    fn seal_and_restart_tolerate_a_full_disk() {
         let (dir, full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
         let is_full = Arc::clone(&full);
         let disk = Arc::new(Hooked::new(move |operation| match operation {
@@ -334,7 +332,7 @@ mod tests {
         drop(wal::Wal::create(dir.path(), disk.clone(), metadata, start, options.clone()).unwrap());
         let mut storage = Storage::new(open().0, 4096);
         full.store(true, Ordering::Relaxed);
-        // To the last byte of the segment that is ready.
+        // Fill the preallocated segment to its last byte.
         for bytes in [3000, 1000, 300, 100, 10, 1] {
             while put(&mut storage, bytes).is_ok() {}
         }

@@ -1,42 +1,41 @@
-//! What may still be written while the disk gives no more space.
+//! Admission control for the log while the disk is full.
 //!
-//! Raft can't be told that an entry it holds was not written, and an error of the log in the middle of a turn can only
-//! end the member. So the room is looked at before a proposal becomes an entry: raft never holds more than what the
-//! log can take for sure. Of that, a part is kept for what gives space back (compaction, deletions), and a last
-//! part for what a member needs to live: its votes, the first entry of a term, the record of what was released.
+//! Raft cannot be told that one of its entries was not written, and a log error during an iteration stops the member.
+//! So space is checked before a proposal becomes an entry: raft never holds more than the log can certainly write. One
+//! reserve is kept for proposals that free space (compaction, deletes). A smaller one is kept for raft itself: votes,
+//! the first entry of a term, and release records.
 //!
-//! Only missing space is waited out. A device that fails in another way ends the member when it needs the next segment.
+//! The member waits only for lack of space. Any other device error stops it when it needs the next segment.
 
 use crate::entry::ENTRY_OVERHEAD;
 use crate::error::Error;
 use crate::node::Node;
 use crate::storage::Storage;
 
-/// What is kept, and whether it has been touched.
+/// The log's reserves.
 #[derive(Debug)]
 pub(crate) struct SpaceBudget {
-    /// Bytes not for proposals that need room.
+    /// Bytes unavailable to proposals that need space.
     reserve: u64,
-    /// Bytes not for proposals at all.
+    /// Bytes unavailable to all proposals.
     raft_reserve: u64,
-    /// The reserve is in use and there was no more space. Stays until it is whole again: while space is being
-    /// tried for, what needs room must not get at it.
+    /// The reserve is in use and the disk is full. Stays set until the reserve is restored, so that it is also
+    /// protected while preallocation is being retried.
     low_space: bool,
 }
 
-/// How much of a batch may be proposed.
+/// Which proposals of a batch may be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowed {
     Everything,
-    /// Only what gives space back.
     OnlyFreeing,
     Nothing,
 }
 
-/// Bytes of the log around a frame, more than there are; sectors take one in 63 besides.
+/// Upper bound on a frame's fixed overhead. Sector headers add another 1/63.
 const FRAME_OVERHEAD: u64 = 512;
 
-/// A compaction and some hundred deletions; some ten starts of a member.
+/// Enough for a compaction and a few hundred deletes, and for about ten restarts.
 const MIN_RESERVE: u64 = 48 << 10;
 const MIN_RAFT_RESERVE: u64 = 16 << 10;
 
@@ -45,22 +44,22 @@ pub(crate) fn cost(bytes: usize) -> u64 {
 }
 
 impl SpaceBudget {
-    /// An eighth of a segment, and a sixty-fourth; of small segments more.
+    /// The reserves are 1/8 and 1/64 of a segment, or more for small segments.
     pub(crate) fn for_segment(segment_bytes: u64) -> SpaceBudget {
         let reserve = (segment_bytes / 8).max(MIN_RESERVE).min(segment_bytes / 2);
         let raft_reserve = (segment_bytes / 64).max(MIN_RAFT_RESERVE).min(segment_bytes / 4);
         SpaceBudget { reserve, raft_reserve, low_space: false }
     }
 
-    /// Whether what needs room is refused from now on.
+    /// Returns whether proposals that need space must now be rejected.
     pub(crate) fn update(&mut self, storage: &Storage) -> bool {
         let waits = (self.low_space || storage.is_out_of_space()) && !storage.has_failed();
         self.low_space = storage.headroom() < self.reserve && waits;
         self.low_space
     }
 
-    /// How much of a batch of so many bytes the log has room for, `unwritten_cost` being what raft holds unwritten already.
-    /// Waits for a segment that is about to be ready.
+    /// Decides on a batch of `bytes`, given what raft already holds unwritten. Waits for a segment that is being
+    /// preallocated.
     pub(crate) fn allowed(
         &mut self,
         storage: &mut Storage,
@@ -80,31 +79,31 @@ impl SpaceBudget {
                 (true, true) => return Ok(Allowed::OnlyFreeing),
                 (false, true) => return Ok(Allowed::Nothing),
                 (false, false) if !waited => waited = storage.await_space()?,
-                // Only what is longer than half a segment comes here.
+                // Only a batch larger than half a segment gets here.
                 (false, false) => return Ok(Allowed::Nothing),
             }
         }
     }
 
-    /// Whether a batch of so many bytes is let in whole and written without waiting for a segment.
+    /// Whether the whole batch can be written without waiting for a segment.
     pub(crate) fn has_space(&self, storage: &Storage, unwritten_cost: u64, bytes: usize) -> bool {
         storage.headroom() >= unwritten_cost + cost(bytes) + self.reserve
     }
 
-    /// Whether entries of a leader can be written, or a change of the membership.
+    /// Whether a leader's entries, or a membership change, can be written.
     pub(crate) fn fits_in_log(
         &mut self,
         storage: &mut Storage,
         unwritten_cost: u64,
         bytes: usize,
     ) -> Result<bool, Error> {
-        // More is written in several frames, each of which may leave the end of a segment unused.
+        // Anything larger takes several frames, each of which may waste the end of a segment.
         let one_frame = unwritten_cost + cost(bytes) <= storage.append_bytes();
         Ok(one_frame && self.allowed(storage, unwritten_cost, bytes)? != Allowed::Nothing)
     }
 }
 
-/// What raft holds and the log does not have yet.
+/// Log space needed for the entries that raft holds but has not yet written.
 pub(crate) fn unwritten_cost(node: &Node) -> u64 {
     match node.unwritten() {
         (0, _) => 0,
@@ -120,9 +119,9 @@ mod tests {
     use crate::node::{InitialState, NodeConfig, Placement};
     use crate::transport::{Message, MessageKind};
 
-    /// A follower's log from 1 on, as leader after leader replaces the end of it: what is held is what no output has had yet.
+    /// Successive leaders truncate a follower's log. Only entries that no output has included count as unwritten.
     #[test]
-    fn what_is_held_follows_every_truncation() {
+    fn unwritten_cost_follows_every_truncation() {
         let config = NodeConfig {
             id: 1,
             election_ticks: 10,
@@ -144,24 +143,24 @@ mod tests {
             let empty = Message::empty(MessageKind::Append);
             node.step(Message { to: 1, from, term, log_term, index, entries, ..empty }).unwrap();
         };
-        let held_for = |lengths: &[usize]| cost(lengths.iter().map(|length| length + ENTRY_OVERHEAD).sum());
+        let cost_of = |lengths: &[usize]| cost(lengths.iter().map(|length| length + ENTRY_OVERHEAD).sum());
         assert_eq!(unwritten_cost(&node), 0);
         append(&mut node, 1, (0, 0), &[100, 2000, 30_000, 0]);
-        assert_eq!(unwritten_cost(&node), held_for(&[100, 2000, 30_000, 0]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[100, 2000, 30_000, 0]));
         append(&mut node, 2, (2, 1), &[7]);
-        assert_eq!(unwritten_cost(&node), held_for(&[100, 2000, 7]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[100, 2000, 7]));
         append(&mut node, 3, (0, 0), &[5, 6]);
-        assert_eq!(unwritten_cost(&node), held_for(&[5, 6]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[5, 6]));
         while let Some(output) = node.ready() {
             node.persisted(output.number);
         }
         assert_eq!(unwritten_cost(&node), 0);
-        // What is replaced now was written, and is written anew.
+        // This truncates written entries, so their replacements count again.
         append(&mut node, 4, (1, 3), &[400, 500]);
-        assert_eq!(unwritten_cost(&node), held_for(&[400, 500]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[400, 500]));
         node.stage(vec![7; 60].into());
-        assert_eq!(unwritten_cost(&node), held_for(&[400, 500, 60]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[400, 500, 60]));
         assert_eq!(node.propose(), Ok(Placement::Forwarded));
-        assert_eq!(unwritten_cost(&node), held_for(&[400, 500]));
+        assert_eq!(unwritten_cost(&node), cost_of(&[400, 500]));
     }
 }

@@ -3,18 +3,18 @@
 /// A bug in the log replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplayFault {
-    /// Leaves an entry out.
+    /// Skips every seventh entry.
     SkipsEntry,
     /// Applies the entry after the commit index.
     AppliesPastCommit,
-    /// Keeps entries that wait, although others have replaced them.
+    /// Keeps uncommitted entries that a later append has replaced.
     KeepsTruncatedEntries,
-    /// Takes what follows an entry that the state does not know.
+    /// Continues although the log and the state have different terms at the applied index.
     IgnoresTermMismatch,
-    /// Steps over a change of the membership.
+    /// Skips a membership change instead of leaving it to the driver.
     SkipsConfChange,
-    /// Applies all there is to one view.
+    /// Publishes no view until the end.
     NeverPublishes,
-    /// Goes on although memory is full.
+    /// Continues although memory is full.
     IgnoresFullMemory,
 }

@@ -1,6 +1,5 @@
-//! Random logs, as leaders that come and go leave them, opened with random states: what the replay applies, and how far
-//! it gets, is what a plain walk over the log says; and what it and the driver apply together is the log, each entry
-//! once and in order.
+//! Model test with random logs, written under changing leaders, and random initial states. The replay must apply
+//! exactly what a simple walk over the log predicts. Replay and driver together must apply each entry once, in order.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -32,24 +31,24 @@ macro_rules! check {
 }
 
 const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0x8e9e };
-/// Largest entry of the logs made here.
-const LARGEST: usize = 4 << 10;
+/// Upper bound on the size of a generated entry.
+const MAX_ENTRY_BYTES: usize = 4 << 10;
 
-/// One thing that a state machine is told.
+/// One applied entry or proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Told {
+enum Call {
     Proposal(Bytes),
     Empty,
     Change,
 }
 
-/// Writes down what it is told.
+/// A state machine that records its calls.
 #[derive(Default)]
 struct State {
     at: Position,
-    told: Arc<Mutex<Vec<(Position, Told)>>>,
-    shown: Vec<Progress>,
-    /// Bytes of proposals that no view shows, and the most there were.
+    calls: Arc<Mutex<Vec<(Position, Call)>>>,
+    published: Vec<Progress>,
+    /// Current and maximum bytes of proposals applied but not published.
     unpublished_bytes: usize,
     max_unpublished_bytes: usize,
     /// Memory is full from this index on.
@@ -57,9 +56,9 @@ struct State {
 }
 
 impl State {
-    fn tell(&mut self, at: Position, told: Told) {
+    fn record(&mut self, at: Position, calls: Call) {
         self.at = at;
-        self.told.lock().unwrap().push((at, told));
+        self.calls.lock().unwrap().push((at, calls));
     }
 }
 
@@ -80,15 +79,15 @@ impl Apply for State {
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<()>) {
         self.unpublished_bytes += proposal.len();
         self.max_unpublished_bytes = self.max_unpublished_bytes.max(self.unpublished_bytes);
-        self.tell(at, Told::Proposal(proposal));
+        self.record(at, Call::Proposal(proposal));
     }
 
     fn apply_conf_change(&mut self, at: Position, _: MembershipChange, _: Vec<u8>, _: Option<()>) {
-        self.tell(at, Told::Change);
+        self.record(at, Call::Change);
     }
 
     fn apply_empty(&mut self, at: Position) {
-        self.tell(at, Told::Empty);
+        self.record(at, Call::Empty);
     }
 
     fn reject(&mut self, (): (), _: RejectReason) {}
@@ -97,7 +96,7 @@ impl Apply for State {
 
     fn publish_batch(&mut self, progress: Progress) {
         self.unpublished_bytes = 0;
-        self.shown.push(progress);
+        self.published.push(progress);
     }
 }
 
@@ -108,20 +107,20 @@ impl Inspect for State {
 }
 
 impl Snapshots for State {
-    type View = Vec<(Position, Told)>;
-    type Received = Vec<(Position, Told)>;
+    type View = Vec<(Position, Call)>;
+    type Received = Vec<(Position, Call)>;
 
     fn take_snapshot(&self) -> Snapshot<Self::View> {
         Snapshot {
             at: self.at,
             conf_state: self.stored_conf_state(),
-            state: self.told.lock().unwrap().clone(),
+            state: self.calls.lock().unwrap().clone(),
         }
     }
 
     fn install_snapshot(&mut self, snapshot: Snapshot<Self::Received>) {
         self.at = snapshot.at;
-        *self.told.lock().unwrap() = snapshot.state;
+        *self.calls.lock().unwrap() = snapshot.state;
     }
 }
 
@@ -137,29 +136,29 @@ impl Maintain for State {
     fn storage_failed(&mut self, _: &Error) {}
 }
 
-/// A log by its appends, and what was agreed in truth: the log is told later, or never.
+/// A log's appends, and the true commit index after each. The log records it later, or never.
 struct History {
     appends: Vec<wal::Passage>,
-    agreed: Vec<u64>,
+    committed: Vec<u64>,
 }
 
 impl History {
     fn random(random: &mut ChaCha8Rng) -> History {
-        let mut history = History { appends: Vec::new(), agreed: Vec::new() };
+        let mut history = History { appends: Vec::new(), committed: Vec::new() };
         let members = [InitialMember { id: IDENTITY.member_id, context: Bytes::new() }];
         let bootstrap = bootstrap_entries(&members).into_iter().map(to_wal).collect();
         let mut hard_state = wal::HardState { term: 1, vote: 0, commit: 1 };
         history.append(wal::Position::default(), bootstrap, Some(hard_state), 1);
         let mut log = history.log();
-        let mut agreed = 1;
-        // The first ones are from before the log had its present format.
+        let mut committed = 1;
+        // The first appends use log format 1.
         let is_v1 = random.random_range(0..30);
         for number in 0..random.random_range(1..40) {
             let last = log.len() as u64;
             let mut before = last;
             let replaces = random.random_bool(0.25);
             if replaces {
-                before = random.random_range(agreed..=last);
+                before = random.random_range(committed..=last);
                 hard_state.term += random.random_range(1..=2);
             }
             log.truncate(before as usize);
@@ -172,15 +171,15 @@ impl History {
             let offset = wal::Position { index: before, term: log.last().map_or(0, |entry| entry.term) };
             log.extend(entries.iter().cloned());
             if random.random_bool(0.6) {
-                agreed = random.random_range(agreed..=log.len() as u64);
+                committed = random.random_range(committed..=log.len() as u64);
             }
-            let tells = random.random_bool(0.6);
-            if tells {
-                hard_state.commit = random.random_range(hard_state.commit..=agreed);
+            let records_commit = random.random_bool(0.6);
+            if records_commit {
+                hard_state.commit = random.random_range(hard_state.commit..=committed);
             }
-            // Of a new term the disk hears before, or with, its first entries.
-            let told = (tells || replaces || entries.is_empty()).then_some(hard_state);
-            history.append(offset, entries, told, agreed);
+            // A new term is persisted before or with its first entries.
+            let calls = (records_commit || replaces || entries.is_empty()).then_some(hard_state);
+            history.append(offset, entries, calls, committed);
         }
         history
     }
@@ -190,13 +189,13 @@ impl History {
         before: wal::Position,
         entries: Vec<wal::Entry>,
         hard_state: Option<wal::HardState>,
-        agreed: u64,
+        committed: u64,
     ) {
         self.appends.push(wal::Passage { before, entries, hard_state });
-        self.agreed.push(agreed);
+        self.committed.push(committed);
     }
 
-    /// The entries that are left in the end.
+    /// The entries that remain after all appends.
     fn log(&self) -> Vec<wal::Entry> {
         let mut log = Vec::new();
         for append in &self.appends {
@@ -208,20 +207,20 @@ impl History {
         log
     }
 
-    /// A place up to which a state may have been stored.
+    /// A position at which a state may have been stored.
     fn stored(&self, random: &mut ChaCha8Rng) -> Position {
-        let agreed = *self.agreed.last().expect("the bootstrap, at least");
-        position(&self.log(), random.random_range(0..=agreed))
+        let committed = *self.committed.last().expect("there is a bootstrap entry");
+        position(&self.log(), random.random_range(0..=committed))
     }
 
-    /// Up to where a replay gets to which only the first `shown` appends are shown.
-    fn reach(&self, shown: usize, state: &State) -> u64 {
+    /// The index that a replay reaches if it sees only the first `published` appends.
+    fn reach(&self, published: usize, state: &State) -> u64 {
         let initial = state.at;
         let log = self.log();
         let change = |entry: &&wal::Entry| entry.index > initial.index && is_change(entry);
-        let most = log.iter().find(change).map_or(u64::MAX, |entry| entry.index - 1);
+        let limit = log.iter().find(change).map_or(u64::MAX, |entry| entry.index - 1);
         let mut reached = initial.index;
-        for append in &self.appends[..shown] {
+        for append in &self.appends[..published] {
             let last = append.before.index + append.entries.len() as u64;
             let follows = append.before.index <= initial.index && initial.index <= last;
             if !append.entries.is_empty() && follows {
@@ -234,8 +233,8 @@ impl History {
                 }
             }
             let commit = append.hard_state.map_or(0, |hard_state| hard_state.commit);
-            reached = reached.max(commit.min(most));
-            if reached == most || state.full_at.is_some_and(|index| reached >= index) {
+            reached = reached.max(commit.min(limit));
+            if reached == limit || state.full_at.is_some_and(|index| reached >= index) {
                 return reached;
             }
         }
@@ -267,8 +266,8 @@ fn entry(random: &mut ChaCha8Rng, index: u64, term: u64, is_v1: bool) -> wal::En
         number => {
             let count = if is_v1 { random.random_range(1..=3) } else { 1 };
             let mut proposal = |proposal| {
-                let most = if number == 3 { LARGEST / 4 } else { 100 };
-                let length = random.random_range(0..most);
+                let limit = if number == 3 { MAX_ENTRY_BYTES / 4 } else { 100 };
+                let length = random.random_range(0..limit);
                 let name = format!("{index}.{term}.{proposal}");
                 [name.as_bytes(), &vec![b'.'; length]].concat()
             };
@@ -282,29 +281,29 @@ fn entry(random: &mut ChaCha8Rng, index: u64, term: u64, is_v1: bool) -> wal::En
     wal::Entry { index, term, kind: kind as u8, data }
 }
 
-/// What a state machine is told of these entries.
-fn told(entries: &[wal::Entry]) -> Vec<(Position, Told)> {
-    let mut told = Vec::new();
+/// The calls that these entries cause.
+fn calls(entries: &[wal::Entry]) -> Vec<(Position, Call)> {
+    let mut calls = Vec::new();
     for entry in entries {
         let at = Position { index: entry.index, term: entry.term };
         match entry.kind {
-            _ if is_change(entry) => told.push((at, Told::Change)),
-            _ if entry.data.is_empty() => told.push((at, Told::Empty)),
+            _ if is_change(entry) => calls.push((at, Call::Change)),
+            _ if entry.data.is_empty() => calls.push((at, Call::Empty)),
             kind if kind == EntryKind::Proposal as u8 => {
-                told.push((at, Told::Proposal(entry.data.clone())));
+                calls.push((at, Call::Proposal(entry.data.clone())));
             }
             _ => {
-                let batch = BatchV1::decode(entry.data.clone()).expect("it was made here");
-                told.extend(batch.map(|proposal| (at, Told::Proposal(proposal))));
+                let batch = BatchV1::decode(entry.data.clone()).expect("the test encoded it");
+                calls.extend(batch.map(|proposal| (at, Call::Proposal(proposal))));
             }
         }
     }
-    told
+    calls
 }
 
-/// How often something happened that has to be tried.
+/// Counts the seeds that exercised each case.
 #[derive(Default)]
-struct Tried {
+struct Coverage {
     replayed: u64,
     stale: u64,
     full: u64,
@@ -312,8 +311,8 @@ struct Tried {
     views: u64,
 }
 
-/// One log shown to one replay, as the log's opening would.
-fn follow(seed: u64, tried: &mut Tried) -> Result<(), String> {
+/// Feeds one log to one replay, as opening the log would.
+fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     let history = History::random(random);
     let log = history.log();
@@ -326,52 +325,52 @@ fn follow(seed: u64, tried: &mut Tried) -> Result<(), String> {
     if is_foreign {
         state.at.term = initial.term + 1;
     }
-    let shown = history.appends.len() - 1;
-    let reach = history.reach(shown, &state);
+    let published = history.appends.len() - 1;
+    let reach = history.reach(published, &state);
     let mut replay = Replay::new(&mut state);
-    history.appends[..shown].iter().for_each(|append| replay.on_batch(append.clone()));
+    history.appends[..published].iter().for_each(|append| replay.on_batch(append.clone()));
     replay.finish(|index| Some(position(&log, index).term)).map_err(|error| error.to_string())?;
 
-    let found = state.told.lock().unwrap().clone();
+    let found = state.calls.lock().unwrap().clone();
     check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
-    let expected = told(&log[initial.index as usize..reach as usize]);
+    let expected = calls(&log[initial.index as usize..reach as usize]);
     check!(found == expected, "{found:?} instead of {expected:?}");
     check!(!is_foreign || found.is_empty(), "applied to another state");
-    check!(state.unpublished_bytes == 0, "the last {} bytes are not shown", state.unpublished_bytes);
+    check!(state.unpublished_bytes == 0, "the last {} bytes are not published", state.unpublished_bytes);
     check!(
-        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + LARGEST,
+        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + MAX_ENTRY_BYTES,
         "{} bytes without a view",
         state.max_unpublished_bytes
     );
-    let views = state.shown.iter().all(|view| view.applied <= view.commit);
-    check!(views, "shown before it was agreed: {:?}", state.shown);
+    let views = state.published.iter().all(|view| view.applied <= view.commit);
+    check!(views, "published before it was committed: {:?}", state.published);
 
-    let agreed = history.appends[..shown].iter().filter_map(|append| append.hard_state);
-    let commit = agreed.map(|hard_state| hard_state.commit).max().unwrap_or(0);
-    tried.replayed += u64::from(!found.is_empty());
-    tried.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
-    tried.full += u64::from(state.is_memory_full() && reach < commit);
+    let committed = history.appends[..published].iter().filter_map(|append| append.hard_state);
+    let commit = committed.map(|hard_state| hard_state.commit).max().unwrap_or(0);
+    coverage.replayed += u64::from(!found.is_empty());
+    coverage.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
+    coverage.full += u64::from(state.is_memory_full() && reach < commit);
     let next = log.get(reach as usize);
-    tried.changes += u64::from(reach > initial.index && next.is_some_and(is_change));
-    tried.views += u64::from(state.shown.len() > 1);
+    coverage.changes += u64::from(reach > initial.index && next.is_some_and(is_change));
+    coverage.views += u64::from(state.published.len() > 1);
     Ok(())
 }
 
 const SEEDS: u64 = 3000;
 
 #[test]
-fn a_replay_gets_as_far_as_the_log_is_agreed() {
-    let mut tried = Tried::default();
+fn replay_applies_exactly_the_committed_entries() {
+    let mut coverage = Coverage::default();
     for seed in 0..SEEDS {
-        follow(seed, &mut tried).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        check_replay(seed, &mut coverage).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
-    let Tried { replayed, stale, full, changes, views } = tried;
-    let least = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
-    assert!(least > SEEDS / 50, "{replayed} {stale} {full} {changes} {views}");
+    let Coverage { replayed, stale, full, changes, views } = coverage;
+    let rarest = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
+    assert!(rarest > SEEDS / 50, "{replayed} {stale} {full} {changes} {views}");
 }
 
 #[test]
-fn every_planted_fault_is_found() {
+fn detects_every_planted_fault() {
     let faults = [
         ReplayFault::SkipsEntry,
         ReplayFault::AppliesPastCommit,
@@ -384,7 +383,7 @@ fn every_planted_fault_is_found() {
     for fault in faults {
         plant_fault(Some(fault.into()));
         let found = |seed: &u64| {
-            let run = || follow(*seed, &mut Tried::default());
+            let run = || check_replay(*seed, &mut Coverage::default());
             catch_unwind(AssertUnwindSafe(run)).map_or(true, |result| result.is_err())
         };
         let found = (0..SEEDS).filter(found).count() as u64;
@@ -403,13 +402,13 @@ fn config(dir: &Path, seed: u64) -> Config {
     config
 }
 
-/// How the process that wrote a log ended.
+/// How the process that wrote the log exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Closed,
     Killed,
-    /// In the middle of one more append.
-    Cut,
+    /// Killed during one more append.
+    TornWrite,
 }
 
 fn io() -> Arc<dyn wal::Io> {
@@ -418,7 +417,7 @@ fn io() -> Arc<dyn wal::Io> {
 
 fn write(dir: &Path, history: &History, end: End) {
     let config = config(dir, 1);
-    // With the first append of every history.
+    // This also writes the first append of every history.
     drop(LogOpener::begin(&config, io(), Position::default()).unwrap());
     let (mut log, _) = wal::Wal::open(dir, io(), config.wal).unwrap();
     for append in &history.appends[1..] {
@@ -427,18 +426,18 @@ fn write(dir: &Path, history: &History, end: End) {
     match end {
         End::Closed => log.close().unwrap(),
         End::Killed => {}
-        End::Cut => {
+        End::TornWrite => {
             let (index, kind) = (log.last_index() + 1, EntryKind::Proposal as u8);
-            // Nobody is to apply it.
-            let entry = wal::Entry { index, term: 100, kind, data: vec![b'.'; LARGEST].into() };
+            // This entry must not be applied.
+            let entry = wal::Entry { index, term: 100, kind, data: vec![b'.'; MAX_ENTRY_BYTES].into() };
             log.append(&wal::Batch { entries: &[entry], hard_state: None }).unwrap();
             drop(log);
-            cut_last_sector(&dir.join("0000000000000001.wal"));
+            zero_last_sector(&dir.join("0000000000000001.wal"));
         }
     }
 }
 
-fn cut_last_sector(path: &Path) {
+fn zero_last_sector(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     let used = bytes.iter().rposition(|&byte| byte != 0).expect("there are entries");
     let sector = used / 512 * 512;
@@ -446,7 +445,7 @@ fn cut_last_sector(path: &Path) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// A whole start and stop of a member, its log on disk.
+/// Starts and stops a member with its log on disk.
 fn start(seed: u64, end: End) -> Result<(), String> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     let history = History::random(random);
@@ -459,10 +458,10 @@ fn start(seed: u64, end: End) -> Result<(), String> {
     if random.random_bool(0.2) {
         state.full_at = Some(initial.index + random.random_range(1..10));
     }
-    let heard = Arc::clone(&state.told);
-    // The last append is shown if a seal follows it.
-    let shown = history.appends.len() - usize::from(end != End::Closed);
-    let reach = history.reach(shown, &state);
+    let recorded = Arc::clone(&state.calls);
+    // The last append is replayed only if a seal follows it.
+    let published = history.appends.len() - usize::from(end != End::Closed);
+    let reach = history.reach(published, &state);
     let config = config(dir.path(), seed);
     let opener = LogOpener::begin(&config, io(), initial).map_err(|error| error.to_string())?;
     let opened_log = opener.replay(&mut state).map_err(|error| error.to_string())?;
@@ -471,11 +470,11 @@ fn start(seed: u64, end: End) -> Result<(), String> {
     let driver = driver.map_err(|error| error.to_string())?;
     let last = driver.stop().map_err(|error| error.to_string())?.at;
 
-    let mut expected = told(&log[initial.index as usize..]);
-    // The new leader's first.
-    expected.push((last, Told::Empty));
+    let mut expected = calls(&log[initial.index as usize..]);
+    // The new leader's empty entry.
+    expected.push((last, Call::Empty));
     check!(last.index == log.len() as u64 + 1, "it ends with {last:?}");
-    let found = heard.lock().unwrap().clone();
+    let found = recorded.lock().unwrap().clone();
     check!(found == expected, "{found:?} instead of {expected:?}");
     Ok(())
 }
@@ -485,13 +484,13 @@ const STARTS: u64 = 36;
 #[test]
 fn replay_and_driver_apply_the_whole_log_once() {
     for seed in 0..STARTS {
-        let end = [End::Closed, End::Killed, End::Cut][seed as usize % 3];
+        let end = [End::Closed, End::Killed, End::TornWrite][seed as usize % 3];
         start(seed, end).unwrap_or_else(|why| panic!("seed {seed}, {end:?}: {why}"));
     }
 }
 
 #[test]
-fn a_start_that_skips_or_goes_too_far_is_found() {
+fn detects_a_start_that_skips_entries_or_applies_too_many() {
     for fault in [ReplayFault::SkipsEntry, ReplayFault::AppliesPastCommit, ReplayFault::SkipsConfChange] {
         plant_fault(Some(fault.into()));
         let found = |seed: &u64| {

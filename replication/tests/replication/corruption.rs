@@ -1,8 +1,4 @@
-//! A log that was found damaged takes nothing, from whomever it comes, until it has begun anew.
-
-#![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
-
-mod support;
+//! A corrupt log accepts no entries, from callers or peers, until it has restarted.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -11,35 +7,34 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replication::{
-    Bootstrap, Driver, InitialMember, MembershipChange, MembershipKind, Message, Peers, ReadGate, Refused,
-    Room, Snapshot, Transport,
+    Bootstrap, Driver, InitialMember, MembershipChange, MembershipKind, Message, PeerInbox, ReadGate,
+    RejectReason, Snapshot, SpaceEffect, Transport,
 };
-use support::{Answer, Health, Journal, Recorder, State, Ticket};
 
-const LOST: Duration = Duration::from_secs(60);
+use crate::support::{self, Journal, LogHealth, Recorder, Response, State, TIMEOUT, Ticket};
 
 struct Callers {
-    answer: Sender<(u64, Answer)>,
-    answers: Receiver<(u64, Answer)>,
+    response: Sender<(u64, Response)>,
+    responses: Receiver<(u64, Response)>,
 }
 
 impl Callers {
     fn new() -> Callers {
-        let (answer, answers) = channel();
-        Callers { answer, answers }
+        let (response, responses) = channel();
+        Callers { response, responses }
     }
 
     fn ticket(&self) -> Ticket {
-        Ticket { caller: 0, answer: self.answer.clone() }
+        Ticket { caller: 0, response: self.response.clone() }
     }
 
-    fn answer(&self) -> Answer {
-        self.answers.recv_timeout(LOST).expect("an answer").1
+    fn response(&self) -> Response {
+        self.responses.recv_timeout(TIMEOUT).expect("a response").1
     }
 
-    fn propose(&self, driver: &Driver<Recorder>, what: &'static str) -> Answer {
-        driver.proposer().propose(Bytes::from(what), self.ticket(), Room::Needs).unwrap();
-        self.answer()
+    fn propose(&self, driver: &Driver<Recorder>, what: &'static str) -> Response {
+        driver.proposer().propose(Bytes::from(what), self.ticket(), SpaceEffect::Needs).unwrap();
+        self.response()
     }
 }
 
@@ -48,7 +43,7 @@ fn data(journal: &Mutex<Journal>) -> Vec<Bytes> {
 }
 
 #[test]
-fn alone_it_refuses_proposals_and_membership_changes() {
+fn a_single_member_rejects_proposals_and_membership_changes() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let health = Arc::clone(&state.health);
@@ -56,34 +51,33 @@ fn alone_it_refuses_proposals_and_membership_changes() {
     config.tick = Duration::from_millis(10);
     let driver = support::start(config, state).unwrap();
     let callers = Callers::new();
-    assert!(matches!(callers.propose(&driver, "before"), Answer::Applied(_)));
+    assert!(matches!(callers.propose(&driver, "before"), Response::Applied(_)));
     let changes = journal.lock().unwrap().changes.len();
-    health.damage();
-    for room in [Room::Needs, Room::Frees] {
-        driver.proposer().propose(Bytes::from("during"), callers.ticket(), room).unwrap();
-        assert_eq!(callers.answer(), Answer::Refused(Refused::LogDamaged));
+    health.report_corruption();
+    for effect in [SpaceEffect::Needs, SpaceEffect::Frees] {
+        driver.proposer().propose(Bytes::from("during"), callers.ticket(), effect).unwrap();
+        assert_eq!(callers.response(), Response::Rejected(RejectReason::LogDamaged));
     }
     let change =
         MembershipChange { id: 1, kind: MembershipKind::AddLearner, member_id: 7, context: Bytes::new() };
     driver.proposer().propose_membership(change.clone(), callers.ticket()).unwrap();
-    assert_eq!(callers.answer(), Answer::Refused(Refused::LogDamaged));
-    assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads go on");
-    health.store();
-    assert!(matches!(callers.propose(&driver, "after"), Answer::Applied(_)));
+    assert_eq!(callers.response(), Response::Rejected(RejectReason::LogDamaged));
+    assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads still work");
+    health.report_stored();
+    assert!(matches!(callers.propose(&driver, "after"), Response::Applied(_)));
     assert_eq!(data(&journal), ["before", "after"]);
     assert_eq!(journal.lock().unwrap().changes.len(), changes);
 
-    // The same change is no trouble now.
+    // The same change now succeeds.
     driver.proposer().propose_membership(change, callers.ticket()).unwrap();
-    assert!(matches!(callers.answer(), Answer::Applied(_)));
+    assert!(matches!(callers.response(), Response::Applied(_)));
     driver.stop().unwrap();
     assert!(journal.lock().unwrap().failed.is_none());
 }
 
-/// Killed between the finding of damage and the new segment, it is refused at its next start, by file and place, and is left as it
-/// is. A restored copy opens and has everything.
+/// The error names the file and offset, and the log is left unchanged. A restored copy opens and has every entry.
 #[test]
-fn killed_before_the_log_began_anew_it_refuses_to_start_and_says_where_it_is_damaged() {
+fn a_member_killed_before_the_log_restarts_does_not_start_and_locates_the_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let (state, _) = Recorder::new();
     let health = Arc::clone(&state.health);
@@ -92,36 +86,36 @@ fn killed_before_the_log_began_anew_it_refuses_to_start_and_says_where_it_is_dam
     let driver = support::start(config, state).unwrap();
     let callers = Callers::new();
     for what in ["one", "two", "three"] {
-        assert!(matches!(callers.propose(&driver, what), Answer::Applied(_)));
+        assert!(matches!(callers.propose(&driver, what), Response::Applied(_)));
     }
-    // Scrubbing has found it. On disk it is made once nobody writes any more; nobody reads it before.
-    health.damage();
+    // The scrubber reports the corruption. The test corrupts the file only after the driver has stopped writing.
+    health.report_corruption();
     drop(driver);
     let segment = dir.path().join("wal/0000000000000001.wal");
-    let sound = std::fs::read(&segment).unwrap();
-    let at = sound.windows(3).position(|bytes| bytes == b"two").unwrap();
-    let mut left = sound.clone();
-    left[at] ^= 0x10;
-    std::fs::write(&segment, &left).unwrap();
+    let intact = std::fs::read(&segment).unwrap();
+    let at = intact.windows(3).position(|bytes| bytes == b"two").unwrap();
+    let mut corrupted = intact.clone();
+    corrupted[at] ^= 0x10;
+    std::fs::write(&segment, &corrupted).unwrap();
 
     let found = support::start(support::config(dir.path(), 2), Recorder::new().0).err().unwrap();
     let replication::Error::Wal(wal::Error::Damaged(damage)) = &found else { panic!("{found}") };
     assert_eq!(damage.path, segment);
     assert!(damage.offset as usize <= at && at - damage.offset as usize <= 512, "{at}: {damage}");
-    let words = found.to_string();
+    let message = found.to_string();
     assert!(
-        words.contains(segment.to_str().unwrap()) && words.contains(&damage.offset.to_string()),
-        "{words}"
+        message.contains(segment.to_str().unwrap()) && message.contains(&damage.offset.to_string()),
+        "{message}"
     );
-    assert!(std::fs::read(&segment).unwrap() == left, "a refused log was changed");
+    assert!(std::fs::read(&segment).unwrap() == corrupted, "a rejected log was changed");
 
-    std::fs::write(&segment, sound).unwrap();
+    std::fs::write(&segment, intact).unwrap();
     let (state, journal) = Recorder::new();
     support::start(support::config(dir.path(), 3), state).unwrap().stop().unwrap();
     assert_eq!(data(&journal), ["one", "two", "three"]);
 }
 
-type Inboxes = Arc<Mutex<BTreeMap<u64, Peers<State>>>>;
+type Inboxes = Arc<Mutex<BTreeMap<u64, PeerInbox<State>>>>;
 
 struct InMemory(Inboxes);
 
@@ -136,7 +130,7 @@ impl Transport<State> for InMemory {
     }
 
     fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
-        panic!("{to} lags by less than is kept");
+        panic!("{to} needs no snapshot: the log has its entries");
     }
 
     fn members(&mut self, _: &[u64]) {}
@@ -146,7 +140,7 @@ struct Member {
     id: u64,
     driver: Driver<Recorder>,
     journal: Arc<Mutex<Journal>>,
-    health: Arc<Health>,
+    health: Arc<LogHealth>,
 }
 
 fn start(dir: &std::path::Path, id: u64, inboxes: &Inboxes) -> Member {
@@ -154,7 +148,7 @@ fn start(dir: &std::path::Path, id: u64, inboxes: &Inboxes) -> Member {
     config.identity.member_id = id;
     config.bootstrap =
         Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
-    // Whoever leads goes on leading, however busy the machine is.
+    // Long enough to keep the leader stable on a busy machine.
     config.tick = Duration::from_millis(100);
     let (state, journal) = Recorder::new();
     let health = Arc::clone(&state.health);
@@ -164,35 +158,38 @@ fn start(dir: &std::path::Path, id: u64, inboxes: &Inboxes) -> Member {
     Member { id, driver, journal, health }
 }
 
-/// Until it is applied on this member.
-fn insist(member: &Member, callers: &Callers, what: &'static str) {
-    while !matches!(callers.propose(&member.driver, what), Answer::Applied(_)) {}
+/// Retries until the proposal is applied on this member.
+fn propose_until_applied(member: &Member, callers: &Callers, what: &'static str) {
+    while !matches!(callers.propose(&member.driver, what), Response::Applied(_)) {}
 }
 
 #[test]
-fn entries_of_a_peer_are_dropped_and_come_again() {
+fn a_follower_drops_entries_and_the_leader_resends_them() {
     let dir = tempfile::tempdir().unwrap();
     let inboxes = Inboxes::default();
     let members: Vec<Member> = (1..=3).map(|id| start(dir.path(), id, &inboxes)).collect();
     let callers = Callers::new();
-    insist(&members[0], &callers, "before");
+    propose_until_applied(&members[0], &callers, "before");
     let leader = members[0].driver.status().leader();
-    let (ill, others): (Vec<_>, Vec<_>) =
+    let (corrupt, others): (Vec<_>, Vec<_>) =
         members.iter().partition(|member| member.id == if leader == 1 { 2 } else { 1 });
-    let ill = ill[0];
-    insist(ill, &callers, "here too");
-    ill.health.damage();
-    let dropped = ill.driver.status().messages_dropped();
-    // The two others are enough, whatever becomes of the leadership.
+    let corrupt = corrupt[0];
+    propose_until_applied(corrupt, &callers, "here too");
+    corrupt.health.report_corruption();
+    let dropped = corrupt.driver.status().messages_dropped();
+    // The other two are a quorum, whichever member leads.
     for _ in 0..5 {
-        insist(others[0], &callers, "during");
+        propose_until_applied(others[0], &callers, "during");
     }
-    assert!(!data(&ill.journal).iter().any(|data| data == "during"), "nothing was written behind the damage");
-    assert!(ill.driver.status().messages_dropped() > dropped, "but dropped");
-    ill.health.store();
-    insist(ill, &callers, "after");
-    let there = data(&ill.journal);
-    assert!(there.iter().any(|data| data == "during"), "what was dropped came again");
+    support::wait_until(|| corrupt.driver.status().messages_dropped() > dropped);
+    assert!(
+        !data(&corrupt.journal).iter().any(|data| data == "during"),
+        "nothing was written after the corruption"
+    );
+    corrupt.health.report_stored();
+    propose_until_applied(corrupt, &callers, "after");
+    let applied = data(&corrupt.journal);
+    assert!(applied.iter().any(|data| data == "during"), "the dropped entries were resent");
     for member in members {
         member.driver.stop().unwrap();
         assert!(member.journal.lock().unwrap().failed.is_none());

@@ -1,10 +1,4 @@
-//! One member of three, turn by turn; the test plays its peers.
-
-#![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
-
-#[path = "../../wal/tests/support/hooked.rs"]
-mod hooked;
-mod support;
+//! One member of three, stepped by hand. The test plays its peers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,20 +6,21 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::Bytes;
-use hooked::Hooked;
+use fake_disk::Hooked;
 use replication::MessageKind::{
     Append, AppendResponse, Heartbeat, HeartbeatResponse, Propose, ReadRequest, ReadResponse, TimeoutNow,
     Vote, VoteResponse,
 };
 use replication::{
-    Bootstrap, Config, Entry, EntryKind, InitialMember, Membership, MembershipChange, MembershipKind,
-    Message, MessageKind, Opening, Position, ReadGate, Snapshot, Stepper, Transport,
+    Bootstrap, Config, Entry, EntryKind, InitialMember, LogOpener, Membership, MembershipChange,
+    MembershipKind, Message, MessageKind, Position, ReadGate, Snapshot, Stepper, Transport,
 };
-use support::{Recorder, State};
 
-struct Wire(Sender<Message>);
+use crate::support::{self, Recorder, State};
 
-impl Transport<State> for Wire {
+struct ChannelTransport(Sender<Message>);
+
+impl Transport<State> for ChannelTransport {
     fn send(&mut self, messages: Vec<Message>) {
         messages.into_iter().for_each(|message| self.0.send(message).unwrap());
     }
@@ -64,67 +59,73 @@ fn proposal(data: impl Into<Bytes>) -> Message {
     Message { term: 0, entries: entry(0, 0, data), ..message(Propose) }
 }
 
-/// Of the entry at an index from 4 on.
+/// An append of the entry at `index`, which is at least 4.
 fn append(index: u64) -> Message {
     let log_term = if index == 4 { 1 } else { 2 };
     Message { index: index - 1, log_term, entries: entry(index, 2, "put"), ..message(Append) }
 }
 
-fn gist(messages: &[Message]) -> Vec<(MessageKind, u64)> {
+fn kinds_and_indexes(messages: &[Message]) -> Vec<(MessageKind, u64)> {
     messages.iter().map(|message| (message.kind, message.index)).collect()
 }
 
 impl Member {
-    fn over(config: &Config, io: Arc<dyn wal::Io>, mut state: Recorder) -> Member {
-        let log = Opening::begin(config, io, state.at).unwrap().replay(&mut state).unwrap();
-        let (wire, sent) = channel();
-        let mut member =
-            Member { stepper: Stepper::new(config, log, state, Box::new(Wire(wire))).unwrap(), sent };
-        member.hears([]);
+    fn open(config: &Config, io: Arc<dyn wal::Io>, mut state: Recorder) -> Member {
+        let log = LogOpener::begin(config, io, state.at).unwrap().replay(&mut state).unwrap();
+        let (sender, sent) = channel();
+        let mut member = Member {
+            stepper: Stepper::new(config, log, state, Box::new(ChannelTransport(sender))).unwrap(),
+            sent,
+        };
+        member.step_with([]);
         member
     }
 
     fn start(config: &Config) -> Member {
-        Member::over(config, support::io(), Recorder::default())
+        Member::open(config, support::io(), Recorder::default())
     }
 
-    /// Of term 2, with everything up to index 4 acknowledged by both peers.
+    /// The leader of term 2. Both peers have acknowledged index 4.
     fn leader(config: &Config) -> Member {
         let mut member = Member::start(config);
-        member.hears([Message { term: 1, ..message(TimeoutNow) }]);
-        member.hears([message(VoteResponse)]);
-        member.hears([2, 3].map(|from| Message { from, index: 4, ..message(AppendResponse) }));
+        member.step_with([Message { term: 1, ..message(TimeoutNow) }]);
+        member.step_with([message(VoteResponse)]);
+        member.step_with([2, 3].map(|from| Message { from, index: 4, ..message(AppendResponse) }));
         member
     }
 
-    /// What it sends then.
-    fn hears(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
+    /// Delivers messages, and returns those that the member sends.
+    fn step_with(&mut self, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
         assert_eq!(self.stepper.peers.deliver(messages.into_iter().collect()), 0);
-        while self.stepper.turn().unwrap() {}
+        while self.stepper.step().unwrap() {}
         self.sent.try_iter().collect()
     }
 }
 
 #[test]
-fn what_comes_together_is_written_and_answered_together() {
+fn messages_that_arrive_together_share_one_write_and_one_response() {
     let dir = tempfile::tempdir().unwrap();
     let mut follower = Member::start(&config(&dir.path().join("follower")));
-    assert_eq!(gist(&follower.hears((4..104).map(append))), [(AppendResponse, 103)]);
+    assert_eq!(kinds_and_indexes(&follower.step_with((4..104).map(append))), [(AppendResponse, 103)]);
     follower.stepper.tick().unwrap();
-    assert_eq!(follower.stepper.status.wal().unwrap().batches, 2, "the members, and these");
+    assert_eq!(
+        follower.stepper.status.wal().unwrap().batches,
+        2,
+        "one write for the bootstrap, one for these"
+    );
 
     let mut leader = Member::leader(&config(&dir.path().join("leader")));
-    let sent = leader.hears((0..100).map(|_| proposal("put")));
+    let sent = leader.step_with((0..100).map(|_| proposal("put")));
     assert_eq!(sent.iter().map(|message| message.entries.len()).collect::<Vec<_>>(), [100, 100]);
 }
 
 #[test]
-fn a_hand_over_that_comes_too_late_leaves_the_new_leader_alone() {
+fn a_late_leader_transfer_is_not_forwarded_to_the_new_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let mut former = Member::leader(&config(dir.path()));
-    former.stepper.proposer.transfer_leader(3);
-    let sent = former.hears([Message { term: 3, ..message(Heartbeat) }]);
-    assert_eq!(gist(&sent), [(HeartbeatResponse, 0)]);
+    let mut old_leader = Member::leader(&config(dir.path()));
+    old_leader.stepper.proposer.transfer_leader(3);
+    let sent = old_leader.step_with([Message { term: 3, ..message(Heartbeat) }]);
+    assert_eq!(kinds_and_indexes(&sent), [(HeartbeatResponse, 0)]);
 }
 
 #[test]
@@ -142,55 +143,57 @@ fn a_follower_that_lags_gets_a_bounded_amount_and_then_the_rest() {
         |sent: Vec<Message>| sent.iter().filter(|it| it.to == 3).map(|it| it.entries.len()).sum::<usize>();
     let mut sent = 0;
     for index in 5..35 {
-        sent += to_third(leader.hears([large.clone()]));
-        sent += to_third(leader.hears([Message { index, ..message(AppendResponse) }]));
+        sent += to_third(leader.step_with([large.clone()]));
+        sent += to_third(leader.step_with([Message { index, ..message(AppendResponse) }]));
     }
     assert_eq!((leader.stepper.status.applied(), sent), (34, 16));
     assert_eq!((leader.stepper.status.matched(3), leader.stepper.status.successor()), (Some(4), Some(2)));
-    assert_eq!(to_third(leader.hears([Message { from: 3, index: 20, ..message(AppendResponse) }])), 14);
+    assert_eq!(to_third(leader.step_with([Message { from: 3, index: 20, ..message(AppendResponse) }])), 14);
 }
 
 #[test]
-fn a_follower_without_memory_follows_and_takes_nothing() {
+fn a_follower_with_full_memory_follows_but_accepts_no_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(&config(dir.path()));
-    member.stepper.state().is_full = true;
-    assert_eq!(gist(&member.hears([append(4)])), [(AppendResponse, 3)]);
+    member.stepper.state().is_memory_full = true;
+    assert_eq!(kinds_and_indexes(&member.step_with([append(4)])), [(AppendResponse, 3)]);
     assert_eq!(member.stepper.status.leader(), 2);
-    member.stepper.state().is_full = false;
-    assert_eq!(gist(&member.hears([append(4)])), [(AppendResponse, 4)]);
+    member.stepper.state().is_memory_full = false;
+    assert_eq!(kinds_and_indexes(&member.step_with([append(4)])), [(AppendResponse, 4)]);
 }
 
-/// As after a disk has lost the writes that replaced them.
+/// Such a tail remains if the disk loses the writes that replaced it.
 #[test]
 fn a_heartbeat_commits_no_tail_of_an_earlier_leader() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(&config(dir.path()));
-    member.hears((4..10).map(append));
-    member.hears([Message { from: 3, term: 3, commit: 6, ..message(Heartbeat) }]);
+    member.step_with((4..10).map(append));
+    member.step_with([Message { from: 3, term: 3, commit: 6, ..message(Heartbeat) }]);
     assert_eq!(member.stepper.status.commit(), 3);
-    member.hears([Message { from: 3, term: 3, commit: 10, ..message(Heartbeat) }]);
+    member.step_with([Message { from: 3, term: 3, commit: 10, ..message(Heartbeat) }]);
     assert!(member.stepper.status.is_recovering());
 }
 
-/// etcd's followers ask again under the same context.
+/// etcd's followers retry with the same context.
 #[test]
-fn each_question_of_a_follower_needs_a_confirmation_of_its_own() {
+fn each_read_index_request_of_a_follower_needs_its_own_confirmation() {
     let dir = tempfile::tempdir().unwrap();
     let mut leader = Member::leader(&config(dir.path()));
-    let question = Message { kind: ReadRequest, ..proposal("12345678") };
-    let confirmation =
-        Message { context: leader.hears([question.clone()]).remove(0).context, ..message(HeartbeatResponse) };
-    let answer =
-        Message { from: 1, to: 2, index: 4, entries: question.entries.clone(), ..message(ReadResponse) };
-    assert_eq!(leader.hears([confirmation.clone()]), [answer]);
-    leader.hears([question]);
-    assert_eq!(leader.hears([confirmation]), []);
+    let request = Message { kind: ReadRequest, ..proposal("12345678") };
+    let confirmation = Message {
+        context: leader.step_with([request.clone()]).remove(0).context,
+        ..message(HeartbeatResponse)
+    };
+    let response =
+        Message { from: 1, to: 2, index: 4, entries: request.entries.clone(), ..message(ReadResponse) };
+    assert_eq!(leader.step_with([confirmation.clone()]), [response]);
+    leader.step_with([request]);
+    assert_eq!(leader.step_with([confirmation]), []);
 }
 
 #[test]
-fn a_crash_at_any_step_of_an_installation_leaves_the_old_member_or_the_new_one() {
-    // Within a tail that it replaces, and beyond the log.
+fn a_crash_during_snapshot_installation_leaves_the_old_or_the_new_state() {
+    // One position is inside a tail that the snapshot replaces, and one is beyond the log.
     for at in [5, 50].map(|index| Position { index, term: 3 }) {
         let steps = (0..100).position(|operations| installs_within(operations, at));
         assert!(steps > Some(5), "{steps:?}");
@@ -206,8 +209,8 @@ fn installs_within(operations: i64, at: Position) -> bool {
         1.. => Ok(()),
         _ => Err(std::io::Error::other("no power")),
     });
-    let mut member = Member::over(&config, Arc::new(io), Recorder::default());
-    member.hears((4..10).map(append));
+    let mut member = Member::open(&config, Arc::new(io), Recorder::default());
+    member.step_with((4..10).map(append));
     let conf_state = member.stepper.state().conf_state.clone();
     member.stepper.peers.snapshot_received(
         3,
@@ -215,13 +218,13 @@ fn installs_within(operations: i64, at: Position) -> bool {
         Snapshot { at, conf_state: conf_state.clone(), state: Vec::new() },
     );
     left.store(operations, Ordering::Relaxed);
-    let is_done = member.stepper.turn().is_ok();
-    assert_eq!(member.sent.try_recv().ok().map(|answer| answer.index), is_done.then_some(at.index));
+    let is_done = member.stepper.step().is_ok();
+    assert_eq!(member.sent.try_recv().ok().map(|response| response.index), is_done.then_some(at.index));
     let stored = member.stepper.state().at;
     drop(member);
     for _ in 0..2 {
         let status =
-            Member::over(&config, support::io(), Recorder::from(stored, conf_state.clone())).stepper.status;
+            Member::open(&config, support::io(), Recorder::from(stored, conf_state.clone())).stepper.status;
         assert_eq!((status.last_index(), status.term()), if stored == at { (at.index, 3) } else { (9, 2) });
     }
     is_done
@@ -233,26 +236,27 @@ fn a_recovering_member_trusts_only_a_leader_elected_without_it() {
     drop(Member::start(&Config { bootstrap: Bootstrap::Recover, ..config(dir.path()) }));
     let mut member = Member::start(&config(dir.path()));
     let vote = Message { term: 900, log_term: 899, context: "CampaignTransfer".into(), ..message(Vote) };
-    let mut asked = member.hears([vote.clone(), append(4), Message { commit: 7, ..message(Heartbeat) }]);
-    assert_eq!(gist(&asked), [(ReadRequest, 0)]);
-    let fence = member.hears([Message { entries: asked.remove(0).entries, ..message(ReadResponse) }]);
-    assert_eq!(gist(&fence), [(TimeoutNow, 0)]);
+    let mut requests =
+        member.step_with([vote.clone(), append(4), Message { commit: 7, ..message(Heartbeat) }]);
+    assert_eq!(kinds_and_indexes(&requests), [(ReadRequest, 0)]);
+    let fence = member.step_with([Message { entries: requests.remove(0).entries, ..message(ReadResponse) }]);
+    assert_eq!(kinds_and_indexes(&fence), [(TimeoutNow, 0)]);
 
     let (term, conf_state) =
         (fence[0].term + 1, Membership { voters: vec![1, 2, 3], learners: Vec::new() }.encode());
     let snapshot = Snapshot { at: Position { index: 7, term: 2 }, conf_state, state: Vec::new() };
     member.stepper.peers.snapshot_received(2, term, snapshot);
-    assert_eq!(gist(&member.hears([vote.clone()])), [(AppendResponse, 7)]);
+    assert_eq!(kinds_and_indexes(&member.step_with([vote.clone()])), [(AppendResponse, 7)]);
     assert!(member.stepper.status.is_recovering());
-    member.hears([Message { term, commit: 8, entries: entry(8, term, ""), ..append(8) }]);
-    assert_eq!(gist(&member.hears([vote])), [(VoteResponse, 0)]);
+    member.step_with([Message { term, commit: 8, entries: entry(8, term, ""), ..append(8) }]);
+    assert_eq!(kinds_and_indexes(&member.step_with([vote])), [(VoteResponse, 0)]);
 }
 
 /// The leader may have acknowledged them.
 #[test]
 fn a_forced_cluster_keeps_entries_not_known_to_be_committed() {
     let dir = tempfile::tempdir().unwrap();
-    Member::start(&config(dir.path())).hears((4..10).map(append));
+    Member::start(&config(dir.path())).step_with((4..10).map(append));
     for _ in 0..2 {
         let mut member =
             Member::start(&Config { force_new_cluster: Some(Bytes::new()), ..config(dir.path()) });
@@ -263,16 +267,16 @@ fn a_forced_cluster_keeps_entries_not_known_to_be_committed() {
     }
 }
 
-/// The last other member may have shown entries that come after its removal.
+/// The member just removed may have served entries that follow its removal.
 #[test]
-fn a_member_left_alone_reads_at_once_only_when_it_has_applied_all() {
+fn the_last_member_skips_read_index_only_after_applying_all_committed_entries() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
-    // One entry a turn.
+    // One entry per iteration.
     config.limits.committed_bytes_per_turn = 1;
     let mut leader = Member::leader(&config);
-    let (answer, _answers) = channel();
-    let ticket = || support::Ticket { caller: 0, answer: answer.clone() };
+    let (response, _answers) = channel();
+    let ticket = || support::Ticket { caller: 0, response: response.clone() };
     let removal = |member_id| MembershipChange {
         id: 0,
         kind: MembershipKind::Remove,
@@ -280,15 +284,15 @@ fn a_member_left_alone_reads_at_once_only_when_it_has_applied_all() {
         context: Bytes::new(),
     };
     leader.stepper.proposer.propose_membership(removal(3), ticket()).unwrap();
-    leader.hears([]);
-    leader.hears([Message { index: 5, ..message(AppendResponse) }]);
+    leader.step_with([]);
+    leader.step_with([Message { index: 5, ..message(AppendResponse) }]);
     leader.stepper.proposer.propose_membership(removal(2), ticket()).unwrap();
-    leader.hears([]);
-    leader.stepper.proposer.propose(Bytes::from("put"), ticket(), replication::Room::Needs).unwrap();
-    leader.hears([]);
+    leader.step_with([]);
+    leader.stepper.proposer.propose(Bytes::from("put"), ticket(), replication::SpaceEffect::Needs).unwrap();
+    leader.step_with([]);
     assert_eq!(leader.stepper.peers.deliver(vec![Message { index: 7, ..message(AppendResponse) }]), 0);
     for expected in [(6, false), (7, true)] {
-        leader.stepper.turn().unwrap();
+        leader.stepper.step().unwrap();
         let at_once = matches!(leader.stepper.reads.read_index(), ReadGate::Now);
         assert_eq!((leader.stepper.status.applied(), at_once), expected);
     }

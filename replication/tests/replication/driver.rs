@@ -1,36 +1,35 @@
-//! The driver over a real log in a private directory.
-
-#![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
-
-mod support;
+//! The driver with a real log in a temporary directory.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
-use replication::{Driver, Error, MembershipChange, MembershipKind, Position, ReadGate, Refused, Room};
-use support::{Answer, IDENTITY, Recorder, Ticket, config, start};
+use replication::{
+    Driver, Error, MembershipChange, MembershipKind, Position, ReadGate, RejectReason, SpaceEffect,
+};
 
-/// Long enough that only a lost answer takes it.
-const LOST: Duration = Duration::from_secs(30);
+use crate::support::{self, IDENTITY, Recorder, Response, TIMEOUT, Ticket, config, start};
 
-fn propose(driver: &Driver<Recorder>, caller: u64, answer: &Sender<(u64, Answer)>) {
+fn propose(driver: &Driver<Recorder>, caller: u64, response: &Sender<(u64, Response)>) {
     let proposal = Bytes::from(format!("proposal {caller}"));
-    driver.proposer().propose(proposal, Ticket { caller, answer: answer.clone() }, Room::Needs).unwrap();
+    driver
+        .proposer()
+        .propose(proposal, Ticket { caller, response: response.clone() }, SpaceEffect::Needs)
+        .unwrap();
 }
 
-fn applied(answers: &Receiver<(u64, Answer)>) -> (u64, Position) {
-    match answers.recv_timeout(LOST).expect("an answer") {
-        (caller, Answer::Applied(at)) => (caller, at),
-        refused => panic!("{refused:?}"),
+fn applied(responses: &Receiver<(u64, Response)>) -> (u64, Position) {
+    match responses.recv_timeout(TIMEOUT).expect("a response") {
+        (caller, Response::Applied(at)) => (caller, at),
+        rejected => panic!("{rejected:?}"),
     }
 }
 
-/// Proposals in the order of the log.
+/// The applied proposals, in log order.
 fn proposals(journal: &Mutex<support::Journal>) -> Vec<String> {
     let journal = journal.lock().unwrap();
     journal.applied.iter().map(|(_, data)| String::from_utf8(data.to_vec()).unwrap()).collect()
@@ -41,13 +40,13 @@ fn a_new_member_leads_at_once_and_knows_its_members() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 1), state).unwrap();
-    let (answer, answers) = channel();
-    propose(&driver, 1, &answer);
-    let (_, at) = applied(&answers);
+    let (response, responses) = channel();
+    propose(&driver, 1, &response);
+    let (_, at) = applied(&responses);
     assert_eq!(
         at,
         Position { index: 3, term: 2 },
-        "one membership entry at term 1, the leader's first at term 2"
+        "one membership entry at term 1, the leader's empty entry at term 2"
     );
     let status = driver.status().clone();
     assert!(status.is_leader());
@@ -72,17 +71,19 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
         for caller in 0..CALLERS {
             let proposer = driver.proposer().clone();
             scope.spawn(move || {
-                let (answer, answers) = channel();
-                // Half of them wait for each answer, half have all in flight.
+                let (response, responses) = channel();
+                // Half of the callers wait for each response; the others pipeline.
                 for number in 0..EACH {
-                    let ticket = Ticket { caller: number, answer: answer.clone() };
-                    proposer.propose(Bytes::from(format!("{caller}/{number}")), ticket, Room::Needs).unwrap();
+                    let ticket = Ticket { caller: number, response: response.clone() };
+                    proposer
+                        .propose(Bytes::from(format!("{caller}/{number}")), ticket, SpaceEffect::Needs)
+                        .unwrap();
                     if caller % 2 == 0 {
-                        assert_eq!(applied(&answers).0, number);
+                        assert_eq!(applied(&responses).0, number);
                     }
                 }
                 if caller % 2 == 1 {
-                    (0..EACH).for_each(|number| assert_eq!(applied(&answers).0, number));
+                    (0..EACH).for_each(|number| assert_eq!(applied(&responses).0, number));
                 }
             });
         }
@@ -96,46 +97,53 @@ fn many_callers_are_applied_exactly_once_and_in_their_order() {
         let own = all.iter().filter_map(|p| p.strip_prefix(&prefix)).map(|n| n.parse::<u64>().unwrap());
         assert!(own.eq(0..EACH), "caller {caller}");
     }
-    let places: HashSet<u64> = journal.lock().unwrap().applied.iter().map(|(at, _)| at.index).collect();
-    assert_eq!(places.len(), all.len(), "each has an entry of its own");
+    let positions: HashSet<u64> = journal.lock().unwrap().applied.iter().map(|(at, _)| at.index).collect();
+    assert_eq!(positions.len(), all.len(), "one entry per proposal");
     let wal = status.wal().unwrap();
     assert!(wal.entries > CALLERS * EACH && wal.batches < CALLERS * EACH, "entries share writes: {wal:?}");
 }
 
 #[test]
-fn a_lone_caller_carries_out_its_proposal_itself() {
+fn a_single_caller_runs_its_proposal_inline() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 60), state).unwrap();
-    let (answer, answers) = channel();
-    let mut alone = 0;
-    for caller in 0..300 {
-        let ticket = Ticket { caller, answer: answer.clone() };
+    let (response, responses) = channel();
+    let (mut inline, mut count, started) = (0, 0, Instant::now());
+    // A proposal runs inline only if the driver is parked, so continue until one has.
+    while count < 300 || inline == 0 {
+        assert!(started.elapsed() < TIMEOUT, "no proposal runs inline");
+        let caller = count;
+        count += 1;
+        let ticket = Ticket { caller, response: response.clone() };
         let proposal = Bytes::from(format!("proposal {caller}"));
-        driver.proposer().propose_alone(proposal, ticket, Room::Needs).unwrap();
-        if driver.proposer().settle(true) {
-            alone += 1;
-            assert_eq!(answers.try_recv().map(|(caller, _)| caller), Ok(caller), "answered when it returns");
+        driver.proposer().propose_without_wake(proposal, ticket, SpaceEffect::Needs).unwrap();
+        if driver.proposer().run_inline_or_wake(true) {
+            inline += 1;
+            assert_eq!(
+                responses.try_recv().map(|(caller, _)| caller),
+                Ok(caller),
+                "the response is ready on return"
+            );
         } else {
-            assert_eq!(applied(&answers).0, caller);
+            assert_eq!(applied(&responses).0, caller);
         }
     }
-    assert!(alone > 0, "the driver is parked now and then");
-    assert_eq!(driver.status().turns_by_callers(), alone);
-    assert!(!driver.proposer().settle(true), "there is nothing to settle");
+    assert_eq!(driver.status().inline_iterations(), inline);
+    assert!(!driver.proposer().run_inline_or_wake(true), "no proposal is waiting");
     driver.stop().unwrap();
-    let expected: Vec<String> = (0..300).map(|caller| format!("proposal {caller}")).collect();
+    let expected: Vec<String> = (0..count).map(|caller| format!("proposal {caller}")).collect();
     assert_eq!(proposals(&journal), expected);
 }
 
-/// What peers are sent leaves on the driver's thread.
+/// Messages to peers are sent only from the driver's thread.
 #[test]
-fn where_there_are_peers_no_caller_works_in_the_drivers_stead() {
+fn no_proposal_runs_inline_if_there_are_peers() {
     let dir = tempfile::tempdir().unwrap();
     let (state, _) = Recorder::new();
     let driver = start(config(dir.path(), 61), state).unwrap();
-    let (answer, answers) = channel();
-    let ticket = |caller| Ticket { caller, answer: answer.clone() };
+    let (response, responses) = channel();
+    let ticket = |caller| Ticket { caller, response: response.clone() };
     let change = MembershipChange {
         id: 0,
         kind: MembershipKind::AddLearner,
@@ -143,45 +151,51 @@ fn where_there_are_peers_no_caller_works_in_the_drivers_stead() {
         context: Bytes::from_static(b"x"),
     };
     driver.proposer().propose_membership(change, ticket(0)).unwrap();
-    applied(&answers);
+    applied(&responses);
     for caller in 1..300 {
-        driver.proposer().propose_alone(Bytes::from("proposal"), ticket(caller), Room::Needs).unwrap();
-        assert!(!driver.proposer().settle(true));
-        assert_eq!(applied(&answers).0, caller);
+        driver
+            .proposer()
+            .propose_without_wake(Bytes::from("proposal"), ticket(caller), SpaceEffect::Needs)
+            .unwrap();
+        assert!(!driver.proposer().run_inline_or_wake(true));
+        assert_eq!(applied(&responses).0, caller);
     }
     driver.stop().unwrap();
 }
 
-/// A learner may apply an entry, and show it, before the only voter has.
+/// A learner may apply and serve an entry before the only voter does.
 #[test]
-fn beside_a_learner_reads_wait_for_what_is_committed() {
+fn reads_need_read_index_if_there_is_a_learner() {
     let dir = tempfile::tempdir().unwrap();
     let driver = start(config(dir.path(), 62), Recorder::new().0).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     for (kind, at_once) in [(MembershipKind::AddLearner, false), (MembershipKind::Remove, true)] {
         let change = MembershipChange { id: 0, kind, member_id: 9, context: Bytes::from_static(b"x") };
-        driver.proposer().propose_membership(change, Ticket { caller: 0, answer: answer.clone() }).unwrap();
-        applied(&answers);
-        propose(&driver, 1, &answer);
-        applied(&answers);
+        driver
+            .proposer()
+            .propose_membership(change, Ticket { caller: 0, response: response.clone() })
+            .unwrap();
+        applied(&responses);
+        propose(&driver, 1, &response);
+        applied(&responses);
         assert_eq!(matches!(driver.reads().read_index(), ReadGate::Now), at_once, "after {kind:?}");
     }
     driver.stop().unwrap();
 }
 
-/// Runs a member that gets `count` proposals, and returns its state.
+/// Runs a member, applies `count` proposals, and returns its state.
 fn fill(config: replication::Config, state: Recorder, count: u64) -> Recorder {
     let driver = start(config, state).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     for caller in 0..count {
-        propose(&driver, caller, &answer);
-        applied(&answers);
+        propose(&driver, caller, &response);
+        applied(&responses);
     }
     driver.stop().unwrap()
 }
 
 #[test]
-fn a_restart_replays_exactly_what_the_state_does_not_have() {
+fn a_restart_replays_exactly_the_entries_after_the_applied_index() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let end = fill(config(dir.path(), 3), state, 10);
@@ -193,9 +207,9 @@ fn a_restart_replays_exactly_what_the_state_does_not_have() {
         state.at = *at;
         state.conf_state = end.conf_state.clone();
         let driver = start(config(dir.path(), 100 + kept as u64), state).unwrap();
-        let (answer, answers) = channel();
-        propose(&driver, 0, &answer);
-        applied(&answers);
+        let (response, responses) = channel();
+        propose(&driver, 0, &response);
+        applied(&responses);
         driver.stop().unwrap();
         let replayed = proposals(&journal);
         assert_eq!(replayed[..seen.len() - kept - 1], seen[kept + 1..], "state at {at:?}");
@@ -215,20 +229,20 @@ fn a_restart_with_nothing_new_replays_nothing() {
 }
 
 #[test]
-fn dropped_without_stop_nothing_acknowledged_is_lost() {
+fn dropping_the_driver_loses_no_acknowledged_proposal() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = HashSet::new();
     for round in 0..5 {
         let driver = start(config(dir.path(), 10 + round), Recorder::new().0).unwrap();
-        let (answer, answers) = channel();
+        let (response, responses) = channel();
         let callers = round * 1000..round * 1000 + 300;
-        callers.clone().for_each(|caller| propose(&driver, caller, &answer));
+        callers.clone().for_each(|caller| propose(&driver, caller, &response));
         for _ in 0..100 {
-            acknowledged.insert(applied(&answers).0);
+            acknowledged.insert(applied(&responses).0);
         }
         drop(driver);
-        drop(answer);
-        acknowledged.extend(answers.iter().map(|(caller, _)| caller));
+        drop(response);
+        acknowledged.extend(responses.iter().map(|(caller, _)| caller));
     }
     let (state, journal) = Recorder::new();
     start(config(dir.path(), 20), state).unwrap().stop().unwrap();
@@ -241,133 +255,135 @@ fn dropped_without_stop_nothing_acknowledged_is_lost() {
 }
 
 #[test]
-fn a_stop_answers_everything_queued() {
+fn stop_completes_every_queued_proposal() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 6), state).unwrap();
     let proposer = driver.proposer().clone();
-    let (answer, answers) = channel();
-    (0..500).for_each(|caller| propose(&driver, caller, &answer));
+    let (response, responses) = channel();
+    (0..500).for_each(|caller| propose(&driver, caller, &response));
     driver.stop().unwrap();
-    let ticket = Ticket { caller: 500, answer };
-    let rejected = proposer.propose(Bytes::new(), ticket, Room::Needs).unwrap_err();
-    assert_eq!(rejected.why, Refused::Stopped);
+    let ticket = Ticket { caller: 500, response };
+    let rejected = proposer.propose(Bytes::new(), ticket, SpaceEffect::Needs).unwrap_err();
+    assert_eq!(rejected.why, RejectReason::Stopped);
     drop(rejected);
-    let answers: Vec<_> = answers.try_iter().collect();
-    assert_eq!(answers.len(), 500);
-    assert!(answers.iter().all(|(_, answer)| matches!(answer, Answer::Applied(_))));
+    let responses: Vec<_> = responses.try_iter().collect();
+    assert_eq!(responses.len(), 500);
+    assert!(responses.iter().all(|(_, response)| matches!(response, Response::Applied(_))));
     assert_eq!(proposals(&journal).len(), 500);
 }
 
 #[test]
-fn reads_need_no_round_once_a_sole_voter_leads_and_see_what_was_acknowledged() {
+fn a_single_member_reads_without_read_index_and_sees_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 7), state).unwrap();
-    // Whether or not it leads yet, a read that waits is answered.
-    let (done, answer) = channel();
+    // A waiting read completes even if the member is not yet the leader.
+    let (done, response) = channel();
     match driver.reads().read_index() {
         ReadGate::Now => {}
         ReadGate::Wait(wait) => {
             wait.then(move |index| done.send(index).unwrap());
             assert!(
-                answer.recv_timeout(LOST).unwrap().unwrap() >= 2,
+                response.recv_timeout(TIMEOUT).unwrap().unwrap() >= 2,
                 "not before the first entry of its term"
             );
         }
     }
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     for caller in 0..200 {
-        propose(&driver, caller, &answer);
-        applied(&answers);
+        propose(&driver, caller, &response);
+        applied(&responses);
         assert!(matches!(driver.reads().read_index(), ReadGate::Now));
         assert_eq!(journal.lock().unwrap().applied.len() as u64, caller + 1);
     }
     let reads = driver.reads().clone();
     driver.stop().unwrap();
-    let ReadGate::Wait(wait) = reads.read_index() else { panic!("no reads after the end") };
-    let (done, answer) = channel();
+    let ReadGate::Wait(wait) = reads.read_index() else { panic!("no local reads after a stop") };
+    let (done, response) = channel();
     wait.then(move |index| done.send(index).unwrap());
-    assert_eq!(answer.recv_timeout(LOST).unwrap(), Err(Refused::Stopped));
+    assert_eq!(response.recv_timeout(TIMEOUT).unwrap(), Err(RejectReason::Stopped));
 }
 
 #[test]
-fn too_large_and_too_many_are_refused_at_once() {
+fn proposals_beyond_the_limits_are_rejected_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let mut config = config(dir.path(), 8);
     config.limits.proposal_bytes = 1000;
     config.limits.pending_bytes = 3000;
     let driver = start(config, state).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let try_propose = |bytes: usize| {
-        let ticket = Ticket { caller: 0, answer: answer.clone() };
+        let ticket = Ticket { caller: 0, response: response.clone() };
         driver
             .proposer()
-            .propose(Bytes::from(vec![0; bytes]), ticket, Room::Needs)
+            .propose(Bytes::from(vec![0; bytes]), ticket, SpaceEffect::Needs)
             .map_err(|rejected| rejected.why)
     };
-    assert_eq!(try_propose(1001), Err(Refused::TooLarge));
-    // Answers take the journal's lock: nothing is answered while it is held.
+    assert_eq!(try_propose(1001), Err(RejectReason::TooLarge));
+    // Responses need the journal's lock, so holding it keeps proposals pending.
     let held = journal.lock().unwrap();
-    let refused = (0..10).find_map(|_| try_propose(1000).err());
-    assert_eq!(refused, Some(Refused::TooMany));
+    let rejected = (0..10).find_map(|_| try_propose(1000).err());
+    assert_eq!(rejected, Some(RejectReason::TooMany));
     drop(held);
     for _ in 0..3 {
-        applied(&answers);
+        applied(&responses);
     }
-    // Room is made before the answer goes out.
+    // The reservation is released before the response is sent.
     assert_eq!(try_propose(1000), Ok(()));
-    applied(&answers);
+    applied(&responses);
     let status = driver.status().clone();
     driver.stop().unwrap();
     assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
 }
 
-/// The log has exactly the bytes that were proposed, each as an entry, and nothing of what was refused.
+/// The log has exactly the accepted proposals, one per entry.
 #[test]
-fn what_the_state_does_not_know_never_enters_the_log() {
+fn unknown_proposals_never_enter_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path(), 11);
     let driver = start(config.clone(), Recorder::new().0).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let proposals: [&[u8]; 5] = [b"one", b"unknown two", b"three", b"", b"five"];
     for (caller, proposal) in proposals.into_iter().enumerate() {
-        let ticket = Ticket { caller: caller as u64, answer: answer.clone() };
-        driver.proposer().propose(proposal, ticket, Room::Needs).unwrap();
+        let ticket = Ticket { caller: caller as u64, response: response.clone() };
+        driver.proposer().propose(proposal, ticket, SpaceEffect::Needs).unwrap();
     }
-    let mut refused: Vec<u64> = Vec::new();
+    let mut rejected: Vec<u64> = Vec::new();
     for _ in proposals {
-        match answers.recv_timeout(LOST).expect("an answer") {
-            (caller, Answer::Refused(Refused::Unknown)) => refused.push(caller),
-            (_, answer) => assert!(matches!(answer, Answer::Applied(_)), "{answer:?}"),
+        match responses.recv_timeout(TIMEOUT).expect("a response") {
+            (caller, Response::Rejected(RejectReason::Unknown)) => rejected.push(caller),
+            (_, response) => assert!(matches!(response, Response::Applied(_)), "{response:?}"),
         }
     }
-    assert_eq!(refused, [1, 3]);
+    assert_eq!(rejected, [1, 3]);
     let status = driver.status().clone();
     driver.stop().unwrap();
     assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
     let (_, recovered) = wal::Wal::open(&config.wal_dir, support::io(), config.wal).unwrap();
-    // After the member itself and the leader's first.
+    // Skip the membership entry and the leader's empty entry.
     let logged: Vec<&[u8]> = recovered.entries[2..].iter().map(|entry| &entry.data[..]).collect();
     assert_eq!(logged, [&b"one"[..], b"three", b"five"]);
 }
 
 #[test]
-fn a_proposal_bound_to_a_term_counts_in_that_term_only() {
+fn a_term_bound_proposal_is_applied_only_in_that_term() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 12), state).unwrap();
-    let (answer, answers) = channel();
-    propose(&driver, 0, &answer);
-    let term = applied(&answers).1.term;
+    let (response, responses) = channel();
+    propose(&driver, 0, &response);
+    let term = applied(&responses).1.term;
     for (caller, term) in [(1, term - 1), (2, term), (3, term + 1)] {
-        let (proposal, answer) = (Bytes::from(format!("proposal {caller}")), answer.clone());
-        let ticket = Ticket { caller, answer };
-        driver.proposer().propose_in_term(proposal, ticket, Room::Frees, term).unwrap();
-        match answers.recv_timeout(LOST).expect("an answer") {
-            (_, Answer::Applied(at)) => assert_eq!((caller, at.term), (2, term)),
-            (_, answer) => assert_eq!((caller != 2, answer), (true, Answer::Refused(Refused::NotLeader))),
+        let (proposal, response) = (Bytes::from(format!("proposal {caller}")), response.clone());
+        let ticket = Ticket { caller, response };
+        driver.proposer().propose_in_term(proposal, ticket, SpaceEffect::Frees, term).unwrap();
+        match responses.recv_timeout(TIMEOUT).expect("a response") {
+            (_, Response::Applied(at)) => assert_eq!((caller, at.term), (2, term)),
+            (_, response) => {
+                assert_eq!((caller != 2, response), (true, Response::Rejected(RejectReason::NotLeader)))
+            }
         }
     }
     driver.stop().unwrap();
@@ -375,20 +391,20 @@ fn a_proposal_bound_to_a_term_counts_in_that_term_only() {
 }
 
 #[test]
-fn proposals_larger_than_a_batch_go_alone() {
+fn proposals_larger_than_a_batch_are_applied_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let mut config = config(dir.path(), 9);
     config.limits.batch_bytes = 1000;
     let driver = start(config, state).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let sizes = [10, 2000, 10, 400, 400, 400, 1 << 20, 1, 1];
     for (caller, size) in sizes.into_iter().enumerate() {
-        let ticket = Ticket { caller: caller as u64, answer: answer.clone() };
-        driver.proposer().propose(Bytes::from(vec![caller as u8; size]), ticket, Room::Needs).unwrap();
+        let ticket = Ticket { caller: caller as u64, response: response.clone() };
+        driver.proposer().propose(Bytes::from(vec![caller as u8; size]), ticket, SpaceEffect::Needs).unwrap();
     }
     for caller in 0..sizes.len() as u64 {
-        assert_eq!(applied(&answers).0, caller);
+        assert_eq!(applied(&responses).0, caller);
     }
     driver.stop().unwrap();
     let journal = journal.lock().unwrap();
@@ -400,15 +416,18 @@ fn a_learner_can_be_added_and_removed_and_the_change_survives() {
     let dir = tempfile::tempdir().unwrap();
     let (state, journal) = Recorder::new();
     let driver = start(config(dir.path(), 30), state).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let kinds = [MembershipKind::AddLearner, MembershipKind::Update, MembershipKind::Remove];
-    // All at once: they are carried out one after the other.
+    // Proposed together, they run one at a time.
     for kind in kinds {
         let change = MembershipChange { id: 0, kind, member_id: 77, context: Bytes::from_static(b"it") };
-        driver.proposer().propose_membership(change, Ticket { caller: 0, answer: answer.clone() }).unwrap();
+        driver
+            .proposer()
+            .propose_membership(change, Ticket { caller: 0, response: response.clone() })
+            .unwrap();
     }
-    let places: Vec<Position> = kinds.iter().map(|_| applied(&answers).1).collect();
-    assert!(places.is_sorted());
+    let positions: Vec<Position> = kinds.iter().map(|_| applied(&responses).1).collect();
+    assert!(positions.is_sorted());
     let after_first = {
         let journal = journal.lock().unwrap();
         assert!(journal.changes.iter().skip(1).map(|(_, change)| change.kind).eq(kinds));
@@ -416,7 +435,7 @@ fn a_learner_can_be_added_and_removed_and_the_change_survives() {
     };
     driver.stop().unwrap();
 
-    // The state was stored when the learner was there: its membership counts, and the removal is replayed.
+    // Restart from a state that includes the learner, so that the removal is replayed.
     let (mut state, journal) = Recorder::new();
     state.at = after_first;
     let membership = replication::Membership { voters: vec![IDENTITY.member_id], learners: vec![77] };
@@ -428,7 +447,7 @@ fn a_learner_can_be_added_and_removed_and_the_change_survives() {
 }
 
 #[test]
-fn a_log_that_does_not_fit_the_state_is_refused() {
+fn rejects_a_log_that_does_not_match_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let state = fill(config(dir.path(), 40), Recorder::new().0, 5);
     let try_start = |at: Position, change: &dyn Fn(&mut replication::Config)| {
@@ -449,20 +468,20 @@ fn a_log_that_does_not_fit_the_state_is_refused() {
     assert!(matches!(try_start(state.at, &foreign), Error::ForeignLog { found_cluster: 0xc1, .. }));
     let missing = |config: &mut replication::Config| config.wal_dir.set_file_name("elsewhere");
     assert!(matches!(try_start(state.at, &missing), Error::LogBehindState { last: 0, .. }));
-    assert!(!dir.path().join("elsewhere").exists(), "nothing is made for a state that has lost its log");
-    let nonsense: [&dyn Fn(&mut replication::Config); 3] =
+    assert!(!dir.path().join("elsewhere").exists(), "no log is created for a state that has lost its own");
+    let invalid: [&dyn Fn(&mut replication::Config); 3] =
         [&|config| config.election_ticks = 1, &|config| config.limits.pending = 0, &|config| {
             config.wal.segment_bytes = 2 * config.limits.proposal_bytes as u64
         }];
-    for nonsense in nonsense {
-        assert!(matches!(try_start(state.at, nonsense), Error::Config(_)));
-        // Before the log is looked at, and long before it is replayed.
-        assert!(matches!(try_start(ahead, nonsense), Error::Config(_)));
+    for invalid in invalid {
+        assert!(matches!(try_start(state.at, invalid), Error::Config(_)));
+        // The configuration is validated before the log is opened.
+        assert!(matches!(try_start(ahead, invalid), Error::Config(_)));
     }
 }
 
 #[test]
-fn what_is_released_is_not_replayed_and_not_needed() {
+fn released_entries_are_neither_replayed_nor_needed() {
     let dir = tempfile::tempdir().unwrap();
     let small = |seed| {
         let mut config = config(dir.path(), seed);
@@ -474,11 +493,11 @@ fn what_is_released_is_not_replayed_and_not_needed() {
     let (state, _) = Recorder::new();
     state.releases.store(true, Ordering::Relaxed);
     let driver = start(small(50), state).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     for caller in 0..100 {
-        let ticket = Ticket { caller, answer: answer.clone() };
-        driver.proposer().propose(Bytes::from(vec![1; 8 << 10]), ticket, Room::Needs).unwrap();
-        applied(&answers);
+        let ticket = Ticket { caller, response: response.clone() };
+        driver.proposer().propose(Bytes::from(vec![1; 8 << 10]), ticket, SpaceEffect::Needs).unwrap();
+        applied(&responses);
     }
     let end = driver.stop().unwrap();
 

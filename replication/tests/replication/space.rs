@@ -1,10 +1,4 @@
-//! A disk that gives no more space for a while.
-
-#![allow(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
-
-#[path = "../../wal/tests/support/hooked.rs"]
-mod hooked;
-mod support;
+//! A disk that is temporarily full.
 
 use std::collections::HashSet;
 use std::io;
@@ -15,22 +9,22 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use replication::{Config, Driver, NoPeers, ReadGate, Refused, Room};
-use support::{Answer, Journal, Recorder, Ticket};
+use replication::{Config, Driver, NoPeers, ReadGate, RejectReason, SpaceEffect};
 
-use hooked::{Hooked, Operation};
+use fake_disk::{Hooked, Operation};
 
-const LOST: Duration = Duration::from_secs(60);
-/// Longer than anybody waits who does not wait for good.
-const STUCK: Duration = Duration::from_secs(10);
+use crate::support::{self, Journal, Recorder, Response, TIMEOUT, Ticket};
+
+/// Only a deadlock waits this long.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(300);
 const PROPOSAL: usize = 4 << 10;
 
-/// While there is an `error`, no file grows, and that is why; while `held` is set, growing one takes as long.
+/// While `error` is set, growing a file fails with it. While `held` is set, growing a file blocks.
 #[derive(Clone, Default)]
 struct Disk {
     error: Arc<AtomicI32>,
     held: Arc<(Mutex<bool>, Condvar)>,
-    /// It was never let go.
+    /// A blocked operation timed out.
     stuck: Arc<AtomicBool>,
 }
 
@@ -72,7 +66,7 @@ impl Disk {
 
     fn hold(&self) {
         let held = self.held.0.lock().unwrap();
-        let waited = self.held.1.wait_timeout_while(held, STUCK, |held| *held).unwrap().1;
+        let waited = self.held.1.wait_timeout_while(held, DEADLOCK_TIMEOUT, |held| *held).unwrap().1;
         self.stuck.fetch_or(waited.timed_out(), Ordering::SeqCst);
     }
 }
@@ -86,14 +80,14 @@ fn small(dir: &Path, seed: u64) -> Config {
     config
 }
 
-/// A member whose callers wait for each answer.
+/// A member whose caller waits for each response.
 struct Member {
     driver: Driver<Recorder>,
     journal: Arc<Mutex<Journal>>,
     releases: Arc<AtomicBool>,
     next: u64,
-    answer: Sender<(u64, Answer)>,
-    answers: Receiver<(u64, Answer)>,
+    response: Sender<(u64, Response)>,
+    responses: Receiver<(u64, Response)>,
     acknowledged: HashSet<u64>,
 }
 
@@ -102,43 +96,43 @@ impl Member {
         let (state, journal) = Recorder::new();
         let releases = Arc::clone(&state.releases);
         let driver = replication::start(small(dir, 1), disk.io(), state, Box::new(NoPeers)).unwrap();
-        let (answer, answers) = channel();
-        Member { driver, journal, releases, next: 0, answer, answers, acknowledged: HashSet::new() }
+        let (response, responses) = channel();
+        Member { driver, journal, releases, next: 0, response, responses, acknowledged: HashSet::new() }
     }
 
-    fn propose(&mut self, room: Room) -> Result<(), Refused> {
+    fn propose(&mut self, effect: SpaceEffect) -> Result<(), RejectReason> {
         let caller = self.next;
         self.next += 1;
         let mut data = vec![7; PROPOSAL];
         data[..8].copy_from_slice(&caller.to_le_bytes());
-        let ticket = Ticket { caller, answer: self.answer.clone() };
-        self.driver.proposer().propose(Bytes::from(data), ticket, room).map_err(|rejected| rejected.why)?;
-        match self.answers.recv_timeout(LOST).expect("an answer") {
-            (told, Answer::Applied(_)) => {
-                assert_eq!(told, caller);
+        let ticket = Ticket { caller, response: self.response.clone() };
+        self.driver.proposer().propose(Bytes::from(data), ticket, effect).map_err(|rejected| rejected.why)?;
+        match self.responses.recv_timeout(TIMEOUT).expect("a response") {
+            (reported, Response::Applied(_)) => {
+                assert_eq!(reported, caller);
                 self.acknowledged.insert(caller);
                 Ok(())
             }
-            (_, Answer::Refused(why)) => Err(why),
+            (_, Response::Rejected(why)) => Err(why),
         }
     }
 
-    fn until(&mut self, room: Room, wanted: Result<(), Refused>) -> usize {
-        let begun = Instant::now();
+    fn propose_until(&mut self, effect: SpaceEffect, wanted: Result<(), RejectReason>) -> usize {
+        let started = Instant::now();
         let mut others = 0;
         loop {
-            match self.propose(room) {
+            match self.propose(effect) {
                 got if got == wanted => return others,
-                Ok(()) | Err(Refused::NoSpace) => others += 1,
+                Ok(()) | Err(RejectReason::NoSpace) => others += 1,
                 Err(why) => panic!("{why}"),
             }
-            assert!(begun.elapsed() < LOST, "{wanted:?} never comes");
+            assert!(started.elapsed() < TIMEOUT, "{wanted:?} was never returned");
         }
     }
 
-    /// All that was acknowledged, and nothing that was refused, is there after a restart.
+    /// After a restart, the log has every acknowledged proposal and no rejected one.
     fn check(self, dir: &Path, disk: &Disk) {
-        let refused: HashSet<u64> = (0..self.next).filter(|id| !self.acknowledged.contains(id)).collect();
+        let rejected: HashSet<u64> = (0..self.next).filter(|id| !self.acknowledged.contains(id)).collect();
         let end = self.driver.stop().unwrap();
         assert!(self.journal.lock().unwrap().failed.is_none());
         let (mut state, journal) = Recorder::new();
@@ -153,8 +147,8 @@ impl Member {
             let id = |data: &Bytes| u64::from_le_bytes(data[..8].try_into().unwrap());
             journal.applied.iter().map(|(_, data)| id(data)).collect()
         };
-        assert_eq!(ids(&before), self.acknowledged, "exactly what was acknowledged was applied");
-        assert!(ids(&after).is_subset(&self.acknowledged) && ids(&after).is_disjoint(&refused));
+        assert_eq!(ids(&before), self.acknowledged, "exactly the acknowledged proposals were applied");
+        assert!(ids(&after).is_subset(&self.acknowledged) && ids(&after).is_disjoint(&rejected));
         if !self.releases.load(Ordering::Relaxed) {
             assert_eq!(ids(&after), self.acknowledged, "nothing acknowledged is lost");
         }
@@ -162,30 +156,30 @@ impl Member {
 }
 
 #[test]
-fn without_space_writes_are_refused_the_rest_goes_on_and_writes_come_back() {
+fn a_full_disk_rejects_writes_but_serves_reads_and_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Disk::default();
     let mut member = Member::start(dir.path(), &disk);
-    member.until(Room::Needs, Ok(()));
+    member.propose_until(SpaceEffect::Needs, Ok(()));
     for round in 0..3 {
         disk.set_full(true);
-        let taken = member.until(Room::Needs, Err(Refused::NoSpace));
-        assert!(taken > 0, "what there is is used first");
-        // Refused before it is queued from now on, and still so after many ticks and attempts.
-        assert_eq!(member.propose(Room::Needs), Err(Refused::NoSpace));
+        let taken = member.propose_until(SpaceEffect::Needs, Err(RejectReason::NoSpace));
+        assert!(taken > 0, "the preallocated space is used first");
+        // Proposals are now rejected before they are queued, also after many ticks and retries.
+        assert_eq!(member.propose(SpaceEffect::Needs), Err(RejectReason::NoSpace));
         let ticks = member.journal.lock().unwrap().progress.len();
         for _ in 0..2 {
-            member.propose(Room::Frees).unwrap_or_else(|why| panic!("round {round}: {why}"));
-            assert!(matches!(member.driver.reads().read_index(), ReadGate::Now), "reads go on");
-            assert_eq!(member.propose(Room::Needs), Err(Refused::NoSpace));
+            member.propose(SpaceEffect::Frees).unwrap_or_else(|why| panic!("round {round}: {why}"));
+            assert!(matches!(member.driver.reads().read_index(), ReadGate::Now), "reads still work");
+            assert_eq!(member.propose(SpaceEffect::Needs), Err(RejectReason::NoSpace));
         }
         assert!(member.journal.lock().unwrap().progress.len() > ticks);
-        // What frees space may not take the last of it either, and nothing fails then.
-        let taken = member.until(Room::Frees, Err(Refused::NoSpace));
+        // Proposals that free space cannot use raft's own reserve, and nothing fails.
+        let taken = member.propose_until(SpaceEffect::Frees, Err(RejectReason::NoSpace));
         assert!(taken >= 2, "{taken} in reserve");
         assert!(matches!(member.driver.reads().read_index(), ReadGate::Now));
         disk.set_full(false);
-        member.until(Room::Needs, Ok(()));
+        member.propose_until(SpaceEffect::Needs, Ok(()));
     }
     member.check(dir.path(), &disk);
 }
@@ -197,42 +191,42 @@ fn a_released_segment_brings_writes_back_while_the_disk_stays_full() {
     let mut member = Member::start(dir.path(), &disk);
     // More than two segments.
     for _ in 0..150 {
-        member.propose(Room::Needs).unwrap();
+        member.propose(SpaceEffect::Needs).unwrap();
     }
     disk.set_full(true);
-    member.until(Room::Needs, Err(Refused::NoSpace));
+    member.propose_until(SpaceEffect::Needs, Err(RejectReason::NoSpace));
     member.releases.store(true, Ordering::Relaxed);
-    member.until(Room::Needs, Ok(()));
-    // The segments go round from now on.
+    member.propose_until(SpaceEffect::Needs, Ok(()));
+    // From now on segments are recycled.
     for _ in 0..300 {
-        member.until(Room::Needs, Ok(()));
+        member.propose_until(SpaceEffect::Needs, Ok(()));
     }
     member.check(dir.path(), &disk);
 }
 
-/// Under load the log keeps the segments that it will need again; not where the state has no space to be stored.
+/// Under load the log keeps spare segments, unless the state needs the space.
 #[test]
-fn the_log_gives_its_spare_segments_to_who_needs_the_space() {
+fn the_log_releases_spare_segments_when_the_state_needs_space() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = small(dir.path(), 1);
-    // It would do so by itself after a hundred ticks without a write.
+    // The log would release them anyway after 100 idle ticks.
     config.tick = Duration::from_secs(3600);
     let kept = config.wal.spares;
     let (state, _) = Recorder::new();
     let (releases, short) = (Arc::clone(&state.releases), Arc::clone(&state.short_of_space));
     let driver = replication::start(config, support::io(), state, Box::new(NoPeers)).unwrap();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let propose = || {
-        let ticket = Ticket { caller: 0, answer: answer.clone() };
-        driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, Room::Needs).unwrap();
-        answers.recv_timeout(LOST).unwrap();
+        let ticket = Ticket { caller: 0, response: response.clone() };
+        driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Needs).unwrap();
+        responses.recv_timeout(TIMEOUT).unwrap();
         let names = std::fs::read_dir(dir.path().join("wal")).unwrap().map(|file| file.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().ends_with(".spare")).count()
     };
-    let until = |what: &str, enough: &dyn Fn(usize) -> bool| {
-        let begun = Instant::now();
+    let propose_until = |what: &str, enough: &dyn Fn(usize) -> bool| {
+        let started = Instant::now();
         while !enough(propose()) {
-            assert!(begun.elapsed() < LOST, "{what}");
+            assert!(started.elapsed() < TIMEOUT, "{what}");
         }
     };
     // Ten segments.
@@ -240,9 +234,9 @@ fn the_log_gives_its_spare_segments_to_who_needs_the_space() {
         propose();
     }
     releases.store(true, Ordering::Relaxed);
-    until("it keeps none", &|spares| spares > kept + 1);
+    propose_until("the log keeps no spare segments", &|spares| spares > kept + 1);
     short.store(true, Ordering::Relaxed);
-    until("it keeps them all", &|spares| spares <= kept);
+    propose_until("the log does not release its spare segments", &|spares| spares <= kept);
     driver.stop().unwrap();
 }
 
@@ -252,8 +246,8 @@ fn a_member_starts_and_stops_while_the_disk_is_full() {
     let disk = Disk::default();
     let mut member = Member::start(dir.path(), &disk);
     disk.set_full(true);
-    member.until(Room::Needs, Err(Refused::NoSpace));
-    member.until(Room::Frees, Err(Refused::NoSpace));
+    member.propose_until(SpaceEffect::Needs, Err(RejectReason::NoSpace));
+    member.propose_until(SpaceEffect::Frees, Err(RejectReason::NoSpace));
     member.check(dir.path(), &disk);
     for seed in 3..13 {
         let state = Recorder::new().0;
@@ -263,84 +257,91 @@ fn a_member_starts_and_stops_while_the_disk_is_full() {
     }
 }
 
-/// Space comes back, a broken device does not: only the one is waited out. The other ends the member when it needs
-/// the next segment, also after there was no space.
+/// The member waits only for lack of space. A device error stops it when it needs the next segment, even after the disk
+/// was full.
 #[test]
-fn only_missing_space_is_waited_out() {
+fn waits_for_space_but_stops_on_a_device_error() {
     for first in [None, Some(ENOSPC), Some(EDQUOT)] {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::default();
         let mut member = Member::start(dir.path(), &disk);
-        member.until(Room::Needs, Ok(()));
+        member.propose_until(SpaceEffect::Needs, Ok(()));
         if let Some(error) = first {
             disk.set_error(error);
-            member.until(Room::Needs, Err(Refused::NoSpace));
+            member.propose_until(SpaceEffect::Needs, Err(RejectReason::NoSpace));
         }
         disk.set_error(EIO);
-        let begun = Instant::now();
+        let started = Instant::now();
         let failed = loop {
-            // What is on its way when the member ends gets no answer.
-            let ticket = Ticket { caller: u64::MAX, answer: member.answer.clone() };
-            let _ = member.driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, Room::Frees);
-            let _ = member.answers.recv_timeout(Duration::from_millis(20));
+            // A proposal in flight when the member stops gets no response.
+            let ticket = Ticket { caller: u64::MAX, response: member.response.clone() };
+            let _ =
+                member.driver.proposer().propose(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Frees);
+            let _ = member.responses.recv_timeout(Duration::from_millis(20));
             if let Some(failed) = member.journal.lock().unwrap().failed.clone() {
                 break failed;
             }
-            assert!(begun.elapsed() < LOST, "it goes on, after {first:?}");
+            assert!(started.elapsed() < TIMEOUT, "the member keeps running after {first:?}");
         };
         assert!(failed.contains("allocate") && failed.contains("os error 5"), "{failed}");
         member.driver.stop().unwrap_err();
     }
 }
 
-/// The next segment takes long: the driver waits for it, a caller that carries out its proposals itself does not.
+/// When preallocation is slow, the driver waits for the segment, but an inline caller does not.
 #[test]
-fn a_lone_caller_does_not_wait_for_a_segment() {
+fn an_inline_caller_does_not_wait_for_a_segment() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Disk::default();
-    // Its tail, of which most is left, is there when it starts again.
+    // After a restart, the mostly empty last segment is available without preallocation.
     drop(Member::start(dir.path(), &disk));
     disk.set_held(true);
     let member = Member::start(dir.path(), &disk);
     let proposer = member.driver.proposer();
-    let mut alone = 0;
+    let mut inline = 0;
     let mut waited = false;
     for caller in 0..400 {
-        let ticket = Ticket { caller, answer: member.answer.clone() };
-        proposer.propose_alone(Bytes::from(vec![7; PROPOSAL]), ticket, Room::Needs).unwrap();
-        if proposer.settle(true) {
-            alone += 1;
-        } else if member.answers.recv_timeout(Duration::from_millis(300)).is_ok() {
+        let ticket = Ticket { caller, response: member.response.clone() };
+        proposer.propose_without_wake(Bytes::from(vec![7; PROPOSAL]), ticket, SpaceEffect::Needs).unwrap();
+        // The first proposals fit into the last segment, so a slow response only means a busy machine.
+        let timeout = if caller < 32 { TIMEOUT } else { Duration::from_millis(300) };
+        if proposer.run_inline_or_wake(true) {
+            inline += 1;
+        } else if member.responses.recv_timeout(timeout).is_ok() {
+            if inline == 0 {
+                // Back off, so that the driver gets to park.
+                std::thread::sleep(Duration::from_millis(caller * caller));
+            }
             continue;
         } else {
-            // The driver waits, for as long as nobody lets it go on.
+            // The driver is blocked until the test releases the disk.
             waited = true;
             disk.set_held(false);
         }
-        let (told, answer) = member.answers.recv_timeout(LOST).expect("an answer");
-        assert!(told == caller && matches!(answer, Answer::Applied(_)), "{told}: {answer:?}");
+        let (reported, response) = member.responses.recv_timeout(TIMEOUT).expect("a response");
+        assert!(reported == caller && matches!(response, Response::Applied(_)), "{reported}: {response:?}");
         if waited {
             break;
         }
     }
     assert!(!disk.stuck.load(Ordering::SeqCst), "a caller waited for the segment");
-    assert!(waited, "the driver waits for it");
-    assert!(alone > 0, "the driver is parked now and then");
+    assert!(waited, "the driver waits for the segment");
+    assert!(inline > 0, "some proposals run inline");
 }
 
-/// Where nothing is overwritten in place an append may find no room after all. Then nobody is told that it was written, nobody sees what was
-/// applied meanwhile, and it is written when there is space again, by this process or by nobody.
+/// On a copy-on-write file system, an append to a preallocated segment can still find no space. No response is then
+/// sent, entries applied early stay invisible, and the write is retried until there is space or the process stops.
 #[test]
-fn an_append_that_finds_no_room_is_waited_out() {
+fn an_append_that_finds_no_space_is_retried() {
     for stops in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let full = Arc::new(AtomicBool::new(false));
-        let refused = Arc::new(AtomicI32::new(0));
-        let (is_full, refusals) = (Arc::clone(&full), Arc::clone(&refused));
+        let rejected = Arc::new(AtomicI32::new(0));
+        let (is_full, failures) = (Arc::clone(&full), Arc::clone(&rejected));
         let disk = Arc::new(Hooked::new(move |operation| {
             let takes_space = matches!(operation, Operation::WriteDurable | Operation::Grow);
             if takes_space && is_full.load(Ordering::SeqCst) {
-                refusals.fetch_add(1, Ordering::SeqCst);
+                failures.fetch_add(1, Ordering::SeqCst);
                 return Err(io::Error::from_raw_os_error(ENOSPC));
             }
             Ok(())
@@ -348,77 +349,77 @@ fn an_append_that_finds_no_room_is_waited_out() {
         let (state, journal) = Recorder::new();
         let driver =
             replication::start(small(dir.path(), 1), disk.clone(), state, Box::new(NoPeers)).unwrap();
-        let (answer, answers) = channel();
+        let (response, responses) = channel();
         let propose = |caller: u64, bytes: usize| {
-            let ticket = Ticket { caller, answer: answer.clone() };
-            driver.proposer().propose(Bytes::from(vec![7; bytes]), ticket, Room::Needs)
+            let ticket = Ticket { caller, response: response.clone() };
+            driver.proposer().propose(Bytes::from(vec![7; bytes]), ticket, SpaceEffect::Needs)
         };
         let mut in_log = 0;
-        // Small ones are written before they are applied, large ones while they are.
+        // Small proposals are applied after their write, and large ones during it.
         for (number, bytes) in [100, 6000, 100, 6000].into_iter().enumerate() {
             let number = number as u64;
             let published = loop {
-                // After a wait the driver admits again once its turn has ended.
-                let begun = Instant::now();
+                // After a wait, the queue accepts proposals again once the iteration has ended.
+                let started = Instant::now();
                 while let Err(rejected) = propose(2 * number, bytes) {
-                    assert!(begun.elapsed() < LOST, "{:?}", rejected.why);
+                    assert!(started.elapsed() < TIMEOUT, "{:?}", rejected.why);
                     std::thread::yield_now();
                 }
-                assert!(matches!(answers.recv_timeout(LOST).unwrap(), (_, Answer::Applied(_))));
+                assert!(matches!(responses.recv_timeout(TIMEOUT).unwrap(), (_, Response::Applied(_))));
                 in_log = journal.lock().unwrap().applied.len();
                 full.store(true, Ordering::SeqCst);
                 let published = journal.lock().unwrap().progress.last().cloned();
-                let before = refused.load(Ordering::SeqCst);
-                let mut told = None;
+                let before = rejected.load(Ordering::SeqCst);
+                let mut reported = None;
                 if propose(2 * number + 1, bytes).is_ok() {
-                    let begun = Instant::now();
-                    while told.is_none() && refused.load(Ordering::SeqCst) < before + 8 {
-                        assert!(begun.elapsed() < LOST, "it is tried again and again");
+                    let started = Instant::now();
+                    while reported.is_none() && rejected.load(Ordering::SeqCst) < before + 8 {
+                        assert!(started.elapsed() < TIMEOUT, "the append is retried");
                         std::thread::yield_now();
-                        told = answers.try_recv().ok();
+                        reported = responses.try_recv().ok();
                     }
-                    match told.or_else(|| answers.try_recv().ok()) {
+                    match reported.or_else(|| responses.try_recv().ok()) {
                         None => break published,
-                        Some((_, Answer::Refused(_))) => {}
-                        told => panic!("nobody is to be told, and it was {told:?}"),
+                        Some((_, Response::Rejected(_))) => {}
+                        reported => panic!("expected no response, got {reported:?}"),
                     }
                 }
-                // The log had asked for its next segment before, and knew: this one never was an entry.
+                // Preallocation had already failed, so this proposal never became an entry.
                 full.store(false, Ordering::SeqCst);
             };
             let now = journal.lock().unwrap().progress.last().cloned();
             assert_eq!(now.map(|progress| progress.applied), published.map(|progress| progress.applied));
-            assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads go on");
+            assert!(matches!(driver.reads().read_index(), ReadGate::Now), "reads still work");
             if stops && number == 3 {
                 break;
             }
             full.store(false, Ordering::SeqCst);
-            assert!(matches!(answers.recv_timeout(LOST).unwrap(), (_, Answer::Applied(_))));
+            assert!(matches!(responses.recv_timeout(TIMEOUT).unwrap(), (_, Response::Applied(_))));
         }
         if stops {
-            // Where the kernel lets a write go on by itself.
+            // Early apply happens only if the kernel supports asynchronous writes.
             let is_ahead = journal.lock().unwrap().applied.len() > in_log;
             assert_eq!(
                 driver.stop().is_err(),
                 is_ahead,
-                "it must not end well with more applied than is in the log"
+                "stop must fail if more is applied than is in the log"
             );
-            assert!(!matches!(answers.try_recv(), Ok((_, Answer::Applied(_)))));
+            assert!(!matches!(responses.try_recv(), Ok((_, Response::Applied(_)))));
         } else {
             driver.stop().unwrap();
         }
-        // On a disk that is as full, another process starts and stops.
+        // Another process starts and stops while the disk is still full.
         let (state, journal) = Recorder::new();
         let again = replication::start(small(dir.path(), 2), disk.clone(), state, Box::new(NoPeers)).unwrap();
         again.stop().unwrap();
-        // What was acknowledged last may not be known as committed there. With space it is, and all of it is back.
+        // Without space, the last acknowledged entry may not be committed again. With space, all entries are back.
         assert!(journal.lock().unwrap().applied.len() >= 6);
         full.store(false, Ordering::SeqCst);
         let (state, journal) = Recorder::new();
         let again = replication::start(small(dir.path(), 3), disk, state, Box::new(NoPeers)).unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         while journal.lock().unwrap().applied.len() < 7 {
-            assert!(begun.elapsed() < LOST, "what was acknowledged is there");
+            assert!(started.elapsed() < TIMEOUT, "every acknowledged entry is applied");
             std::thread::yield_now();
         }
         again.stop().unwrap();

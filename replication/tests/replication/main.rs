@@ -1,0 +1,14 @@
+//! Tests of the public API, with a real log in a temporary directory.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod corruption;
+mod driver;
+mod early_apply;
+mod interleavings;
+mod peers;
+mod replay;
+mod space;
+mod storage_faults;
+mod support;
+mod three_members;

@@ -1,0 +1,183 @@
+//! Three drivers in one process, each with its own log, connected in memory.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use replication::{
+    Bootstrap, Driver, Entry, EntryKind, InitialMember, Message, MessageKind, PeerInbox, ReadGate,
+    RejectReason, Snapshot, SpaceEffect, Transport,
+};
+
+use crate::support::{self, Journal, Recorder, Response, State, TIMEOUT, Ticket, config};
+
+type Inboxes = Arc<Mutex<BTreeMap<u64, PeerInbox<State>>>>;
+
+struct InMemory {
+    inboxes: Inboxes,
+    member_ids: Arc<Mutex<Vec<u64>>>,
+}
+
+impl Transport<State> for InMemory {
+    fn send(&mut self, messages: Vec<Message>) {
+        for message in messages {
+            let to = self.inboxes.lock().unwrap().get(&message.to).cloned();
+            if let Some(inbox) = to {
+                inbox.deliver(vec![message]);
+            }
+        }
+    }
+
+    fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
+        panic!("{to} needs no snapshot: the log has its entries");
+    }
+
+    fn members(&mut self, ids: &[u64]) {
+        *self.member_ids.lock().unwrap() = ids.to_vec();
+    }
+}
+
+struct Running {
+    id: u64,
+    driver: Driver<Recorder>,
+    journal: Arc<Mutex<Journal>>,
+    member_ids: Arc<Mutex<Vec<u64>>>,
+}
+
+fn start(dir: &Path, id: u64, inboxes: &Inboxes) -> Running {
+    let mut config = config(&dir.join(id.to_string()), id);
+    config.identity.member_id = id;
+    config.bootstrap =
+        Bootstrap::New((1..=3).map(|id| InitialMember { id, context: Bytes::new() }).collect());
+    config.tick = Duration::from_millis(10);
+    let (state, journal) = Recorder::new();
+    let member_ids = Arc::default();
+    let transport = InMemory { inboxes: Arc::clone(inboxes), member_ids: Arc::clone(&member_ids) };
+    let driver = replication::start(config, support::io(), state, Box::new(transport)).unwrap();
+    inboxes.lock().unwrap().insert(id, driver.peers().clone());
+    Running { id, driver, journal, member_ids }
+}
+
+/// Retries until the proposal is applied. A retried proposal may be in the log twice.
+fn propose_until_applied(member: &Running, what: &str) {
+    let (response, responses) = channel();
+    loop {
+        let ticket = Ticket { caller: 0, response: response.clone() };
+        member.driver.proposer().propose(Bytes::from(what.to_owned()), ticket, SpaceEffect::Needs).unwrap();
+        match responses.recv_timeout(TIMEOUT).expect("a response") {
+            (_, Response::Applied(_)) => return,
+            (_, Response::Rejected(_)) => {}
+        }
+    }
+}
+
+fn await_leader(members: &[Running]) -> &Running {
+    let mut leader = None;
+    support::wait_until(|| {
+        leader = members.iter().find(|member| member.driver.status().is_leader());
+        leader.is_some()
+    });
+    leader.unwrap()
+}
+
+fn proposals(journal: &Mutex<Journal>) -> Vec<Bytes> {
+    journal.lock().unwrap().applied.iter().map(|(_, data)| data.clone()).collect()
+}
+
+/// Does a linearizable read on this member, and returns its state.
+fn read(member: &Running) -> Vec<Bytes> {
+    let (done, response) = channel();
+    loop {
+        if let ReadGate::Wait(wait) = member.driver.reads().read_index() {
+            let done = done.clone();
+            wait.then(move |index| done.send(index).unwrap());
+            if response.recv_timeout(TIMEOUT).expect("a response").is_ok() {
+                return proposals(&member.journal);
+            }
+        } else {
+            panic!("with three voters every read needs ReadIndex");
+        }
+    }
+}
+
+/// A member that does not lead in the required term rejects the proposal instead of forwarding it.
+fn check_term_bound_proposals_are_not_forwarded(members: &[Running]) {
+    let (response, responses) = channel();
+    for member in members.iter().filter(|member| !member.driver.status().is_leader()) {
+        let ticket = Ticket { caller: 0, response: response.clone() };
+        let term = member.driver.status().term();
+        member.driver.proposer().propose_in_term(&b"bound"[..], ticket, SpaceEffect::Needs, term).unwrap();
+        let (_, response) = responses.recv_timeout(TIMEOUT).expect("a response");
+        if !member.driver.status().is_leader() {
+            assert_eq!(response, Response::Rejected(RejectReason::NotLeader));
+        }
+    }
+}
+
+/// Messages to peers are sent only from the driver's thread.
+fn check_no_proposal_runs_inline(members: &[Running]) {
+    let (response, responses) = channel();
+    for member in members.iter().cycle().take(300) {
+        let (ticket, proposer) = (Ticket { caller: 0, response: response.clone() }, member.driver.proposer());
+        proposer.propose_without_wake(Bytes::from_static(b"alone"), ticket, SpaceEffect::Needs).unwrap();
+        assert!(!proposer.run_inline_or_wake(true));
+        responses.recv_timeout(TIMEOUT).expect("a response");
+    }
+}
+
+/// A forwarded proposal that the state machine cannot apply does not enter the log.
+fn check_unknown_forwarded_proposals_are_dropped(members: &[Running]) {
+    let leader = await_leader(members);
+    let follower = members.iter().find(|member| member.id != leader.id).unwrap();
+    let data = Bytes::from_static(b"unknown x");
+    let entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data };
+    let (from, to) = (follower.id, leader.id);
+    let message = Message { from, to, entries: vec![entry], ..Message::empty(MessageKind::Propose) };
+    leader.driver.peers().deliver(vec![message]);
+    propose_until_applied(leader, "after it");
+    assert!(!proposals(&leader.journal).iter().any(|data| data.starts_with(b"unknown")));
+}
+
+#[test]
+fn every_member_serves_and_the_cluster_survives_a_leader_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let inboxes = Inboxes::default();
+    let mut members: Vec<Running> = (1..=3).map(|id| start(dir.path(), id, &inboxes)).collect();
+    for number in 0..30 {
+        propose_until_applied(&members[number % 3], &format!("early {number}"));
+        let seen = read(&members[(number + 1) % 3]);
+        let expected = Bytes::from(format!("early {number}"));
+        assert!(seen.contains(&expected), "a read after {number} was acknowledged does not see it");
+    }
+    assert_eq!(*members[0].member_ids.lock().unwrap(), [1, 2, 3]);
+    check_term_bound_proposals_are_not_forwarded(&members);
+    check_no_proposal_runs_inline(&members);
+    check_unknown_forwarded_proposals_are_dropped(&members);
+
+    let leader = await_leader(&members).id;
+    let gone = members.remove(members.iter().position(|member| member.id == leader).unwrap());
+    inboxes.lock().unwrap().remove(&leader);
+    gone.driver.stop().unwrap();
+    for number in 0..20 {
+        propose_until_applied(&members[number % 2], &format!("late {number}"));
+    }
+    let seen = read(&members[1]);
+    assert!(seen.contains(&Bytes::from("early 29")) && seen.contains(&Bytes::from("late 19")));
+
+    // The old leader restarts with its log and an empty state, and catches up.
+    let back = start(dir.path(), leader, &inboxes);
+    propose_until_applied(&back, "back");
+    let restarted_state = read(&back);
+    let others = read(&members[0]);
+    let common = restarted_state.len().min(others.len());
+    assert_eq!(restarted_state[..common], others[..common], "both logs have the same order");
+    assert!(
+        restarted_state.contains(&Bytes::from("late 0")) && restarted_state.contains(&Bytes::from("back"))
+    );
+    for member in members.into_iter().chain([back]) {
+        member.driver.stop().unwrap();
+    }
+}
